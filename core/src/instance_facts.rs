@@ -14,7 +14,7 @@ pub struct InstanceFacts {
     #[n(0)] pub version: Option<Note>,
     /// The load, in any unit that all instances of the service share. Less is better.
     #[n(1)] pub load: Option<u32>,
-    /// As replica: how long after the primary the instance applies a write.
+    /// As replica: the store's own estimate of its lag. It counts until the leader has measured one.
     #[n(2)] pub apply_lag: Option<Millis>,
     /// Whether the store's own state forbids a promotion, as `replica-priority 0` does in Redis.
     #[n(3)] pub never_primary: bool,
@@ -49,6 +49,36 @@ pub struct InstanceFacts {
     /// Whether the driver has seen a restarted replica reach a position that its primary had after the restart. Without
     /// this, the leader makes that comparison itself, for which it needs the primary's agent.
     #[cbor(n(18), default)] pub has_caught_up: bool,
+    /// The setting behind `never_primary`. None if the instance's data are the reason.
+    #[n(19)] pub opt_out: Option<OptOut>,
+    /// What the driver can do about the acknowledgements of a replica that must not take over. None if nothing.
+    #[n(20)] pub ack_control: Option<AckControl>,
+    /// Whether the leader has found the replica's data to be older than the policy `max_lag` allows. It then gets no reads.
+    #[cbor(n(21), default)] pub lags: bool,
+}
+
+/// A setting of the store by which an operator keeps an instance from becoming primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[serde(rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum OptOut {
+    /// `replica-priority` is 0.
+    #[n(0)] PriorityZero,
+    /// The replica applies each write only after this delay.
+    #[n(1)] Delayed(#[n(0)] Millis),
+}
+
+/// How a store keeps a write from being stranded on a replica that must not take over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum AckControl {
+    /// Such a replica can follow without acknowledging, as in MySQL.
+    #[n(0)] PerReplica,
+    /// Every replica acknowledges, as in Redis. But a primary with too few replicas refuses each write, so that the
+    /// successor can catch up from an interim primary that takes none.
+    #[n(1)] RefusesWrites,
 }
 
 /// What would fail if an instance had to take over.

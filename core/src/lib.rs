@@ -54,12 +54,14 @@ mod record;
 mod reject;
 mod rules;
 mod runbook;
+mod self_tests;
 mod server;
 mod service;
 mod session;
 mod settings;
 mod state;
 mod status;
+pub mod stopping;
 pub mod store;
 mod stored;
 mod subject;
@@ -83,7 +85,8 @@ pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};
 pub use instance::{Health, Instance, InstanceRole, Report};
 pub use instance_facts::{
-    AgentFacts, BarrierKind, InstanceFacts, MemoryLimit, TestWrite, Unfit, Unmanaged,
+    AckControl, AgentFacts, BarrierKind, InstanceFacts, MemoryLimit, OptOut, TestWrite, Unfit,
+    Unmanaged,
 };
 pub use name::{HookName, NameError, NodeName, ServiceName, UserName, Zone};
 pub use node::{Lifecycle, NodeRecord, NodeRef};
@@ -106,11 +109,12 @@ pub use record::{Key, Record};
 pub use reject::{Detail, Reject, RejectCode, RejectValues};
 pub use rules::Ask;
 pub use runbook::RunbookCode;
+pub use self_tests::{Fault, FaultKind, ProxyStatus, SelfTests};
 pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use session::{
     DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence,
-    PrimaryState, RebuildAnswer, Rejoin, Returned, Surveyed, Writes,
+    PrimaryState, RebuildAnswer, Rejoin, ReplicaKind, Returned, Surveyed, Writes,
 };
 pub use settings::Settings;
 pub use state::State;

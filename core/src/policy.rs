@@ -96,6 +96,8 @@ pub struct PrimaryPolicy {
     /// How long the primary may take no write before it counts as stuck; 100 ms to an hour. 0 means the cluster's
     /// setting.
     #[n(8)] pub stuck_after_ms: Millis,
+    /// The replication lag at which a replica gets no more reads; 1 s to a week. 0 means 5 s.
+    #[cbor(n(9), default)] pub max_lag_ms: Millis,
 }
 
 impl Default for PrimaryPolicy {
@@ -110,11 +112,21 @@ impl Default for PrimaryPolicy {
             needs_quorum: false,
             lease_ms: Millis(0),
             stuck_after_ms: Millis(0),
+            max_lag_ms: Millis(0),
         }
     }
 }
 
 impl PrimaryPolicy {
+    /// The limit on replication lag that is in force.
+    #[must_use]
+    pub fn max_lag(&self) -> Millis {
+        match self.max_lag_ms {
+            Millis(0) => Millis(5_000),
+            limit => limit,
+        }
+    }
+
     /// The defaults of a service without data. Its failovers lose nothing, so none has to wait for an operator.
     #[must_use]
     pub fn stateless() -> Self {
@@ -314,6 +326,7 @@ impl Policy {
                 if p.stuck_after_ms > Millis(0) {
                     time_within("stuck_after", p.stuck_after_ms, 100, 3_600_000)?;
                 }
+                time_within("max_lag", p.max_lag(), 1_000, 604_800_000)?;
                 let about_data = [
                     ("write_acks", p.write_acks > 0),
                     ("loss", p.loss != LossPolicy::Never),

@@ -33,11 +33,13 @@ pub enum Cause {
     #[n(8)] Operator,
     /// The primary could not replicate its writes, while its replicas reached each other.
     #[n(9)] CutOff,
+    /// Another instance has caught up from an interim primary.
+    #[n(10)] CaughtUp,
 }
 
 impl Cause {
     /// Every cause, in order.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::First,
         Self::Exited,
         Self::NodeLost,
@@ -48,6 +50,7 @@ impl Cause {
         Self::Drain,
         Self::Operator,
         Self::CutOff,
+        Self::CaughtUp,
     ];
 
     /// The name of the cause in `--json`, metrics, traces and hooks.
@@ -64,6 +67,7 @@ impl Cause {
             Self::Drain => "drain",
             Self::Operator => "operator",
             Self::CutOff => "cut_off",
+            Self::CaughtUp => "caught_up",
         }
     }
 
@@ -77,7 +81,7 @@ impl Cause {
             | Self::Stuck
             | Self::CutOff
             | Self::OneWayPartition => true,
-            Self::First | Self::Switchover | Self::Drain | Self::Operator => false,
+            Self::First | Self::Switchover | Self::Drain | Self::Operator | Self::CaughtUp => false,
         }
     }
 }
@@ -263,6 +267,11 @@ impl Account {
     /// Whether an operator has chosen the new primary's data, and has given up all others.
     pub(crate) fn is_reseed(&self) -> bool {
         self.cause == Cause::Operator && self.evidence.contains(&Evidence::Reseeded)
+    }
+
+    /// Whether the new primary only passes its data on, and takes no writes.
+    pub(crate) fn is_interim(&self) -> bool {
+        self.evidence.contains(&Evidence::Interim)
     }
 
     /// Whether a program has handed its role over. Such a receipt needs no acknowledgement.

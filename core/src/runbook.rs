@@ -73,6 +73,10 @@ codes! {
     SuccessorUnhealthy = "successor-unhealthy",
     LoginsDiffer = "logins-differ",
     MemoryLimitsDiffer = "memory-limits-differ",
+    InstancesDiffer = "instances-differ",
+    InstanceUnreachable = "instance-unreachable",
+    PledgesFailing = "pledges-failing",
+    ProxyFailing = "proxy-failing",
     InstanceUnhealthy = "instance-unhealthy",
     InstanceWarning = "instance-warning",
     FailoverUnacknowledged = "failover-unacknowledged",
@@ -86,6 +90,7 @@ codes! {
     CatalogRestored = "catalog-restored",
     // Nodes.
     NodeSilent = "node-silent",
+    AgentError = "agent-error",
     NodeAway = "node-away",
     NodeOutOfService = "node-out-of-service",
     DuplicateAgent = "duplicate-agent",
@@ -102,6 +107,7 @@ codes! {
     DiskLow = "disk-low",
     DiskFull = "disk-full",
     DiskSlow = "disk-slow",
+    DiskFailing = "disk-failing",
     BackupOverdue = "backup-overdue",
     HookFailing = "hook-failing",
     UpgradeNotFinalized = "upgrade-not-finalized",
@@ -143,15 +149,22 @@ impl Problem {
             Self::Unknown(_) => Code::NewerServer,
             Self::NoPrimary => Code::NoPrimary,
             Self::WritesFail { .. } => Code::WritesFailing,
-            Self::WritesUnknown { .. } => Code::WritesUnknown,
+            Self::WritesUnknown { .. } | Self::ServingUnknown { .. } => Code::WritesUnknown,
             Self::Unwatched { .. } | Self::TooFewReport { .. } => Code::NoAgent,
             Self::Moving(_) => Code::PrimaryChanging,
-            Self::TooFewReplicas { .. } => Code::TooFewReplicas,
-            Self::SuccessorLags { .. } => Code::ReplicationLag,
+            Self::TooFewReplicas { .. } | Self::NotCounted { .. } => Code::TooFewReplicas,
+            Self::MayStrandWrites { .. } | Self::InterimPrimary { .. } => Code::BestReplicaUnfit,
+            Self::InstanceUnreachable { .. } => Code::InstanceUnreachable,
+            Self::InstancesDiffer { .. } => Code::InstancesDiffer,
+            Self::PledgesFail { .. } | Self::NoPledges { .. } => Code::PledgesFailing,
+            Self::ProxyFails { .. } | Self::ProxyMissesReplica { .. } => Code::ProxyFailing,
+            Self::AgentFails { .. } | Self::NoSession { .. } => Code::AgentError,
+            Self::DiskFails(_) | Self::NotDurable { .. } => Code::DiskFailing,
+            Self::SuccessorLags { .. } | Self::ReplicaLags { .. } => Code::ReplicationLag,
             Self::InstanceUnhealthy { .. } | Self::MoreInstances(_) => Code::InstanceUnhealthy,
             Self::InstanceWarns { .. } => Code::InstanceWarning,
             Self::FailedOver { .. } => Code::FailoverUnacknowledged,
-            Self::WritesLost { .. } => Code::WritesLost,
+            Self::WritesLost { .. } | Self::NotCompared { .. } => Code::WritesLost,
             Self::DataReplaced { .. } => Code::DataReplaced,
             Self::Paused { .. } => Code::AutomationPaused,
             Self::TooFewPeers { .. } => Code::TooFewPeers,
@@ -269,7 +282,8 @@ impl Blocker {
 pub(crate) fn of_gap(gap: &ProofGap) -> RunbookCode {
     match gap {
         ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing } => {
-            let is_silent = |it: &Missing| it.why == Unusable::NoAnswer;
+            let is_silent =
+                |it: &Missing| matches!(it.why, Unusable::NoAnswer | Unusable::NotLinked);
             let is_restarted = |it: &Missing| it.why == Unusable::Restarted;
             if missing.is_empty() || missing.iter().any(is_silent) {
                 RunbookCode::ReplicasMissing

@@ -6,8 +6,8 @@
 
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, HighWaterMark, Incarnation, InstanceRole, Lifecycle,
-    Member, MembershipRecord, Millis, NodeId, Note, Position, Report, ServerId, ServiceName,
-    StorageNodeStatus,
+    Member, MembershipRecord, Millis, NodeId, Note, Position, Report, SelfTests, ServerId,
+    ServiceName, StorageNodeStatus,
 };
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
@@ -33,6 +33,8 @@ pub struct Heartbeat {
     pub leaving: bool,
     /// The report on each of its instances.
     pub statuses: Vec<InstanceStatus>,
+    /// The results of the agent's other tests.
+    pub self_tests: SelfTests,
 }
 
 impl Heartbeat {
@@ -184,10 +186,13 @@ pub struct Returned {
 }
 
 impl Returned {
-    /// Whether the former primary had writes that its successor lacks.
+    /// Whether the former primary had, or may have had, writes that its successor lacks.
     #[must_use]
     pub fn has_extra_writes(&self) -> bool {
-        matches!(self.rejoin, Rejoin::Ahead | Rejoin::Diverged)
+        matches!(
+            self.rejoin,
+            Rejoin::Ahead | Rejoin::Diverged | Rejoin::NotCompared
+        )
     }
 }
 
@@ -205,6 +210,8 @@ pub enum Rejoin {
     #[n(2)] Ahead,
     /// Each has writes that the other lacks.
     #[n(3)] Diverged,
+    /// The two could not be compared, so the former primary may have had writes of its own.
+    #[n(4)] NotCompared,
 }
 
 /// The leader's answer to a heartbeat: a lease, and what each instance should be.
@@ -261,6 +268,8 @@ pub struct Directive {
     pub survey: Option<u64>,
     /// As replica: check whether the primary answers.
     pub probe: bool,
+    /// Whether the instance's data are older than the policy `max_lag` allows, so that it must get no reads.
+    pub lags: bool,
     /// While the primary lacks replicas: check whether the instance at this endpoint, which would replace it, answers.
     pub successor: Option<Endpoint>,
     /// Replace all data by a copy of the primary's, because an operator has ordered it. This is the number of the order.
@@ -290,11 +299,23 @@ pub enum DesiredRole {
         primary: NodeId,
         /// The address of the primary's instance.
         endpoint: Endpoint,
+        /// Whether the replica acknowledges writes.
+        kind: ReplicaKind,
     },
     /// Take no writes and follow no primary, for now.
     Standby,
     /// Serve as one of equals.
     Peer,
+}
+
+/// Whether a replica acknowledges writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplicaKind {
+    /// It acknowledges writes, and the assignment names it.
+    Member,
+    /// It must acknowledge nothing, and the primary does not list it. Only a store that reports
+    /// [`AckControl::PerReplica`](crate::AckControl::PerReplica) is asked for this.
+    Reader,
 }
 
 /// A member that could be promoted in the primary's place. The primary asks it for pledges.
@@ -320,6 +341,6 @@ pub struct PledgeRequest {
     pub leaseholder: Member,
     /// The epoch of the primary.
     pub epoch: Epoch,
-    /// How long the member must refuse promotion.
+    /// How long the member must refuse promotion. 0 only tests the way there, and promises nothing.
     pub lasting: Millis,
 }

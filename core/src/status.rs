@@ -2,8 +2,8 @@
 //!
 //! | evidence | judged by |
 //! |---|---|
-//! | the heartbeats of a service's agents | [`Controller::findings`](crate::controller::Controller::findings) |
-//! | which nodes the leader hears | [`Hearing::findings`](crate::controller::Hearing::findings) |
+//! | the heartbeats of a service's agents | [`Controller::health`](crate::controller::Controller::health) |
+//! | which nodes the leader hears, and their agents' tests | [`Controller::node_findings`](crate::controller::Controller::node_findings) |
 //! | the logs and the disks of the servers | [`LogState::finding`], [`DiskUsage::findings`], [`State::server_findings`] |
 //! | what operators have decided | [`State::findings`] |
 //!
@@ -12,11 +12,11 @@
 mod access;
 
 use crate::{
-    Cause, Completeness, Epoch, Health, HookName, Instance, InstanceRole, Lifecycle, LogIndex,
-    Millis, NodeId, NodeName, NodeRef, Note, PinKind, Scope, ServerId, ServerStatus, ServiceName,
-    State, Subject, Timestamp,
+    Cause, Completeness, Endpoint, Epoch, Health, HookName, Instance, InstanceRole, Lifecycle,
+    LogIndex, Millis, NodeId, NodeName, NodeRef, Note, PinKind, Scope, ServerId, ServerStatus,
+    ServiceName, State, Subject, Timestamp,
     access::AccessProblem,
-    decision::{Activity, Blocker, NodeProblem},
+    decision::{Activity, Blocker, Lag, NodeProblem, PassedOver},
     wording::Unknown,
 };
 use Severity::{Critical, Warning};
@@ -94,6 +94,8 @@ pub enum Problem {
     WritesFail { node: NodeName, why: Note },
     /// No recent test write shows whether the primary takes writes. `why` quotes its agent.
     WritesUnknown { node: NodeName, why: Note },
+    /// A program has the lease, and nothing shows that it works. `why` quotes its wrapper.
+    ServingUnknown { node: NodeName, why: Note },
     /// No agent has ever reported the primary.
     Unwatched { node: NodeName },
     /// Fewer instances than needed are seen to serve. No agent reports `unknown` others.
@@ -120,6 +122,62 @@ pub enum Problem {
     },
     /// The replica that would take over must first apply this much of the primary's writes.
     SuccessorLags { node: NodeName, lag: Millis },
+    /// A replica is further behind than `limit`, the policy `max_lag`.
+    ReplicaLags {
+        node: NodeName,
+        lag: Lag,
+        limit: Millis,
+    },
+    /// A replica does not count, because it must not take over.
+    NotCounted { node: NodeName, why: PassedOver },
+    /// A replica acknowledges writes that no failover could take from it.
+    MayStrandWrites { node: NodeName, why: PassedOver },
+    /// The primary takes no writes, and only passes its data on.
+    InterimPrimary { node: NodeName },
+    /// The agent on `node` cannot log in at the instance on `other`.
+    InstanceUnreachable {
+        node: NodeName,
+        other: NodeName,
+        why: Note,
+    },
+    /// Two instances differ in a setting or their clocks, or share an identity.
+    InstancesDiffer {
+        node: NodeName,
+        other: NodeName,
+        why: Note,
+    },
+    /// The primary's agent cannot ask the agent on `node` for pledges.
+    PledgesFail {
+        primary: NodeName,
+        node: NodeName,
+        address: Endpoint,
+        why: Note,
+    },
+    /// A replica's agent does not listen for pledges.
+    NoPledges { node: NodeName },
+    /// A proxy's test requests fail.
+    ProxyFails {
+        node: NodeName,
+        listen: Note,
+        why: Note,
+    },
+    /// A proxy on `node` cannot connect to a replica that may become primary.
+    ProxyMissesReplica {
+        node: NodeName,
+        replica: NodeName,
+        address: Endpoint,
+    },
+    /// A node's agent has an error that belongs to no registered instance.
+    AgentFails { why: Note },
+    /// A node's agent cannot reach a server that is up.
+    NoSession { api: Endpoint, why: Note },
+    /// A server's disk fails its test writes, for this reason.
+    DiskFails(Note),
+    /// The leader has not seen a server store what was committed a while ago.
+    NotDurable {
+        durable: LogIndex,
+        committed: LogIndex,
+    },
     /// An agent has replaced data that only its instance had. `tail` says where it saved them.
     DataReplaced { node: NodeName, tail: Note },
     /// A server cannot find its data directory, for this reason.
@@ -194,6 +252,8 @@ pub enum Problem {
         epoch: Epoch,
         tail: Note,
     },
+    /// An old primary has come back with data that could not be compared. `tail` quotes its agent.
+    NotCompared { node: NodeRef, tail: Note },
     /// The catalog is older than the storage nodes' data may be.
     CatalogSuspect(ServiceName),
     /// A server should write backups, and its latest is this old. `why` is its latest error.
@@ -223,6 +283,7 @@ impl Problem {
                 | Self::Unheard(_)
                 | Self::FailedOver { .. }
                 | Self::WritesLost { .. }
+                | Self::NotCompared { .. }
                 | Self::HookFails { .. }
         )
     }
@@ -250,6 +311,8 @@ pub struct LogState {
     pub last: LogIndex,
     /// The last entry that the server has applied.
     pub applied: LogIndex,
+    /// The last entry that the leader knows to be on the server's disk. None if it cannot tell.
+    pub durable: Option<LogIndex>,
 }
 
 impl LogState {
@@ -262,6 +325,7 @@ impl LogState {
             term,
             last: entry,
             applied,
+            durable,
         } = *self;
         let (leader_entry, leader_term, leader) = (leader.last, leader.term, leader.server);
         let (what, severity) = if entry > leader_entry {
@@ -286,7 +350,8 @@ impl LogState {
                 Warning,
             )
         } else {
-            return None;
+            let durable = durable.filter(|it| *it < committed)?;
+            (Problem::NotDurable { durable, committed }, Warning)
         };
         Some(what.of(Subject::Server(server), severity))
     }
@@ -477,11 +542,16 @@ impl State {
             .receipts(service)
             .filter(|it| it.amended)
             .filter_map(|it| {
+                let (node, returned) = (self.named(it.from?.node), it.returned.as_ref()?);
+                let tail = returned.tail.clone();
+                if returned.rejoin == crate::Rejoin::NotCompared {
+                    return Some(Problem::NotCompared { node, tail });
+                }
                 Some(Problem::WritesLost {
                     service: service.clone(),
-                    node: self.named(it.from?.node),
+                    node,
                     epoch: it.epoch,
-                    tail: it.returned.as_ref()?.tail.clone(),
+                    tail,
                 })
             });
         moved

@@ -16,6 +16,7 @@ fn a_log_that_differs_or_lags_is_named() {
         term,
         last: LogIndex(last),
         applied: LogIndex(applied),
+        durable: Some(LogIndex(last)),
     };
     let found = |other: LogState| {
         let finding = other.finding(LogIndex(21), &log(1, 4, 23, 23));
@@ -29,6 +30,33 @@ fn a_log_that_differs_or_lags_is_named() {
     );
     assert!(found(log(2, 4, 23, 9)).starts_with("WARNING Tenure's server 2 is behind"));
     assert!(found(log(2, 7, 23, 23)).contains("its Raft term is 7, the leader's is 4"));
+    let hanging = LogState {
+        durable: Some(LogIndex(9)),
+        ..log(1, 4, 23, 23)
+    };
+    assert!(found(hanging).contains("only 9 of 21 log entries on its disk"));
+}
+
+#[test]
+fn a_server_may_stop_only_if_a_majority_is_left_that_stores_entries() {
+    use tenure_core::{LogIndex, Note, Problem, Subject, stopping};
+    let (durable, committed) = (LogIndex(1), LogIndex(2));
+    let faults = [
+        Problem::NoAnswer(String::new()),
+        Problem::DiskFails(Note::default()),
+        Problem::NotDurable { durable, committed },
+    ];
+    for (size, fault) in (1..=5).flat_map(|size| faults.iter().map(move |it| (size, it))) {
+        let voters = Vec::from_iter((1..=size).map(ServerId));
+        for broken in 0..1_u32 << size {
+            let is_broken = |it: &&ServerId| broken >> (it.0 - 1) & 1 == 1;
+            let finding = |it: &ServerId| fault.clone().of(Subject::Server(*it), Severity::Warning);
+            let findings = Vec::from_iter(voters.iter().filter(is_broken).map(finding));
+            let down = u64::from((broken | 1).count_ones());
+            let obstacle = stopping::of_server(&findings, &voters, ServerId(1), "");
+            assert_eq!(obstacle.is_none(), 2 * down < size, "{size}: {findings:?}");
+        }
+    }
 }
 
 #[test]

@@ -104,6 +104,7 @@ impl Agent {
             agent: self.start.agent.clone(),
             leaving: self.leaving != Leaving::No,
             statuses,
+            self_tests: crate::SelfTests::default(),
         }));
         true
     }

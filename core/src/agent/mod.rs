@@ -264,6 +264,34 @@ impl Agent {
         self.instances.get(service)?.goal.as_ref()
     }
 
+    /// Whether the latest grant says that the instance of a service is too far behind to get reads.
+    #[must_use]
+    pub fn lags(&self, service: &ServiceName) -> bool {
+        self.instances.get(service).is_some_and(Instance::lags)
+    }
+
+    /// One request that promises nothing for each agent whose pledges a primary of this node would need.
+    #[must_use]
+    pub fn test_pledges(&self) -> Vec<(crate::Endpoint, PledgeRequest)> {
+        if self.rules.control_loss == ControlLoss::Fence {
+            return Vec::new();
+        }
+        let mut by_node = BTreeMap::new();
+        for (service, instance) in &self.instances {
+            for (node, agent) in instance.lease.pledgers.iter().flatten() {
+                let request = PledgeRequest {
+                    service: service.clone(),
+                    of: *node,
+                    leaseholder: self.start.member,
+                    epoch: instance.epoch,
+                    lasting: Millis(0),
+                };
+                by_node.insert(*node, (agent.clone(), request));
+            }
+        }
+        by_node.into_values().collect()
+    }
+
     /// The reporter with which the reconciler of a service's instance must begin. None if the node has no such instance.
     #[must_use]
     pub fn reporter(&self, service: &ServiceName) -> Option<Reporter> {
@@ -282,6 +310,9 @@ impl Agent {
         let Some(instance) = self.instances.get_mut(&request.service) else {
             return false;
         };
+        if request.lasting == Millis(0) {
+            return is_meant;
+        }
         let may = is_meant
             && instance.pledge.leaseholder == Some(request.leaseholder)
             && instance.epoch == request.epoch

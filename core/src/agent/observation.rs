@@ -76,6 +76,13 @@ impl Instance {
         self.proven().follows_in()
     }
 
+    /// Without a directive, as after a restart of the agent, the store's own estimate and the default limit decide.
+    pub(super) fn lags(&self) -> bool {
+        let limit = crate::PrimaryPolicy::default().max_lag();
+        let is_late = self.report.seen.facts.apply_lag >= Some(limit);
+        self.directive.as_ref().map_or(is_late, |it| it.lags)
+    }
+
     fn is_linked(&self) -> bool {
         self.follows_in().is_some() && self.report.seen.role == Observed::Following { linked: true }
     }
@@ -107,6 +114,7 @@ impl Instance {
             attributes: self.report.seen.attributes.clone(),
             facts: InstanceFacts {
                 from_agent: true,
+                lags: self.lags(),
                 ..self.report.seen.facts.clone()
             },
         }

@@ -98,11 +98,7 @@ fn beside_agents(change: &Change<'_>, name: &ServiceName, what: Detail) -> Resul
     Ok(())
 }
 
-pub(super) fn may_be_primary(
-    change: &Change<'_>,
-    node: &NodeRecord,
-    candidate: &Instance,
-) -> Result<(), Reject> {
+pub(super) fn may_get_a_role(change: &Change<'_>, node: &NodeRecord) -> Result<(), Reject> {
     if !node.lifecycle.accepts_placement() {
         return Err(Reject::new(RejectCode::NodeNotPlaceable, &node.name)
             .detail(Detail::Lifecycle(node.lifecycle)));
@@ -113,6 +109,15 @@ pub(super) fn may_be_primary(
         return Err(Reject::new(RejectCode::NodePinnedDown, &node.name)
             .detail(Detail::PinReason(pin.reason.clone())));
     }
+    Ok(())
+}
+
+pub(super) fn may_be_primary(
+    change: &Change<'_>,
+    node: &NodeRecord,
+    candidate: &Instance,
+) -> Result<(), Reject> {
+    may_get_a_role(change, node)?;
     if candidate.preference == 0 {
         let subject = Subject::instance(&candidate.service, &node.name);
         return Err(Reject::new(RejectCode::NeverPrimary, subject));

@@ -109,7 +109,10 @@ fn promote(
     // A primary that has kept its data gets no new role, so it goes on in maintenance too.
     let is_kept = account.completeness == Completeness::Kept;
     if now.primary != Some(to) && !is_kept {
-        may_be_primary(change, &node, &candidate)?;
+        match account.is_interim() {
+            true => super::assignment::may_get_a_role(change, &node)?,
+            false => may_be_primary(change, &node, &candidate)?,
+        }
     } else if !goes_on && !is_kept {
         return Err(Reject::new(
             RejectCode::AlreadyPrimary,

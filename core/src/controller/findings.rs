@@ -8,9 +8,11 @@
 
 use super::{Context, cluster::Cluster};
 use crate::{
-    Finding, Health, InstanceStatus, NodeId, PeersPolicy, Policy, Problem, Service, ServiceName,
+    FaultKind, Finding, Health, InstanceRole, InstanceStatus, NodeId, PeersPolicy, Policy, Problem,
+    ProxyStatus, Service, ServiceName,
     Severity::{Critical, Unknown, Warning},
     Subject,
+    decision::Fact,
     status::count,
 };
 
@@ -181,7 +183,7 @@ impl<'a> Heard<'a> {
     }
 
     fn of_instances(&self) -> impl Iterator<Item = Problem> {
-        let mut problems = self.heard().flat_map(|(node, status)| {
+        let problems = self.heard().flat_map(|(node, status)| {
             let report = &status.report;
             let is_unwell = matches!(report.health, Health::Degraded | Health::Failing);
             let unwell = is_unwell.then(|| Problem::InstanceUnhealthy {
@@ -200,10 +202,97 @@ impl<'a> Heard<'a> {
                 .chain(warns)
                 .chain(self.replaced(node, status))
         });
-        let named: Vec<Problem> = problems.by_ref().take(NAMED_MAX).collect();
-        let more = count(problems);
-        named
-            .into_iter()
-            .chain((more > 0).then_some(Problem::MoreInstances(more)))
+        bounded(problems)
     }
+}
+
+/// The first problems, and the number of the others.
+pub(super) fn bounded(
+    mut problems: impl Iterator<Item = Problem>,
+) -> impl Iterator<Item = Problem> {
+    let named: Vec<Problem> = problems.by_ref().take(NAMED_MAX).collect();
+    let more = count(problems);
+    named
+        .into_iter()
+        .chain((more > 0).then_some(Problem::MoreInstances(more)))
+}
+
+pub(super) fn proxies<'a>(
+    ctx: Context<'a>,
+    cluster: &'a Cluster,
+    service: &ServiceName,
+) -> Vec<(NodeId, &'a ProxyStatus)> {
+    let mut all = Vec::new();
+    for node in cluster.members.proxying(service) {
+        let proxies = cluster
+            .heard(ctx, node)
+            .into_iter()
+            .flat_map(|it| &it.beat.self_tests.proxies);
+        all.extend(
+            proxies
+                .filter(|it| it.service == *service)
+                .map(|it| (node, it)),
+        );
+    }
+    all
+}
+
+pub(super) fn proxy_facts(ctx: Context<'_>, cluster: &Cluster, service: &ServiceName) -> Vec<Fact> {
+    let fact = |(node, proxy): (NodeId, &ProxyStatus)| Fact::Proxy {
+        node: ctx.name_of(node),
+        listen: proxy.listen.clone(),
+        confirmed: proxy.confirmed,
+    };
+    proxies(ctx, cluster, service)
+        .into_iter()
+        .take(NAMED_MAX)
+        .map(fact)
+        .collect()
+}
+
+/// The proxies that serve nobody. The service is down for its applications if no proxy to its primary is left.
+pub(super) fn of_proxies(
+    ctx: Context<'_>,
+    cluster: &Cluster,
+    service: &ServiceName,
+) -> Vec<Finding> {
+    let mut all = proxies(ctx, cluster, service);
+    all.sort_by_key(|(_, it)| it.role);
+    let can_write = all
+        .iter()
+        .any(|(_, it)| it.role == InstanceRole::Primary && it.error.is_none());
+    let finding = |(node, proxy): &(NodeId, &ProxyStatus)| {
+        let problem = Problem::ProxyFails {
+            why: proxy.error.clone()?,
+            node: ctx.name_of(*node),
+            listen: proxy.listen.clone(),
+        };
+        let is_outage = proxy.role == InstanceRole::Primary && !can_write;
+        Some(problem.of(service.into(), if is_outage { Critical } else { Warning }))
+    };
+    all.iter().filter_map(finding).take(NAMED_MAX).collect()
+}
+
+/// The faults of agents that belong to no service. A server that is down has a finding of its own.
+pub(super) fn of_agents(ctx: Context<'_>, cluster: &Cluster, answering: &[String]) -> Vec<Finding> {
+    let (mut own, mut of_sessions) = (Vec::new(), Vec::new());
+    for known in cluster.members.iter().filter(|it| it.is_heard(ctx)) {
+        let finding =
+            |it: Problem| it.of(Subject::Node(ctx.state.named(known.member.node)), Warning);
+        for fault in &known.beat.self_tests.faults {
+            let why = fault.why.clone();
+            if fault.kind == FaultKind::Agent {
+                own.push(finding(Problem::AgentFails { why }));
+            } else if let FaultKind::Server(api) = &fault.kind
+                && answering.iter().any(|it| it == api.as_str())
+            {
+                let api = api.clone();
+                of_sessions.push(finding(Problem::NoSession { api, why }));
+            }
+        }
+    }
+    [own, of_sessions]
+        .into_iter()
+        .flat_map(|it| it.into_iter().take(NAMED_MAX))
+        .collect()
 }

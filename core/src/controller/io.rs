@@ -1,6 +1,6 @@
 //! Inputs and outputs of the controller.
 
-use crate::decision::{Activity, Blocker, Fact, Notice};
+use crate::decision::{Activity, Blocker, Fact, Notice, Replica};
 use crate::{
     Command, Epoch, Grant, Heartbeat, Member, Moment, NodeId, NodeRef, Note, Outcome, ServerId,
     ServiceName,
@@ -196,7 +196,18 @@ pub struct ServiceForecast {
     pub successor: Result<NodeId, Blocker>,
     /// Why the leader does not act although something is wrong now.
     pub blocked: Option<Blocker>,
+    /// The state of each replica.
+    pub replicas: Vec<Replica>,
     /// Each replica's lag behind the primary, in units of position.
     /// The leader omits silent replicas, and replicas with another history.
     pub behind: Vec<(crate::NodeName, u64)>,
+}
+
+/// The evaluated state of one service.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ServiceHealth {
+    /// What is wrong.
+    pub findings: Vec<crate::Finding>,
+    /// The state of each replica. Empty if the service's kind has no primary.
+    pub replicas: Vec<Replica>,
 }

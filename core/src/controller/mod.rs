@@ -32,7 +32,7 @@ pub use context::ServerContext;
 pub use copies::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProgress};
 pub use io::{
     ControllerInput, ControllerOutput, Explanation, Forecast, Moved, OperatorRequest,
-    ServiceForecast,
+    ServiceForecast, ServiceHealth,
 };
 
 use crate::copies::ItemName;
@@ -199,17 +199,46 @@ impl Controller {
     /// The health of a service of any kind: whether it serves now, and whether it would survive the next fault.
     /// None when this server does not lead, or when the service does not exist.
     #[must_use]
-    pub fn findings(
+    pub fn health(
         &self,
         now: Moment,
         wall: Timestamp,
         state: &State,
         service: &ServiceName,
-    ) -> Option<Vec<crate::Finding>> {
+    ) -> Option<ServiceHealth> {
         let (ctx, leader) = (self.context(now, wall, state), self.leader.as_ref()?);
-        let mut found = read(leader, ctx, service, ServiceState::findings).unwrap_or_default();
-        found.extend(findings::Heard::of(ctx, &leader.cluster, service)?.findings());
-        Some(found)
+        let mut health =
+            read(leader, ctx, service, ServiceState::health).unwrap_or_else(|| ServiceHealth {
+                findings: findings::of_proxies(ctx, &leader.cluster, service),
+                replicas: Vec::new(),
+            });
+        health
+            .findings
+            .extend(findings::Heard::of(ctx, &leader.cluster, service)?.findings());
+        Some(health)
+    }
+
+    /// What is wrong with the nodes and their agents. `answering` has the API addresses of the servers that are up. None
+    /// when this server does not lead.
+    #[must_use]
+    pub fn node_findings(
+        &self,
+        now: Moment,
+        wall: Timestamp,
+        state: &State,
+        answering: &[String],
+    ) -> Option<Vec<crate::Finding>> {
+        let (ctx, cluster) = (
+            self.context(now, wall, state),
+            &self.leader.as_ref()?.cluster,
+        );
+        let heard = cluster.hearing(ctx);
+        let unheard = heard.iter().flat_map(|it| it.findings(state));
+        Some(
+            unheard
+                .chain(findings::of_agents(ctx, cluster, answering))
+                .collect(),
+        )
     }
 
     /// Forecasts the decision for each service that would lose its primary with a node, or a replica that its writes

@@ -212,6 +212,7 @@ fn is_transition(now: &Instance, member: Member, report: &Report) -> bool {
         || logged.facts.barrier != facts.barrier
         || logged.facts.needs_agent != facts.needs_agent
         || logged.facts.ended != facts.ended
+        || logged.facts.lags != facts.lags
 }
 
 /// Whether a report differs in something that may wait. The test write changes all the time, and only the leader reads it.

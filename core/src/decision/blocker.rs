@@ -246,6 +246,8 @@ pub enum Unusable {
     NoAnswer,
     /// The member was restarted, and may lack writes that it had acknowledged.
     Restarted,
+    /// Only in a forecast: the member does not replicate now.
+    NotLinked,
     /// The member cannot tell its position.
     NoPosition,
     /// The member is in sync, but has no data.

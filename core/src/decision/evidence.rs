@@ -49,6 +49,9 @@ pub enum Evidence {
     #[n(15)] CutOff { #[n(0)] node: NodeName, #[n(1)] lasted: Millis },
     /// An operator has chosen the new primary's data, whatever the policy says about loss.
     #[n(16)] Reseeded,
+    /// Only an instance that must not be primary has every acknowledged write. It takes no writes, and hands over as soon
+    /// as another instance has caught up from it.
+    #[n(17)] Interim,
 }
 
 impl From<Unknown> for Evidence {
@@ -106,6 +109,12 @@ pub enum PassedOver {
     #[n(20)] NoData,
     /// The instance's agent is about to stop.
     #[n(21)] Leaving,
+    /// The store's `replica-priority` is 0.
+    #[n(22)] PriorityZero,
+    /// The instance applies each write only after a delay.
+    #[n(23)] Delayed { #[n(0)] by: Millis },
+    /// The instance's agent cannot vouch for its data.
+    #[n(24)] SuspectData,
 }
 
 impl From<Unknown> for PassedOver {

@@ -73,6 +73,10 @@ pub enum Fact {
     InSync { nodes: Vec<NodeName> },
     /// The members that are not in sync yet.
     Syncing { nodes: Vec<NodeName> },
+    /// The present state of a replica.
+    Replica(super::Replica),
+    /// A proxy, and the age of its latest confirmed request.
+    Proxy { node: NodeName, listen: Note, confirmed: Option<Millis> },
     /// This leader has never heard the agent of an instance.
     NeverHeard { node: NodeName },
     /// An agent's heartbeats leave this service out.

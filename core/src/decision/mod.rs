@@ -7,12 +7,14 @@ mod evidence;
 mod explanation;
 mod plan;
 mod problem;
+mod replica;
 
 pub use blocker::{Blocker, BlockerKind, Excluded, Missing, ProofGap, Unusable};
 pub use evidence::{Evidence, PassedOver};
 pub use explanation::{Activity, Fact, LeaseLimit, Pledge, SwitchoverStep};
 pub use plan::{Obstacle, PlanBlocker, PlanStep};
 pub use problem::NodeProblem;
+pub use replica::{Lag, Replica, ReplicaState};
 
 use crate::{Cause, NodeName, ServiceName, copies::ItemName};
 

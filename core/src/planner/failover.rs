@@ -23,6 +23,8 @@ pub(crate) struct Candidate {
     pub(crate) zone: Option<Zone>,
     pub(crate) preference: u32,
     pub(crate) load: u32,
+    /// Whether it is further behind than the policy `max_lag` allows.
+    pub(crate) lags: bool,
     /// The major and the minor version of its store.
     pub(crate) release: (u32, u32),
     /// Its position, by its survey answer or its latest heartbeat.
@@ -38,10 +40,10 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// The order among candidates that are equally complete: preference, then the oldest release, then load. An older
-    /// store often cannot follow a newer one.
-    pub(crate) fn rank(&self) -> (Reverse<u32>, (u32, u32), u32) {
-        (Reverse(self.preference), self.release, self.load)
+    /// The order among candidates that are equally complete: one that keeps up, then preference, the oldest release and
+    /// load. One that lags would first have to apply its backlog, and an older store often cannot follow a newer one.
+    pub(crate) fn rank(&self) -> (bool, Reverse<u32>, (u32, u32), u32) {
+        (self.lags, Reverse(self.preference), self.release, self.load)
     }
 }
 

@@ -1,6 +1,6 @@
 //! What an instance should be.
 
-use crate::{Endpoint, Epoch, Millis, NodeId};
+use crate::{Endpoint, Epoch, Millis, NodeId, ReplicaKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -20,6 +20,8 @@ pub enum Goal {
         epoch: Epoch,
         /// Where the primary is reached.
         primary: Endpoint,
+        /// Whether it acknowledges writes.
+        kind: ReplicaKind,
     },
     /// It takes no writes, receives nothing, and keeps its data.
     Idle,

@@ -22,6 +22,8 @@ pub enum Proven {
         epoch: Epoch,
         /// Where the primary is reached.
         primary: Endpoint,
+        /// Whether it acknowledges writes.
+        kind: crate::ReplicaKind,
     },
     /// The instance receives nothing.
     Idle,
@@ -97,9 +99,22 @@ impl Proven {
         }
     }
 
-    /// Whether the instance follows this primary.
-    pub(crate) fn follows(&self, wanted_epoch: Epoch, wanted: &Endpoint) -> bool {
-        matches!(self, Self::Replica { epoch, primary } if *epoch == wanted_epoch && primary == wanted)
+    /// Whether the instance is the replica that this goal asks for.
+    pub(crate) fn follows(&self, goal: &super::Goal) -> bool {
+        let Self::Replica {
+            epoch,
+            primary,
+            kind,
+        } = self.clone()
+        else {
+            return false;
+        };
+        *goal
+            == super::Goal::Replica {
+                epoch,
+                primary,
+                kind,
+            }
     }
 
     /// Gives up the proof of the role. An unmanaged instance stays unmanaged, so that its replication is left alone.

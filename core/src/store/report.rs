@@ -163,8 +163,16 @@ impl Reporter {
             } => report.seen.position = position,
             StoreRequest::Reach { goal, aspect } => match goal {
                 Goal::Primary(goal) => self.prove_primary(goal, aspect, began, position),
-                Goal::Replica { epoch, primary } => {
-                    report.proven = Proven::Replica { epoch, primary };
+                Goal::Replica {
+                    epoch,
+                    primary,
+                    kind,
+                } => {
+                    report.proven = Proven::Replica {
+                        epoch,
+                        primary,
+                        kind,
+                    };
                     report.is_partly_fenced = false;
                     report.seen.role = Observed::Following { linked: false };
                 }
@@ -231,7 +239,7 @@ impl Reporter {
                 }
                 // The other parts of a primary are in doubt from the beginning of the request.
                 (Goal::Primary(_), _) => {}
-                (Goal::Replica { epoch, primary }, proven) if proven.follows(*epoch, primary) => {}
+                (Goal::Replica { .. }, proven) if proven.follows(goal) => {}
                 (Goal::Replica { .. } | Goal::Idle, proven) => *proven = Proven::Unknown,
             },
         }

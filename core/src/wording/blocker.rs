@@ -78,7 +78,9 @@ impl Blocker {
     pub fn why(&self) -> String {
         match self {
             Self::Unknown { reason, .. } => reason.to_string(),
-            Self::Serving => "The primary takes writes, and nothing needs to be done.".to_owned(),
+            Self::Serving => {
+                "The primary takes writes, and Tenure has no reason to replace it.".to_owned()
+            }
             Self::Unguarded { blocker } => unguarded("The primary", blocker),
             Self::WritesFail { node, why } => format!(
                 "{node} is still the primary, but its agent's test writes fail.{}",
@@ -302,7 +304,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
         }
         Blocker::WritesUnknown { node, .. } => format!("Check the agent's log on {node}."),
         Blocker::LoginsDiffer { .. } => {
-            "Give both the same users, passwords and protected-mode.".to_owned()
+            "Give both the same ACL users, passwords and protected-mode.".to_owned()
         }
         Blocker::LessMemory { .. } => "Give both the same maxmemory.".to_owned(),
         Blocker::TooFewLeft { .. } => "Bring a replica back, or add one.".to_owned(),
@@ -311,7 +313,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
         }
         Blocker::SetBack { .. } => {
             "The leader recovers by itself once a second agent says the same. If none does, \
-             stop all of Tenure's servers, and run `tenure restore` on one of them."
+             stop all of Tenure's servers, and run `tenure restore` on the one with the latest state."
                 .to_owned()
         }
         Blocker::Superseded { .. } => "Stop the old servers that gave this answer, and use the restored ones.".to_owned(),
@@ -335,7 +337,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
                 .to_owned()
         }
         Blocker::NotReported { node, .. } => {
-            format!("Check that the agent on {node} runs, and has this service in agent.toml.")
+            format!("Check that the agent on {node} runs, has this service in agent.toml, and shows no error in `tenure status`.")
         }
         Blocker::ServersSilent { .. } | Blocker::NoQuorum => {
             "Run `tenure raft status`, and check the network between the servers.".to_owned()
@@ -355,9 +357,9 @@ fn advice(blocker: &Blocker) -> Option<String> {
              {service} --fenced`."
         ),
         Blocker::NotProven { service, gap, .. } => after_gap(service, gap),
-        Blocker::MayHaveMore { service, best, .. } => format!(
-            "The wait ends by itself. To go on at once and give up that data, run `tenure failover {service} --to \
-             {best} --accept-loss`."
+        Blocker::MayHaveMore { awaited, .. } => format!(
+            "Bring {} back if you can. The wait ends by itself.",
+            listed(awaited)
         ),
         Blocker::NoCandidate { excluded } if excluded.is_empty() => {
             "Add a replica, and bring the primary back if it is down.".to_owned()
@@ -368,20 +370,20 @@ fn advice(blocker: &Blocker) -> Option<String> {
         }
         Blocker::NoSuchNode { .. } => "`tenure node list` shows all nodes.".to_owned(),
         Blocker::NoInstance { node, .. } => {
-            format!("Check that the agent on {node} runs, and has this service in agent.toml.")
+            format!("Check that the agent on {node} runs, has this service in agent.toml, and shows no error in `tenure status`.")
         }
         Blocker::Unfit { .. } | Blocker::FirstIsUnhealthy { .. } => {
             "Fix that, or name another node.".to_owned()
         }
         Blocker::NotRunning { .. } => "Start both, and try again.".to_owned(),
         Blocker::FirstIsEmpty { other, .. } => {
-            format!("Start on {other} instead, or add --accept-loss to discard its data.")
+            format!("Start on {other} instead. Only if you do not need its data, add --accept-loss.")
         }
         Blocker::FirstHasEpochs { .. } => {
             "If no other cluster manages them, drop the schema `tenure` on the primary only, and let the replicas catch up.".to_owned()
         }
         Blocker::FirstFollows { .. } => {
-            "Start on its primary instead, or add --accept-loss to give those writes up.".to_owned()
+            "Start on its primary instead. Only if that is gone for good, add --accept-loss.".to_owned()
         }
         Blocker::FirstHasNonMembers { heard, .. } => format!(
             "Start an agent for each replica, or set replicas={heard} for the service to let the rest go."
@@ -457,6 +459,15 @@ fn after_gap(service: &ServiceName, gap: &ProofGap) -> String {
                 gone for good, follow the runbook."
             .to_owned();
     }
+    if let ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing } = gap
+        && let Some(it) = missing.iter().find(|it| it.why == Unusable::NoPosition)
+    {
+        return format!(
+            "Check the database and its agent on {}, because its position may complete the proof. If it cannot be \
+             repaired, follow the runbook.",
+            it.node
+        );
+    }
     let first = if code == RunbookCode::CopiesRestarted {
         "Make sure that all instances are running."
     } else if matches!(gap, ProofGap::NoWriteAcks | ProofGap::OnlyPrimaryInSync) {
@@ -499,7 +510,7 @@ impl Display for ProofGap {
         match self {
             Self::NotComparable { node, best } => write!(
                 f,
-                "{node} and {best} have different replication histories, so each may have writes that the other lacks."
+                "{node} and {best} have histories that differ or cannot be compared, so each may have writes that the other lacks."
             ),
             Self::NoWriteAcks => write!(
                 f,
@@ -531,7 +542,12 @@ impl Display for ProofGap {
 
 /// A forecast treats a replica without a link as if it had restarted, so it must not claim a restart.
 fn foreseen(gap: &ProofGap) -> String {
-    let is_absent = |it: &Missing| matches!(it.why, Unusable::NoAnswer | Unusable::Restarted);
+    let is_absent = |it: &Missing| {
+        matches!(
+            it.why,
+            Unusable::NoAnswer | Unusable::Restarted | Unusable::NotLinked
+        )
+    };
     if let ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing } = gap
         && !missing.is_empty()
         && missing.iter().all(is_absent)
@@ -567,10 +583,11 @@ fn unusable(missing: &[Missing]) -> String {
                 "cannot report its replication position",
                 "cannot report their replication positions",
             ),
+            Unusable::NotLinked => ("does not replicate", "do not replicate"),
             Unusable::NoData => ("has lost its data", "have lost their data"),
             Unusable::OtherHistory => (
-                "has data that did not come from the old primary",
-                "have data that did not come from the old primary",
+                "has data that cannot be compared with the old primary's",
+                "have data that cannot be compared with the old primary's",
             ),
             Unusable::TooMany => (
                 "is beyond the number of replicas that a receipt can list",

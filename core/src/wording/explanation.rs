@@ -1,7 +1,9 @@
 //! The sentences of `explain`, of `what-if`, and of the leader's log.
 
 use super::{agreeing, aside, counted, join, listed};
-use crate::decision::{Activity, Fact, LeaseLimit, Notice, Pledge, SwitchoverStep};
+use crate::decision::{
+    Activity, Fact, Lag, LeaseLimit, Notice, Pledge, Replica, ReplicaState, SwitchoverStep,
+};
 use crate::{Cause, Health, Millis, Presence, PrimaryState};
 use std::fmt::{self, Display, Formatter};
 
@@ -92,6 +94,21 @@ impl Display for Fact {
                 listed(nodes),
                 agreeing(nodes.len(), "is", "are")
             ),
+            Self::Replica(replica) => replica.fmt(f),
+            Self::Proxy {
+                node,
+                listen,
+                confirmed,
+            } => match confirmed {
+                Some(age) => write!(
+                    f,
+                    "the proxy at {listen} on {node} passed its test {age} ago"
+                ),
+                None => write!(
+                    f,
+                    "the proxy at {listen} on {node} has not passed its test yet"
+                ),
+            },
             Self::NeverHeard { node } => write!(f, "{node} has sent no heartbeat to this leader"),
             Self::NotReported { node, silent } => write!(
                 f,
@@ -154,6 +171,36 @@ impl Display for Fact {
                 "{node} has a lease of {lease} for all its services, because the policy of {service} asks for it (lease)"
             ),
         }
+    }
+}
+
+impl Display for Replica {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Self { node, state, lag } = self;
+        let state = match state {
+            ReplicaState::InSync => "is in sync",
+            ReplicaState::Syncing => "is catching up",
+            ReplicaState::Behind => "has fallen behind",
+            ReplicaState::Reader => "follows without acknowledging writes",
+            ReplicaState::Unlinked => "does not replicate",
+            ReplicaState::Unknown => "is in an unknown state",
+        };
+        write!(f, "{node} {state}")?;
+        if *lag == Lag::default() {
+            return Ok(());
+        }
+        write!(f, " ({lag})")
+    }
+}
+
+impl Display for Lag {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let [received, applied] = [self.received, self.applied].map(|lag| match lag {
+            None => "unknown".to_owned(),
+            Some(Millis(..1_000)) => "under 1 s".to_owned(),
+            Some(lag) => lag.to_string(),
+        });
+        write!(f, "receive lag {received}, apply lag {applied}")
     }
 }
 

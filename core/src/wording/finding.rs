@@ -40,6 +40,11 @@ impl Display for Finding {
                  Check the agent on {node}.",
                 quoted(why)
             ),
+            Problem::ServingUnknown { node, why } => write!(
+                f,
+                "{name} has its lease on {node}, but it is unknown whether it serves.{} Check the program on {node}.",
+                quoted(why)
+            ),
             Problem::Unwatched { node } => write!(
                 f,
                 "It is unknown whether {name} takes writes, and it cannot fail over, because no agent watches its \
@@ -66,6 +71,86 @@ impl Display for Finding {
                 "A failover of {name} would be slow, because the replica {node} is {lag} behind in applying writes \
                  and would have to catch up first. Check the load on {node}."
             ),
+            Problem::ReplicaLags { node, lag, limit } => write!(
+                f,
+                "The replica {node} of {name} gets no reads, because it has fallen more than {limit} (max_lag) behind its \
+                 primary ({lag}). Check its replication link, its load and its disk."
+            ),
+            Problem::NotCounted { node, why } => write!(
+                f,
+                "{node} {why}, so it does not count as a replica of {name}. Undo that setting, or add another replica."
+            ),
+            Problem::MayStrandWrites { node, why } => write!(
+                f,
+                "{node} {why}, but it acknowledges the writes of {name}. A failover is blocked if only {node} has the \
+                 latest ones. To let it take over as a last resort, run `tenure service instance set {name} {node} \
+                 preference=1`."
+            ),
+            Problem::InterimPrimary { node } => write!(
+                f,
+                "{name} takes no writes until another instance has caught up from {node}, which has the latest data but \
+                 must not be primary. If this lasts, run `tenure explain {name}`, and bring a replica back."
+            ),
+            Problem::InstanceUnreachable { node, other, why } => write!(
+                f,
+                "{name} on {node} would be unable to replicate from {other}, because its agent cannot log in there.{} \
+                 Check the firewall, and that both instances accept the same login.",
+                quoted(why)
+            ),
+            Problem::InstancesDiffer { node, other, why } => write!(
+                f,
+                "{name} on {node} does not match the instance on {other}, which would show after a failover: {why}."
+            ),
+            Problem::PledgesFail {
+                primary,
+                node,
+                address,
+                why,
+            } => write!(
+                f,
+                "{name} would stop taking writes if Tenure's servers were unreachable, because {primary} gets no \
+                 pledges from {node}.{} Let {primary} connect to {address}.",
+                quoted(why)
+            ),
+            Problem::NoPledges { node } => write!(
+                f,
+                "{name} would stop taking writes if Tenure's servers were unreachable, because the agent on {node} does \
+                 not listen for pledges. Set pledge.listen in its agent.toml, and restart it."
+            ),
+            Problem::ProxyFails { node, listen, why } => write!(
+                f,
+                "The proxy for {name} at {listen} on {node} cannot serve clients.{} Fix that on {node}, or on its way \
+                 to the instance.",
+                quoted(why)
+            ),
+            Problem::ProxyMissesReplica {
+                node,
+                replica,
+                address,
+            } => write!(
+                f,
+                "The proxy for {name} on {node} would serve nobody after a failover to {replica}. Let {node} connect to \
+                 {address}."
+            ),
+            Problem::AgentFails { why } => {
+                write!(f, "The agent on {name} reports an error: {why}.")
+            }
+            Problem::NoSession { api, why } => write!(
+                f,
+                "The agent on {name} cannot reach Tenure's server at {api}, although that server is up.{} Check the \
+                 network between the two, and stop no other server until then.",
+                quoted(why)
+            ),
+            Problem::DiskFails(why) => write!(
+                f,
+                "The disk of {name} fails Tenure's test write ({why}), so this server does not count towards the quorum. \
+                 Repair the disk, and stop no other server until then."
+            ),
+            Problem::NotDurable { durable, committed } => write!(
+                f,
+                "Tenure's {subject} has only {durable} of {committed} log entries on its disk, so it does not count \
+                 towards the quorum. Check its disk, and stop no other server until then."
+            ),
             Problem::InstanceUnhealthy { node, health, why } => write!(
                 f,
                 "{name} on {node} is {}.{} Check {name} and its agent's log on {node}.",
@@ -79,7 +164,7 @@ impl Display for Finding {
             Problem::InstanceWarns { node, warning } => {
                 write!(
                     f,
-                    "The agent on {node} warns about {name}: {}. Fix that on {node} before it affects a failover.",
+                    "The agent on {node} warns about {name}: {}. Fix that on {node}.",
                     warning.trim_end_matches('.')
                 )
             }
@@ -113,9 +198,16 @@ impl Display for Finding {
                  then run `tenure service ack {service}`.",
                 quoted(tail)
             ),
+            Problem::NotCompared { node, tail } => write!(
+                f,
+                "It is unknown whether {name} lost writes in a failover, because the data of the old primary {node} \
+                 could not be compared with the new primary's.{} Decide whether you need that data, then run `tenure \
+                 service ack {name}`.",
+                quoted(tail)
+            ),
             Problem::DataReplaced { node, tail } => write!(
                 f,
-                "{name} on {node} had data that the primary does not have, and its agent has replaced it with a copy \
+                "{name} on {node} had data that the primary may not have, and its agent has replaced it with a copy \
                  of the primary.{} Decide whether you need that data, then restart the agent on {node} to clear this \
                  warning.",
                 quoted(tail)
@@ -249,7 +341,8 @@ impl Display for Finding {
             Problem::NotJoined(raft) => write!(
                 f,
                 "Tenure's {subject} was added with the address {raft}, but has never joined. Start it, or remove it \
-                 with `tenure raft remove`."
+                 with `tenure raft remove {}`.",
+                name.trim_start_matches("server ")
             ),
             Problem::DirectoryLost(why) => write!(
                 f,
@@ -370,12 +463,12 @@ fn of_access(f: &mut Formatter<'_>, who: &Subject, problem: &AccessProblem) -> f
         AccessProblem::ReplacedKeyUsed { from } => write!(
             f,
             "Somebody at {from} used an old key of {who}, so its credentials file was copied or stolen. If you do not know the copy, revoke \
-                 those credentials with `tenure access revoke`, and follow the runbook."
+                 those credentials with `tenure access revoke {who}`, and follow the runbook."
         ),
         AccessProblem::SeveralPlaces(places) => write!(
             f,
             "The credentials of {who} are in use at {} at the same time, so they may have been copied or stolen. \
-             Check those machines, and run `tenure access revoke` if one is not yours.",
+             Check those machines, and run `tenure access revoke {who}` if one is not yours.",
             listed(places)
         ),
         AccessProblem::ClockApart(by) => write!(

@@ -28,6 +28,7 @@ mod policy;
 mod receipt;
 mod reject;
 
+mod stopping;
 mod store;
 mod subject;
 

@@ -7,12 +7,15 @@ use crate::{
 };
 use std::fmt::{self, Display, Formatter};
 
+const INTERIM: &str = "the new primary takes no writes, and only passes its data on to an instance that may be primary";
+
 impl Display for Evidence {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::NoPrimaryYet => write!(f, "the service had no primary yet"),
             Self::OperatorAsked => write!(f, "an operator asked for it"),
+            Self::Interim => f.write_str(INTERIM),
             Self::Reseeded => write!(
                 f,
                 "an operator chose the new primary's data, and gave up all others"
@@ -114,7 +117,8 @@ impl Receipt {
         Some(match (&self.returned, within) {
             (Some(returned), _) if returned.has_extra_writes() => {
                 format!(
-                    "The old primary came back with writes that the new one does not have{}.",
+                    "The old primary {}{}.",
+                    returned.rejoin,
                     aside(&returned.tail)
                 )
             }
@@ -153,6 +157,9 @@ impl Display for PassedOver {
                 write!(f, "is {}", super::stage(*lifecycle))
             }
             Self::PinnedDown { reason } => write!(f, "is pinned down (\"{reason}\")"),
+            Self::PriorityZero => write!(f, "has replica-priority 0, which means never"),
+            Self::Delayed { by } => write!(f, "is a delayed replica ({by})"),
+            Self::SuspectData => write!(f, "has data that its agent cannot vouch for"),
             Self::PreferenceZero => write!(f, "has preference 0, which means never"),
             Self::Paused { reason } => write!(f, "is paused (\"{reason}\")"),
             Self::Silent => write!(f, "sends no heartbeats"),
@@ -163,14 +170,20 @@ impl Display for PassedOver {
             Self::NotInSync => write!(f, "is not in sync yet"),
             Self::NotLinked => write!(f, "is not replicating from the primary"),
             Self::NoAnswer => write!(f, "did not report its replication position"),
-            Self::Restarted => write!(f, "has restarted and has not caught up since"),
+            Self::Restarted => write!(
+                f,
+                "is not known to have kept its writes, as after a restart"
+            ),
             Self::NotNamed => write!(f, "is not the node that the operator named"),
             Self::Behind { by } => write!(f, "is behind by {by} in its replication position"),
             Self::AheadButNotNamed { by } => {
                 write!(f, "is ahead by {by}, but the operator named another node")
             }
             Self::LessPreferred => write!(f, "has the same data, but ranks lower"),
-            Self::OtherHistory => write!(f, "has a different replication history"),
+            Self::OtherHistory => write!(
+                f,
+                "has a replication history that differs or cannot be compared"
+            ),
             Self::NoPosition => write!(f, "cannot report its replication position"),
             Self::NoData => write!(f, "has no data"),
             Self::Leaving => write!(f, "is shutting down"),
@@ -191,6 +204,7 @@ impl Cause {
             Self::OneWayPartition => "the primary's agent no longer received the leader's messages",
             Self::CutOff => "the primary was cut off from its replicas",
             Self::Switchover => "an operator asked for a switchover",
+            Self::CaughtUp => "a replica has caught up from the interim primary",
             Self::Drain => "the primary's node is being drained or stopped",
             Self::Operator => "an operator asked for a failover",
         }
@@ -208,6 +222,7 @@ impl Display for Cause {
             Self::OneWayPartition => "one-way partition",
             Self::CutOff => "cut off from replicas",
             Self::Switchover => "switchover",
+            Self::CaughtUp => "caught up",
             Self::Drain => "drain",
             Self::Operator => "manual failover",
         })
@@ -275,6 +290,9 @@ impl Display for Rejoin {
             Self::Identical => "came back with the same data as the new primary",
             Self::Behind => "came back with no extra writes",
             Self::Ahead => "came back with writes that the new primary does not have",
+            Self::NotCompared => {
+                "came back with data that could not be compared with the new primary's"
+            }
             Self::Diverged => "came back with data that has diverged from the new primary's",
         })
     }

@@ -13,7 +13,7 @@ use crate::{ParseError, v1};
 use std::collections::BTreeMap;
 use tenure_core::{
     DesiredRole, Directive, Epoch, Grant, HighWaterMark, Incarnation, Member, Millis, NodeId,
-    PledgeRequest, Pledger, Revision, Timestamp,
+    PledgeRequest, Pledger, ReplicaKind, Revision, Timestamp,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
 
@@ -81,6 +81,7 @@ impl TryFrom<v1::Directive> for Directive {
             quiesce: wire.quiesce_ms.map(Millis),
             survey: wire.survey,
             probe: wire.probe,
+            lags: wire.lags,
             successor: field::optional_endpoint("successor", &wire.successor)?,
             rebuild: wire.rebuild,
             orders: orders(wire.orders)?,
@@ -99,6 +100,7 @@ impl From<&Directive> for v1::Directive {
             quiesce_ms: directive.quiesce.map(|quiesce| quiesce.0),
             survey: directive.survey,
             probe: directive.probe,
+            lags: directive.lags,
             successor: field::optional_endpoint_to_wire(directive.successor.as_ref()),
             rebuild: directive.rebuild,
             orders: directive.orders.iter().map(Into::into).collect(),
@@ -158,6 +160,10 @@ fn replica(wire: &v1::directive::Replica) -> Result<DesiredRole, ParseError> {
     Ok(DesiredRole::Replica {
         primary: node_id("primary", wire.primary)?,
         endpoint: field::endpoint("endpoint", &wire.endpoint)?,
+        kind: match wire.is_reader {
+            true => ReplicaKind::Reader,
+            false => ReplicaKind::Member,
+        },
     })
 }
 
@@ -175,7 +181,12 @@ fn wanted_to_wire(wanted: &DesiredRole) -> v1::directive::Wanted {
             members: members.iter().map(pledger_to_wire).collect(),
             detached: nodes_to_wire(detached),
         }),
-        DesiredRole::Replica { primary, endpoint } => Kind::Replica(Replica {
+        DesiredRole::Replica {
+            primary,
+            endpoint,
+            kind,
+        } => Kind::Replica(Replica {
+            is_reader: *kind == ReplicaKind::Reader,
             primary: primary.0,
             endpoint: endpoint.as_str().to_owned(),
         }),

@@ -5,7 +5,7 @@ use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
     Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState, RebuildAnswer,
-    Rejoin, Returned, Revision, Surveyed, Timestamp, Writes,
+    Rejoin, Returned, Revision, SelfTests, Surveyed, Timestamp, Writes,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
 
@@ -28,6 +28,10 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
             agent: field::optional_endpoint("agent", &wire.agent)?,
             leaving: wire.leaving,
             statuses,
+            self_tests: SelfTests {
+                faults: field::messages("faults", wire.faults, SelfTests::LISTED_MAX)?,
+                proxies: field::messages("proxies", wire.proxies, SelfTests::LISTED_MAX)?,
+            },
         })
     }
 }
@@ -35,6 +39,7 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
 impl From<&Heartbeat> for v1::Heartbeat {
     fn from(beat: &Heartbeat) -> Self {
         let (heard_term, heard_number) = beat.heard;
+        let SelfTests { faults, proxies } = &beat.self_tests;
         Self {
             session: beat.session,
             sequence: beat.sequence,
@@ -45,6 +50,17 @@ impl From<&Heartbeat> for v1::Heartbeat {
             furthest_term: beat.high_water_mark.term,
             furthest_revision: beat.high_water_mark.revision.0,
             leaving: beat.leaving,
+            // A server refuses a heartbeat with more, and the node would lose its leases.
+            faults: faults
+                .iter()
+                .take(SelfTests::LISTED_MAX)
+                .map(Into::into)
+                .collect(),
+            proxies: proxies
+                .iter()
+                .take(SelfTests::LISTED_MAX)
+                .map(Into::into)
+                .collect(),
             statuses: beat.statuses.iter().map(Into::into).collect(),
         }
     }
@@ -202,6 +218,7 @@ fn rejoin(field: &str, number: i32) -> Result<Rejoin, ParseError> {
         v1::Rejoin::Behind => Ok(Rejoin::Behind),
         v1::Rejoin::Ahead => Ok(Rejoin::Ahead),
         v1::Rejoin::Diverged => Ok(Rejoin::Diverged),
+        v1::Rejoin::NotCompared => Ok(Rejoin::NotCompared),
     }
 }
 
@@ -212,6 +229,7 @@ impl From<Rejoin> for v1::Rejoin {
             Rejoin::Behind => Self::Behind,
             Rejoin::Ahead => Self::Ahead,
             Rejoin::Diverged => Self::Diverged,
+            Rejoin::NotCompared => Self::NotCompared,
         }
     }
 }

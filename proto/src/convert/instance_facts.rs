@@ -6,8 +6,8 @@ use crate::{
     v1::{self, instance_facts as wire},
 };
 use tenure_core::{
-    AgentFacts, BarrierKind, Epoch, InstanceFacts, MemoryLimit, Millis, Note, TestWrite, Unfit,
-    Unmanaged,
+    AckControl, AgentFacts, BarrierKind, Epoch, InstanceFacts, MemoryLimit, Millis, Note, OptOut,
+    TestWrite, Unfit, Unmanaged,
 };
 
 fn note(name: &str, text: Option<String>) -> Result<Option<Note>, ParseError> {
@@ -56,6 +56,16 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             resigned: facts.resigned,
             from_agent: facts.from_agent,
             has_caught_up: facts.has_caught_up,
+            opt_out: facts.opt_out.map(|it| match it {
+                wire::OptOut::PriorityZero(_) => OptOut::PriorityZero,
+                wire::OptOut::DelayMs(delay) => OptOut::Delayed(Millis(delay)),
+            }),
+            ack_control: match field::known("ack_control", facts.ack_control)? {
+                wire::AckControl::Unspecified => None,
+                wire::AckControl::PerReplica => Some(AckControl::PerReplica),
+                wire::AckControl::RefusesWrites => Some(AckControl::RefusesWrites),
+            },
+            lags: facts.lags,
             agent: field::optional("agent", facts.agent)?,
         })
     }
@@ -115,6 +125,16 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             resigned: facts.resigned,
             from_agent: facts.from_agent,
             has_caught_up: facts.has_caught_up,
+            opt_out: facts.opt_out.map(|it| match it {
+                OptOut::PriorityZero => wire::OptOut::PriorityZero(true),
+                OptOut::Delayed(delay) => wire::OptOut::DelayMs(delay.0),
+            }),
+            ack_control: i32::from(match facts.ack_control {
+                None => wire::AckControl::Unspecified,
+                Some(AckControl::PerReplica) => wire::AckControl::PerReplica,
+                Some(AckControl::RefusesWrites) => wire::AckControl::RefusesWrites,
+            }),
+            lags: facts.lags,
             agent: facts.agent.as_ref().map(|it| wire::Agent {
                 version: it.version.to_string(),
                 feature_level: it.feature_level,

@@ -20,6 +20,7 @@ mod position;
 mod reason;
 mod receipt;
 mod record;
+mod self_tests;
 mod service;
 mod status;
 mod topology;

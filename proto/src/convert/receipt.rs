@@ -37,6 +37,7 @@ fn cause(field: &str, number: i32) -> Result<Cause, ParseError> {
         v1::Cause::OneWayPartition => Cause::OneWayPartition,
         v1::Cause::Switchover => Cause::Switchover,
         v1::Cause::Drain => Cause::Drain,
+        v1::Cause::CaughtUp => Cause::CaughtUp,
         v1::Cause::Operator => Cause::Operator,
         v1::Cause::CutOff => Cause::CutOff,
     })
@@ -53,6 +54,7 @@ impl From<Cause> for v1::Cause {
             Cause::OneWayPartition => Self::OneWayPartition,
             Cause::Switchover => Self::Switchover,
             Cause::Drain => Self::Drain,
+            Cause::CaughtUp => Self::CaughtUp,
             Cause::Operator => Self::Operator,
             Cause::CutOff => Self::CutOff,
         }

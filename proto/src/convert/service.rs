@@ -60,6 +60,7 @@ impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
             needs_quorum: wire.needs_quorum,
             lease_ms: Millis(wire.lease_ms),
             stuck_after_ms: Millis(wire.stuck_after_ms),
+            max_lag_ms: Millis(wire.max_lag_ms),
         })
     }
 }
@@ -111,6 +112,7 @@ impl From<&PrimaryPolicy> for v1::PrimaryPolicy {
             needs_quorum: policy.needs_quorum,
             lease_ms: policy.lease_ms.0,
             stuck_after_ms: policy.stuck_after_ms.0,
+            max_lag_ms: policy.max_lag_ms.0,
         }
     }
 }

@@ -73,6 +73,9 @@ pub struct PrimaryPolicy {
     /// How long the primary may take no write before it counts as stuck. 0 means the cluster's setting.
     #[prost(uint64, tag = "10")]
     pub stuck_after_ms: u64,
+    /// The replication lag at which a replica gets no more reads. 0 means 5 s.
+    #[prost(uint64, tag = "11")]
+    pub max_lag_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeersPolicy {
@@ -212,6 +215,14 @@ pub struct InstanceFacts {
     /// The driver has seen this restarted replica reach a position that its primary had after the restart.
     #[prost(bool, tag = "19")]
     pub has_caught_up: bool,
+    #[prost(enumeration = "instance_facts::AckControl", tag = "22")]
+    pub ack_control: i32,
+    /// The replica's data are older than the policy max_lag allows.
+    #[prost(bool, tag = "23")]
+    pub lags: bool,
+    /// The setting behind never_primary. Absent if the instance's data are the reason.
+    #[prost(oneof = "instance_facts::OptOut", tags = "20, 21")]
+    pub opt_out: ::core::option::Option<instance_facts::OptOut>,
 }
 /// Nested message and enum types in `InstanceFacts`.
 pub mod instance_facts {
@@ -293,6 +304,57 @@ pub mod instance_facts {
                 _ => None,
             }
         }
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum AckControl {
+        Unspecified = 0,
+        /// A replica can follow without acknowledging.
+        PerReplica = 1,
+        /// Every replica acknowledges, and a primary with too few of them refuses each write.
+        RefusesWrites = 2,
+    }
+    impl AckControl {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "ACK_CONTROL_UNSPECIFIED",
+                Self::PerReplica => "ACK_CONTROL_PER_REPLICA",
+                Self::RefusesWrites => "ACK_CONTROL_REFUSES_WRITES",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "ACK_CONTROL_UNSPECIFIED" => Some(Self::Unspecified),
+                "ACK_CONTROL_PER_REPLICA" => Some(Self::PerReplica),
+                "ACK_CONTROL_REFUSES_WRITES" => Some(Self::RefusesWrites),
+                _ => None,
+            }
+        }
+    }
+    /// The setting behind never_primary. Absent if the instance's data are the reason.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum OptOut {
+        /// replica-priority is 0.
+        #[prost(bool, tag = "20")]
+        PriorityZero(bool),
+        /// The replica applies each write only after this delay.
+        #[prost(uint64, tag = "21")]
+        DelayMs(u64),
     }
 }
 /// The report of an instance about itself.
@@ -1119,6 +1181,7 @@ pub enum Cause {
     Drain = 8,
     Operator = 9,
     CutOff = 10,
+    CaughtUp = 11,
 }
 impl Cause {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1138,6 +1201,7 @@ impl Cause {
             Self::Drain => "CAUSE_DRAIN",
             Self::Operator => "CAUSE_OPERATOR",
             Self::CutOff => "CAUSE_CUT_OFF",
+            Self::CaughtUp => "CAUSE_CAUGHT_UP",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1154,6 +1218,7 @@ impl Cause {
             "CAUSE_DRAIN" => Some(Self::Drain),
             "CAUSE_OPERATOR" => Some(Self::Operator),
             "CAUSE_CUT_OFF" => Some(Self::CutOff),
+            "CAUSE_CAUGHT_UP" => Some(Self::CaughtUp),
             _ => None,
         }
     }
@@ -1166,6 +1231,7 @@ pub enum Rejoin {
     Behind = 2,
     Ahead = 3,
     Diverged = 4,
+    NotCompared = 5,
 }
 impl Rejoin {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1179,6 +1245,7 @@ impl Rejoin {
             Self::Behind => "REJOIN_BEHIND",
             Self::Ahead => "REJOIN_AHEAD",
             Self::Diverged => "REJOIN_DIVERGED",
+            Self::NotCompared => "REJOIN_NOT_COMPARED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1189,6 +1256,7 @@ impl Rejoin {
             "REJOIN_BEHIND" => Some(Self::Behind),
             "REJOIN_AHEAD" => Some(Self::Ahead),
             "REJOIN_DIVERGED" => Some(Self::Diverged),
+            "REJOIN_NOT_COMPARED" => Some(Self::NotCompared),
             _ => None,
         }
     }
@@ -2961,6 +3029,9 @@ pub struct RaftStatusResponse {
     /// The server's wall clock, in milliseconds since 1970.
     #[prost(uint64, tag = "23")]
     pub clock_ms: u64,
+    /// Why the test writes to the disk of the data directory fail. Empty if they do not.
+    #[prost(string, tag = "24")]
+    pub disk_error: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupRequest {
@@ -4627,6 +4698,70 @@ pub struct Heartbeat {
     pub furthest_term: u64,
     #[prost(uint64, tag = "10")]
     pub furthest_revision: u64,
+    /// What the agent's tests find to fail now; at most 64.
+    #[prost(message, repeated, tag = "11")]
+    pub faults: ::prost::alloc::vec::Vec<Fault>,
+    /// At most 64.
+    #[prost(message, repeated, tag = "12")]
+    pub proxies: ::prost::alloc::vec::Vec<ProxyStatus>,
+}
+/// Something that an agent has tried in vain.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fault {
+    /// The error, in the words of the store or the system.
+    #[prost(string, tag = "1")]
+    pub why: ::prost::alloc::string::String,
+    /// Absent for a fault of the agent itself.
+    #[prost(oneof = "fault::Kind", tags = "2, 3, 4, 5, 6")]
+    pub kind: ::core::option::Option<fault::Kind>,
+}
+/// Nested message and enum types in `Fault`.
+pub mod fault {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct OtherInstance {
+        #[prost(string, tag = "1")]
+        pub service: ::prost::alloc::string::String,
+        #[prost(uint64, tag = "2")]
+        pub node: u64,
+    }
+    /// Absent for a fault of the agent itself.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// Its session with the server at this address.
+        #[prost(string, tag = "2")]
+        Server(::prost::alloc::string::String),
+        /// Its requests for pledges to this node.
+        #[prost(uint64, tag = "3")]
+        Pledges(u64),
+        /// Its own instance of this service.
+        #[prost(string, tag = "4")]
+        Instance(::prost::alloc::string::String),
+        /// It cannot log in at this instance.
+        #[prost(message, tag = "5")]
+        Unreachable(OtherInstance),
+        /// Its own instance does not match this one.
+        #[prost(message, tag = "6")]
+        Mismatch(OtherInstance),
+    }
+}
+/// The result of a proxy's test requests.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProxyStatus {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(enumeration = "Role", tag = "2")]
+    pub role: i32,
+    #[prost(string, tag = "3")]
+    pub listen: ::prost::alloc::string::String,
+    /// The age of its latest confirmed request.
+    #[prost(uint64, optional, tag = "4")]
+    pub confirmed_ms: ::core::option::Option<u64>,
+    /// Why its requests fail.
+    #[prost(string, optional, tag = "5")]
+    pub error: ::core::option::Option<::prost::alloc::string::String>,
+    /// The replicas that it would not reach after a failover.
+    #[prost(string, repeated, tag = "6")]
+    pub unreachable: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrimaryState {
@@ -4845,6 +4980,9 @@ pub struct Directive {
     /// Replace all data by a copy of the primary's. This is the number of the order.
     #[prost(uint64, optional, tag = "14")]
     pub rebuild: ::core::option::Option<u64>,
+    /// The instance is too far behind to get reads.
+    #[prost(bool, tag = "15")]
+    pub lags: bool,
     #[prost(oneof = "directive::Wanted", tags = "3, 4, 5, 6")]
     pub wanted: ::core::option::Option<directive::Wanted>,
 }
@@ -4879,6 +5017,9 @@ pub mod directive {
         pub primary: u64,
         #[prost(string, tag = "2")]
         pub endpoint: ::prost::alloc::string::String,
+        /// The replica must acknowledge no writes.
+        #[prost(bool, tag = "3")]
+        pub is_reader: bool,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Standby {}
@@ -4927,6 +5068,7 @@ pub struct PledgeRequest {
     pub leaseholder: ::core::option::Option<Member>,
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
+    /// 0 only tests the way to the agent, and promises nothing.
     #[prost(uint64, tag = "4")]
     pub lasting_ms: u64,
     /// The node whose agent is asked. If another node now has its address, that node refuses.

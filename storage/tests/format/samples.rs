@@ -54,6 +54,9 @@ pub fn report() -> Report {
             load: Some(40),
             apply_lag: Some(Millis(2_000)),
             never_primary: true,
+            opt_out: Some(tenure_core::OptOut::Delayed(Millis(60_000))),
+            ack_control: Some(tenure_core::AckControl::PerReplica),
+            lags: true,
             unfit: Some(Unfit::Writes),
             memory: Some(MemoryLimit {
                 bytes: 1 << 30,

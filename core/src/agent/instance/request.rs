@@ -62,7 +62,8 @@ pub(in crate::agent) fn goal_of(directive: &Directive) -> Option<Goal> {
                 pause: directive.quiesce,
             }))
         }
-        DesiredRole::Replica { endpoint, .. } => Some(Goal::Replica {
+        DesiredRole::Replica { endpoint, kind, .. } => Some(Goal::Replica {
+            kind: *kind,
             epoch: directive.epoch,
             primary: endpoint.clone(),
         }),
@@ -99,9 +100,9 @@ impl Instance {
             // The repairs of a stopped store see its goal. Nothing can be proven of it before it runs.
             _ if self.report.seen.presence != Presence::Running => return None,
             _ if self.must_harden(now) => return Some(StoreRequest::Fence(FenceKind::Full)),
-            Goal::Replica { epoch, primary } => {
+            Goal::Replica { primary, .. } => {
                 let is_relink_due = self.is_unlinked_for_long(now) && !in_maintenance;
-                if is_relink_due || !self.report.proven.follows(*epoch, primary) {
+                if is_relink_due || !self.report.proven.follows(goal) {
                     Some(Aspect::Role)
                 } else if self.may_answer_survey(directive) {
                     Some(Aspect::Position)

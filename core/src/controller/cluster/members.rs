@@ -6,7 +6,7 @@ use crate::{
     Heartbeat, InstanceStatus, Member, Millis, Moment, NodeId, Presence, PrimaryState, ServerId,
     ServiceName,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// If a heartbeat has at most this many instances, the leader evaluates all their services at once.
 const STEPPED_MAX: usize = 8;
@@ -120,7 +120,11 @@ pub(in crate::controller) enum Taken {
 
 /// What the leader knows about each member, by node.
 #[derive(Debug, Clone, Default)]
-pub(in crate::controller) struct Members(BTreeMap<NodeId, MemberState>);
+pub(in crate::controller) struct Members {
+    by_node: BTreeMap<NodeId, MemberState>,
+    /// The nodes that have reported a proxy to each service. Without this, the health of each service would walk all nodes.
+    proxying: BTreeMap<ServiceName, BTreeSet<NodeId>>,
+}
 
 impl Members {
     /// Records a heartbeat, if it is new.
@@ -137,7 +141,7 @@ impl Members {
         deaf: u64,
         is_silent: bool,
     ) -> Taken {
-        let mut known = self.0.get_mut(&member.node);
+        let mut known = self.by_node.get_mut(&member.node);
         let (mut succeeded, mut before) = (None, None);
         let (mut doubled_at, mut other) = (None, None);
         if let Some(known) = known.as_deref_mut().filter(|known| known.member == member) {
@@ -159,6 +163,12 @@ impl Members {
         // Sorted for the binary search in `status`. With thousands of instances, a linear search for each
         // takes seconds.
         beat.statuses.sort_by(|a, b| a.service.cmp(&b.service));
+        for proxy in &beat.self_tests.proxies {
+            self.proxying
+                .entry(proxy.service.clone())
+                .or_default()
+                .insert(member.node);
+        }
         let hears_at = known.as_ref().map_or(now, |known| known.hears_at);
         let track = |status: &InstanceStatus| {
             let before = known.as_ref().and_then(|it| it.tracked(&status.service));
@@ -194,7 +204,7 @@ impl Members {
             service_lease: Millis(0),
             is_fast: true,
         };
-        self.0.insert(member.node, next);
+        self.by_node.insert(member.node, next);
         Taken::News
     }
 
@@ -241,12 +251,12 @@ impl Members {
     }
 
     pub fn member_mut(&mut self, member: Member) -> Option<&mut MemberState> {
-        let known = self.0.get_mut(&member.node);
+        let known = self.by_node.get_mut(&member.node);
         known.filter(|known| known.member == member)
     }
 
     pub fn get(&self, node: NodeId) -> Option<&MemberState> {
-        self.0.get(&node)
+        self.by_node.get(&node)
     }
 
     /// The member, if the leader knows it in the same incarnation.
@@ -254,13 +264,26 @@ impl Members {
         self.get(member.node).filter(|known| known.member == member)
     }
 
+    /// The nodes that have, or had, a proxy to a service.
+    pub fn proxying(&self, service: &ServiceName) -> impl Iterator<Item = NodeId> + use<'_> {
+        self.proxying.get(service).into_iter().flatten().copied()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &MemberState> {
+        self.by_node.values()
+    }
+
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut MemberState> {
-        self.0.values_mut()
+        self.by_node.values_mut()
     }
 
     /// Forgets members that were removed, and old incarnations of members that joined again.
     pub fn retain(&mut self, ctx: Context<'_>) {
-        self.0.retain(|node, known| {
+        self.proxying.retain(|service, nodes| {
+            nodes.retain(|it| self.by_node.contains_key(it));
+            ctx.state.services().contains_key(service)
+        });
+        self.by_node.retain(|node, known| {
             let now = ctx.state.nodes().get(node);
             now.is_some_and(|now| now.is_present() && now.member() == known.member)
         });

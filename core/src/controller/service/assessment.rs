@@ -133,7 +133,9 @@ fn stuck(
         let moved_at = view.heard(node).and_then(|known| known.moved_at(view.name));
         view.is_linked(node) && moved_at.is_some_and(|at| view.now.since(at) < time_limit)
     };
-    if status.stalled < time_limit || view.others().any(advances) {
+    // A store that refuses all writes still replicates the barriers of its proxies.
+    let is_refusing = status.report.facts.unfit == Some(crate::Unfit::Writes);
+    if status.stalled < time_limit || (!is_refusing && view.others().any(advances)) {
         return None;
     }
     let micros = status.stalled.0.saturating_mul(1_000);

@@ -1,10 +1,10 @@
 //! The candidates for a service's primary, and why an instance may not take over.
 
-use super::{View, observed::Observed};
+use super::{View, observed::Observed, replicas};
 use crate::decision::{Blocker, Excluded, PassedOver};
 use crate::planner::failover::{Candidate, FailoverInput, another_has_more};
 use crate::{
-    Health, Instance, InstanceRole, InstanceStatus, Member, Millis, Moment, NodeId, NodeRecord,
+    AckControl, Health, InstanceRole, InstanceStatus, Member, Millis, Moment, NodeId, NodeRecord,
     PinKind, Position, Presence, Scope, limits::CONSIDERED_MAX,
 };
 
@@ -215,32 +215,60 @@ fn candidate(
         preference: instance.preference,
         release: version.map(|it| release(it.as_str())).unwrap_or_default(),
         load: facts.and_then(|it| it.load).unwrap_or(0),
+        lags: facts.is_some_and(|it| it.lags),
         position: view
             .position(reported.unwrap_or(&Position::Unknown))
             .clone(),
         test_write: facts.and_then(|it| it.test_write),
         answered: reported.is_some() && !pledged,
         data_intact: status.is_some_and(|status| status.data_intact),
-        unfit: forbidden(view, record, instance, initiator).or_else(|| unable(status, pledged)),
+        unfit: forbidden(view, record, initiator)
+            .or_else(|| replicas::opt_out(view, node))
+            .or_else(|| unable(status, pledged)),
     })
 }
 
+/// The same input, in which those may take over that can be [interim primaries](replicas).
+pub(super) fn with_interim<'a>(view: &View<'_>, mut input: FailoverInput<'a>) -> FailoverInput<'a> {
+    // As a primary, an instance with less memory than the successor could evict keys.
+    let memory = |node| {
+        view.facts(node)
+            .and_then(|it| it.memory)
+            .map_or(u64::MAX, |it| it.bytes)
+    };
+    let successors = input.candidates.iter().filter(|it| it.unfit.is_none());
+    let needed = successors
+        .map(|it| memory(it.node))
+        .max()
+        .unwrap_or(u64::MAX);
+    for it in input
+        .candidates
+        .iter_mut()
+        .filter(|it| memory(it.node) >= needed)
+    {
+        let has_opted_out = matches!(
+            it.unfit,
+            Some(PassedOver::PreferenceZero | PassedOver::PriorityZero)
+        );
+        if has_opted_out && replicas::ack_control(view, it.node) == Some(AckControl::RefusesWrites)
+        {
+            it.unfit = unable(view.status(it.node), !it.answered);
+        }
+    }
+    FailoverInput {
+        lossless: true,
+        ..input
+    }
+}
+
 /// Why the replicated state forbids an instance to become primary, whatever its agent says.
-fn forbidden(
-    view: &View<'_>,
-    node: &NodeRecord,
-    instance: &Instance,
-    initiator: Initiator,
-) -> Option<PassedOver> {
+fn forbidden(view: &View<'_>, node: &NodeRecord, initiator: Initiator) -> Option<PassedOver> {
     let lifecycle = node.lifecycle;
     if !lifecycle.accepts_placement() {
         return Some(PassedOver::NodeNotActive { lifecycle });
     }
     if let Some(reason) = view.ctx.pinned(node.id, PinKind::Down).cloned() {
         return Some(PassedOver::PinnedDown { reason });
-    }
-    if instance.preference == 0 {
-        return Some(PassedOver::PreferenceZero);
     }
     let reason = view.ctx.paused(&Scope::Node(node.id))?.clone();
     (initiator == Initiator::Leader).then_some(PassedOver::Paused { reason })
@@ -254,8 +282,8 @@ fn unable(status: Option<&InstanceStatus>, pledged: bool) -> Option<PassedOver> 
     if pledged {
         return Some(PassedOver::Pledged);
     }
-    if status.report.facts.never_primary {
-        return Some(PassedOver::PreferenceZero);
+    if status.report.facts.never_primary && status.report.facts.opt_out.is_none() {
+        return Some(PassedOver::SuspectData);
     }
     let health = status.report.health;
     match status.presence {

@@ -73,7 +73,18 @@ impl Change {
         self.timeline.entry(phase).or_insert(now.since(self.base));
     }
 
-    pub fn propose(&mut self, view: &View<'_>, promotion: Promotion, effects: &mut Effects) {
+    pub fn propose(&mut self, view: &View<'_>, mut promotion: Promotion, effects: &mut Effects) {
+        let is_member =
+            |node: &NodeId| *node == promotion.to.node || !super::replicas::is_reader(view, *node);
+        // A planned change must not stop the writes. Readers that stay for now are dropped once writes can do without them.
+        let members = promotion
+            .in_sync
+            .union(&promotion.syncing)
+            .filter(|it| is_member(it));
+        if self.cause.is_failover() || members.count() > super::serving::acks_needed(view) {
+            promotion.in_sync.retain(is_member);
+            promotion.syncing.retain(is_member);
+        }
         let reason = self.request.as_ref().map(|it| it.reason.clone());
         let command = Command::Promote {
             service: view.name.clone(),

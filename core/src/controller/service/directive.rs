@@ -1,9 +1,9 @@
 //! Directives: what each instance of a service should be. Nothing here changes any state.
 
-use super::{ServiceState, Stage, View, assessment, restraint, serving};
+use super::{ServiceState, Stage, View, assessment, replicas, restraint, serving};
 use crate::{
     Cause, DesiredRole, Directive, Epoch, InstanceRole, InstanceStatus, LossPolicy, Member,
-    MembershipRecord, Millis, NodeId, Pledger, Presence, ServiceName, Writes,
+    MembershipRecord, Millis, NodeId, Pledger, Presence, ReplicaKind, ServiceName, Writes,
     decision::SwitchoverStep,
 };
 use std::collections::BTreeMap;
@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 /// Extra time for which the primary holds its writes back, beyond the switchover's budget. Without it the
 /// primary could resume writes before the leader cancels the switchover.
 const QUIESCE_SPARE: Millis = Millis(500);
+/// More replicas than a service can have, so that an interim primary refuses every write.
+const UNREACHABLE_ACKS: u32 = 1_000;
 
 impl ServiceState {
     pub(super) fn directive(&self, view: &View<'_>, member: Member) -> Directive {
@@ -28,7 +30,8 @@ impl ServiceState {
         if view.assignment.primary == Some(member) {
             self.for_primary(view, member, standby)
         } else {
-            self.for_other(view, member, standby)
+            let lags = self.observed.lags.is_over_limit(view, member.node);
+            self.for_other(view, member, Directive { lags, ..standby })
         }
     }
 
@@ -127,9 +130,16 @@ fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> DesiredRole {
         .filter_map(pledger)
         .collect();
     let detached = detached.filter(|node| members.contains_key(node));
+    let (write_acks, strict) = match replicas::has_interim_primary(view) {
+        true => (UNREACHABLE_ACKS, true),
+        false => (
+            view.policy.write_acks,
+            view.policy.loss == LossPolicy::Never,
+        ),
+    };
     DesiredRole::Primary {
-        write_acks: view.policy.write_acks,
-        strict: view.policy.loss == LossPolicy::Never,
+        write_acks,
+        strict,
         members,
         detached: detached.into_iter().collect(),
     }
@@ -156,8 +166,15 @@ fn as_replica(view: &View<'_>, node: NodeId) -> Option<DesiredRole> {
     if exited && !(linked && view.primary().is_some_and(|known| known.is_new(view.ctx))) {
         return None;
     }
-    let may_follow = counts && (permits || follows);
+    let (kind, may_follow) = match counts {
+        true => (ReplicaKind::Member, permits || follows),
+        false => (
+            ReplicaKind::Reader,
+            replicas::is_reader(view, node) && (follows || view.is_confirmed()),
+        ),
+    };
     may_follow.then(|| DesiredRole::Replica {
+        kind,
         primary: primary.node,
         endpoint: primary.endpoint.clone(),
     })
@@ -186,6 +203,7 @@ impl Directive {
             quiesce: None,
             survey: None,
             probe: false,
+            lags: false,
             successor: None,
             rebuild: None,
             orders: vec![],

@@ -6,10 +6,14 @@ use super::{
     candidates,
     failover::{Failover, choose_automatically},
     observed::Observed,
-    restraint, roll_call, serving, start,
+    paths, replicas, restraint, roll_call, serving, start,
 };
-use crate::controller::{Explanation, Forecast, ServiceForecast, cluster::TAKEOVER};
-use crate::decision::{Activity, Blocker, Fact, PassedOver, Pledge, SwitchoverStep};
+use crate::controller::{
+    Explanation, Forecast, ServiceForecast, ServiceHealth, cluster::TAKEOVER, findings,
+};
+use crate::decision::{
+    Activity, Blocker, Fact, PassedOver, Pledge, ProofGap, ReplicaState, SwitchoverStep, Unusable,
+};
 use crate::{Cause, Finding, Health, Presence, Problem, Severity, Writes, status::count};
 use crate::{InstanceStatus, Millis, NodeId, Position, Unfit};
 
@@ -18,8 +22,28 @@ const COMMIT: (Millis, Millis) = (Millis(2), Millis(50));
 
 /// A successor that applies writes this late is a finding.
 const LAG_MAX: Millis = Millis(3_000);
+/// A proxy fails during each outage of its primary. It has reported its recovery after this time.
+const PROXIES_RECOVER_WITHIN: Millis = Millis(3_000);
 
 impl ServiceState {
+    /// The evaluated state of the service.
+    pub fn health(&self, view: &View<'_>) -> ServiceHealth {
+        let mut found = self.of_primary(view);
+        let since = self.observed.confirmed_since;
+        if since.is_some_and(|it| view.now.since(it) >= PROXIES_RECOVER_WITHIN) {
+            found.extend(findings::of_proxies(view.ctx, view.cluster, view.name));
+        }
+        let lagging = view
+            .others()
+            .filter_map(|it| replicas::lag_problem(view, &self.observed, it));
+        let problems = findings::bounded(lagging.chain(paths::problems(view)));
+        found.extend(problems.map(|it| it.of(view.name.into(), Severity::Warning)));
+        ServiceHealth {
+            findings: found,
+            replicas: replicas::all(view, &self.observed),
+        }
+    }
+
     pub fn explain(&self, view: &View<'_>) -> Explanation {
         Explanation {
             decision: self.activity(view).map_or_else(|| self.intent(view), Ok),
@@ -28,7 +52,7 @@ impl ServiceState {
     }
 
     /// Says whether the primary takes writes, what the leader does if not, and whether it would be replaced.
-    pub fn findings(&self, view: &View<'_>) -> Vec<Finding> {
+    fn of_primary(&self, view: &View<'_>) -> Vec<Finding> {
         let of = |what: Problem, severity| what.of(view.name.into(), severity);
         let doing = || self.activity(view).map_or_else(|| self.intent(view), Ok);
         let doing = |severity| match doing() {
@@ -58,7 +82,18 @@ impl ServiceState {
                     .collect();
             }
             _ if self.is_handing_over() => return Vec::from_iter(doing(Severity::Warning)),
+            _ if replicas::has_interim_primary(view) => {
+                (Problem::InterimPrimary { node }, Severity::Critical)
+            }
             Writes::Failing => (Problem::WritesFail { node, why }, Severity::Critical),
+            // A program without a check stays unknown, and may lack a standby all the same.
+            Writes::Unknown
+                if view.policy.stateless && view.is_confirmed() && !self.is_changing() =>
+            {
+                let mut found = vec![of(Problem::ServingUnknown { node, why }, Severity::Unknown)];
+                found.extend(self.weaknesses(view).map(|it| of(it, Severity::Warning)));
+                return found;
+            }
             Writes::Unknown if is_watched => {
                 (Problem::WritesUnknown { node, why }, Severity::Unknown)
             }
@@ -67,7 +102,11 @@ impl ServiceState {
         let mut found = vec![of(what, severity)];
         if is_watched {
             found.extend(doing(severity));
-            found.extend(too_few_replicas(view).map(|it| of(it, Severity::Warning)));
+            found.extend(
+                too_few_replicas(view, &self.observed)
+                    .chain(readers(view))
+                    .map(|it| of(it, Severity::Warning)),
+            );
         }
         found
     }
@@ -84,13 +123,24 @@ impl ServiceState {
     fn weaknesses(&self, view: &View<'_>) -> impl Iterator<Item = Problem> {
         let unguarded = self.unguarded(view).map(Problem::Unguarded);
         let lags = self.successor(view).ok().and_then(|to| {
-            let (node, lag) = (view.ctx.name_of(to), lag(view, to));
+            let (node, lag) = (view.ctx.name_of(to), self.apply_lag(view, to));
             (lag >= LAG_MAX).then_some(Problem::SuccessorLags { node, lag })
         });
-        unguarded
-            .into_iter()
-            .chain(lags)
-            .chain(too_few_replicas(view))
+        let mut problems = Vec::from_iter(unguarded.into_iter().chain(lags));
+        problems.extend(too_few_replicas(view, &self.observed));
+        if !problems.is_empty() {
+            problems.extend(readers(view));
+        }
+        problems.extend(stranding(view));
+        problems.into_iter()
+    }
+
+    /// How long a replica needs to apply what it has received. It takes no writes before that.
+    fn apply_lag(&self, view: &View<'_>, node: NodeId) -> Millis {
+        let applied = self.observed.lags.of(view, node).applied;
+        applied
+            .or_else(|| view.facts(node)?.apply_lag)
+            .unwrap_or_default()
     }
 
     /// The blocker that the loss of the primary would end in. A policy without replicas asks for no failover.
@@ -150,6 +200,12 @@ impl ServiceState {
         if status.is_none_or(|status| status.primary_state.writes_in().is_none()) {
             return Blocker::RoleNotTaken;
         }
+        if replicas::has_interim_primary(view)
+            && let Err(blocker) =
+                candidates::for_switchover(view, None, candidates::Initiator::Leader)
+        {
+            return blocker;
+        }
         let node = view.ctx.name_of(primary);
         match serving::writes(view, primary) {
             (Writes::Failing, why) => Blocker::WritesFail { node, why },
@@ -165,7 +221,8 @@ impl ServiceState {
     pub fn forecast(&self, view: &View<'_>, lost: NodeId) -> Option<Forecast> {
         let decision = match view.primary_node()? == lost {
             true => self.successor(view),
-            false => Err(has_spare(view, lost)
+            false => Err(self
+                .has_spare(view, lost, lost)
                 .err()
                 .filter(|_| view.is_linked(lost))?),
         };
@@ -176,7 +233,7 @@ impl ServiceState {
         let most = most.plus(wait_of_new_leader(view, lost));
         let most = decision
             .as_ref()
-            .map_or(most, |to| most.plus(lag(view, *to)));
+            .map_or(most, |to| most.plus(self.apply_lag(view, *to)));
         Some(Forecast {
             service: view.name.clone(),
             outage_ms: decision.is_ok().then_some((least.0, most.0)),
@@ -201,6 +258,7 @@ impl ServiceState {
         ServiceForecast {
             successor: self.successor(view),
             blocked: blocked.filter(|blocker| !blocker.is_steady()),
+            replicas: replicas::all(view, &self.observed),
             behind: view.others().filter_map(behind).collect(),
         }
     }
@@ -235,7 +293,7 @@ impl ServiceState {
             };
             candidate.answered &= view.status(candidate.node).is_some_and(answers);
             if candidate.position.shared_with(&primary_at).is_some()
-                && view.is_linked(candidate.node)
+                && replicas::acknowledges(view, &self.observed, candidate.node)
             {
                 candidate.position.clone_from(&primary_at);
             }
@@ -250,31 +308,59 @@ impl ServiceState {
         let ends_pledges = (input.candidates.iter()).any(|it| {
             it.answered && it.position != Position::Unknown && in_sync.contains(&it.node)
         });
-        let to = choose_automatically(view, input)?.to;
+        let to = choose_automatically(view, input)
+            .map_err(|it| as_forecast(view, it))?
+            .to;
         let primary = view.primary_node().unwrap_or(to);
         if !ends_pledges && !view.policy.needs_quorum {
             let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
             return Err(Blocker::MayLiveOnPledges { service, node });
         }
-        has_spare(view, primary)?;
+        self.has_spare(view, primary, to)?;
         would_serve(view, primary, to)?;
         Ok(to)
     }
+
+    /// Whether enough replicas would confirm writes after the loss of a node. `gone` is the replica that this costs: the
+    /// lost one, or the one that takes the lost primary's place.
+    fn has_spare(&self, view: &View<'_>, lost: NodeId, gone: NodeId) -> Result<(), Blocker> {
+        // A replica that no grant reaches would not learn of the next primary.
+        let would_follow = |it: &NodeId| {
+            *it != gone
+                && replicas::acknowledges(view, &self.observed, *it)
+                && view.hears_grants(*it)
+                && (lost == gone || paths::obstacle(view, *it, gone).is_none())
+        };
+        let left = count(view.others().filter(would_follow));
+        let need = u32::try_from(serving::acks_needed(view)).unwrap_or(u32::MAX);
+        let node = view.ctx.name_of(lost);
+        if left < need {
+            Err(Blocker::TooFewLeft { node, left, need })
+        } else {
+            Ok(())
+        }
+    }
 }
 
-/// Whether enough replicas would be left to confirm writes without one node. The loss of the primary costs a replica
-/// too, because one replica takes its place.
-fn has_spare(view: &View<'_>, lost: NodeId) -> Result<(), Blocker> {
-    // A replica that no grant reaches would not learn of the next primary.
-    let would_follow = |it: &NodeId| view.is_linked(*it) && view.hears_grants(*it);
-    let left = count(view.others().filter(would_follow)).saturating_sub(1);
-    let need = u32::try_from(serving::acks_needed(view)).unwrap_or(u32::MAX);
-    let node = view.ctx.name_of(lost);
-    if left < need {
-        Err(Blocker::TooFewLeft { node, left, need })
-    } else {
-        Ok(())
+/// A forecast distrusts a replica without a link as it would a restarted one, but must not say that it has restarted.
+fn as_forecast(view: &View<'_>, mut blocker: Blocker) -> Blocker {
+    if let Blocker::NotProven {
+        gap: ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing },
+        ..
+    } = &mut blocker
+    {
+        let is_unlinked = |node: &NodeId| {
+            view.status(*node)
+                .is_some_and(|it| it.data_intact && !it.linked)
+        };
+        let unlinked = view.names(view.others().filter(is_unlinked));
+        for it in missing {
+            if it.why == Unusable::Restarted && unlinked.contains(&it.node) {
+                it.why = Unusable::NotLinked;
+            }
+        }
     }
+    blocker
 }
 
 /// Whether the clients of the primary could write at its successor.
@@ -310,17 +396,38 @@ fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Block
     })
 }
 
-/// How late a replica applies what it has received. It takes no writes before it has applied all.
-fn lag(view: &View<'_>, node: NodeId) -> Millis {
-    view.facts(node)
-        .and_then(|it| it.apply_lag)
-        .unwrap_or_default()
+fn too_few_replicas(view: &View<'_>, observed: &Observed) -> impl Iterator<Item = Problem> {
+    let all = replicas::all(view, observed);
+    let have = count(all.iter().filter(|it| it.state == ReplicaState::InSync));
+    let need = view.policy.replicas;
+    (have < need)
+        .then_some(Problem::TooFewReplicas { have, need })
+        .into_iter()
 }
 
-fn too_few_replicas(view: &View<'_>) -> Option<Problem> {
-    let follows = |node: &NodeId| view.assignment.in_sync.contains(node) && view.is_linked(*node);
-    let (have, need) = (count(view.others().filter(follows)), view.policy.replicas);
-    (have < need).then_some(Problem::TooFewReplicas { have, need })
+/// Says why replicas that look healthy do not count. That is a problem only while the service lacks replicas.
+fn readers(view: &View<'_>) -> impl Iterator<Item = Problem> {
+    let readers = view.others().filter(|it| replicas::is_reader(view, *it));
+    readers.filter_map(|it| {
+        let (node, why) = (view.ctx.name_of(it), replicas::opt_out(view, it)?);
+        Some(Problem::NotCounted { node, why })
+    })
+}
+
+/// The members whose acknowledgements no failover can use, because their driver can do nothing about them.
+fn stranding(view: &View<'_>) -> impl Iterator<Item = Problem> {
+    let strands = |it: &NodeId| {
+        serving::acks_needed(view) > 0
+            && view.is_linked(*it)
+            && replicas::ack_control(view, *it).is_none()
+    };
+    view.assignment
+        .acknowledgers()
+        .filter(strands)
+        .filter_map(|it| {
+            let (node, why) = (view.ctx.name_of(it), replicas::opt_out(view, it)?);
+            Some(Problem::MayStrandWrites { node, why })
+        })
 }
 
 fn failover_activity(view: &View<'_>, failover: &Failover) -> Activity {
@@ -355,12 +462,18 @@ fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
     if let Some(primary) = view.primary_node() {
         let (node, epoch) = (view.ctx.name_of(primary), view.assignment.epoch);
         facts.push(Fact::Primary { node, epoch });
+    }
+    if view.is_confirmed() {
+        facts.extend(replicas::all(view, observed).into_iter().map(Fact::Replica));
+    } else if view.primary_node().is_some() {
+        // Nothing is in sync with a primary that is gone. A failover rests on what was recorded before.
         let nodes = view.names(view.assignment.in_sync.iter().copied());
         facts.push(Fact::InSync { nodes });
         let nodes = view.names(view.assignment.syncing.iter().copied());
         facts.extend((!nodes.is_empty()).then_some(Fact::Syncing { nodes }));
     }
     facts.extend(view.nodes().map(|node| instance_fact(view, node)));
+    facts.extend(findings::proxy_facts(view.ctx, view.cluster, view.name));
     facts.push(Fact::Leader {
         has_quorum: view.may_grant(),
         hears_majority: view.cluster.lease.hears(view.ctx),

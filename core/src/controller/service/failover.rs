@@ -6,9 +6,10 @@ use super::{
     candidates::{self, Initiator},
     change::{Change, Promotion},
     observed::Observed,
+    replicas,
 };
 use crate::controller::{TICK, effects::Effects};
-use crate::decision::{Blocker, Evidence};
+use crate::decision::{Blocker, Evidence, ProofGap};
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
 use crate::{
     Cause, FenceProof, InstanceStatus, LossPolicy, Millis, Moment, NodeId, Phase, Presence,
@@ -166,7 +167,7 @@ impl Failover {
             input.avoid = view.ctx.zone_of(self.change.primary.node);
         }
         if initiator == Initiator::Operator {
-            return choose(&input);
+            return choose_or_interim(view, &input);
         }
         let decision = choose_automatically(view, input)?;
         if !decision.completeness.is_lossless() {
@@ -247,6 +248,7 @@ impl Failover {
             return;
         };
         let covered = self.covered(view, observed, fence, &decision);
+        let interim = replicas::opt_out(view, decision.to).map(|_| Evidence::Interim);
         let behind = |node: &NodeId| view.is_running(*node) && !decision.equals.contains(node);
         let promotion = Promotion {
             to,
@@ -254,12 +256,37 @@ impl Failover {
             in_sync: decision.equals,
             fence,
             completeness: decision.completeness,
-            evidence: self.evidence.iter().cloned().chain(covered).collect(),
+            evidence: self
+                .evidence
+                .iter()
+                .cloned()
+                .chain(covered)
+                .chain(interim)
+                .collect(),
             considered: decision.considered,
             old_primary: decision.old_primary,
         };
         self.change.propose(view, promotion, effects);
     }
+}
+
+/// Falls back on an [interim primary](replicas) if only that keeps the service from being blocked.
+fn choose_or_interim(
+    view: &View<'_>,
+    input: &FailoverInput<'_>,
+) -> Result<FailoverDecision, Blocker> {
+    let decision = choose(input);
+    let Err(Blocker::NotProven {
+        gap: ProofGap::AheadButUnfit { .. },
+        ..
+    }) = &decision
+    else {
+        return decision;
+    };
+    if input.only.is_some() {
+        return decision;
+    }
+    choose(&candidates::with_interim(view, input.clone())).or(decision)
 }
 
 /// Chooses without an operator. In a storm, only a candidate that is proven complete takes over.
@@ -268,7 +295,7 @@ pub(super) fn choose_automatically(
     mut input: FailoverInput<'_>,
 ) -> Result<FailoverDecision, Blocker> {
     input.lossless |= view.is_storm();
-    let mut decision = choose(&input);
+    let mut decision = choose_or_interim(view, &input);
     if let Err(Blocker::NotProven { storm, .. }) = &mut decision {
         *storm = input.lossless;
     }

@@ -19,11 +19,14 @@ mod cut_off;
 mod directive;
 mod explain;
 mod failover;
+mod lag;
 mod lease_limit;
 mod leases;
 mod membership;
 mod observed;
+mod paths;
 mod rebuild;
+mod replicas;
 mod restarted;
 mod restraint;
 mod roll_call;
@@ -114,6 +117,8 @@ impl ServiceState {
         self.end_roll_call(view, effects);
         self.lease_limit.step(view, &self.observed, effects);
         self.answer_rebuilds(view, effects);
+        self.observed.lags.measure(view);
+        self.observed.note_writes(view);
         self.observed.cut_off = self.observed.cut_off.next(view, &self.observed);
         if let Err(blocker) = self.advance(view, effects) {
             self.blocker(view.name, view.now, blocker, effects);
@@ -225,7 +230,8 @@ impl ServiceState {
             Assessment::AgentGrace(blocker) => self.blocked = Some((blocker, view.now)),
             Assessment::Fine => {
                 let leaving = self.rebuilds.iter().filter(|it| it.must_leave);
-                let leaving = Vec::from_iter(leaving.map(|it| it.replica));
+                let readers = view.others().filter(|it| replicas::is_reader(view, *it));
+                let leaving = Vec::from_iter(leaving.map(|it| it.replica).chain(readers));
                 self.membership
                     .step(view, &mut self.observed, &leaving, effects);
                 if may_retry && !self.would_pause_in_vain(view) {

@@ -1,6 +1,6 @@
 //! What a service remembers of earlier grants and heartbeats.
 
-use super::{View, cut_off::CutOff, leases::OutstandingLeases};
+use super::{View, cut_off::CutOff, lag::Lags, leases::OutstandingLeases};
 use crate::{
     Cause, Epoch, InstanceRole, InstanceStatus, Member, Moment, NodeId, Phase, Position, Presence,
     PrimaryState,
@@ -21,6 +21,9 @@ pub(super) struct Observed {
     pub idle_since: Option<Moment>,
     /// Whether the primary lacks replicas that another instance would have.
     pub cut_off: CutOff,
+    pub lags: Lags,
+    /// Since when the test writes of this primary have been confirmed without a break.
+    pub confirmed_since: Option<Moment>,
     /// When this leader promoted the primary. None if an earlier leader did.
     pub promoted_at: Option<Moment>,
     /// Restarted members that may lack writes which they had acknowledged. The value is the latest grant
@@ -146,6 +149,16 @@ impl Observed {
         let idle = status.is_some_and(|status| status.primary_state.writes_in().is_none());
         let since = self.idle_since.filter(|_| !is_leader_late(view));
         self.idle_since = (idle && view.may_grant()).then(|| since.unwrap_or(view.now));
+    }
+
+    pub fn note_writes(&mut self, view: &View<'_>) {
+        let is_confirmed = view
+            .primary_status()
+            .is_some_and(|it| it.writes == crate::Writes::Confirmed)
+            && view
+                .primary()
+                .is_some_and(|it| it.silent(view.now) < view.ctx.primary_lease());
+        self.confirmed_since = is_confirmed.then(|| self.confirmed_since.unwrap_or(view.now));
     }
 
     pub fn on_new_primary(&mut self, now: Moment) {

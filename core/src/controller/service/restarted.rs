@@ -72,6 +72,7 @@ impl<'a> Restarted<'a> {
         effects: &mut Effects,
     ) -> Stage {
         let node = self.member.node;
+        let interim = super::replicas::has_interim_primary(view).then_some(Evidence::Interim);
         let promotion = Promotion {
             to: self.member,
             in_sync: [node].into(),
@@ -87,7 +88,7 @@ impl<'a> Restarted<'a> {
                 restarted: claim.completeness != Completeness::Kept,
             }],
             completeness: claim.completeness,
-            evidence: claim.evidence,
+            evidence: claim.evidence.into_iter().chain(interim).collect(),
             old_primary: claim.old_primary,
         };
         change.mark(Phase::Detected, view.now);

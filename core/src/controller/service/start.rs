@@ -114,7 +114,8 @@ fn after_restart(
     };
     let other = restraint::check_after(view, observed, failed.cause)
         .and_then(|()| choose_automatically(view, candidates::from_heartbeats(view, observed)));
-    if !is_blocked && other.is_ok_and(|it| it.completeness.is_lossless()) {
+    let is_detour = |to| kept.is_some() && super::replicas::opt_out(view, to).is_some();
+    if !is_blocked && other.is_ok_and(|it| it.completeness.is_lossless() && !is_detour(it.to)) {
         return Ok(None);
     }
     restraint::log_is_current(view)?;
@@ -197,6 +198,12 @@ pub(super) fn must_hand_over(view: &View<'_>) -> bool {
 
 /// Moves the primary away from a node that must hand its role over.
 fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Blocker> {
+    // A blocker would delay the hand-over, during which the service takes no writes.
+    if super::replicas::has_interim_primary(view) {
+        restraint::log_is_current(view)?;
+        let begun = Switchover::begin(view, None, Cause::CaughtUp, None, effects);
+        return Ok(begun.map_or(Stage::Steady, Stage::Switchover));
+    }
     if must_hand_over(view) {
         restraint::log_is_current(view)?;
         return Switchover::begin(view, None, Cause::Drain, None, effects).map(Stage::Switchover);

@@ -99,7 +99,7 @@ impl Switchover {
             return Err(Blocker::NotServing { service, node });
         };
         let is_stuck = cause == Cause::Stuck;
-        let initiator = if is_stuck {
+        let initiator = if is_stuck || cause == Cause::CaughtUp {
             Initiator::Leader
         } else {
             Initiator::Operator

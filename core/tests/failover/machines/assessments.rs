@@ -241,7 +241,8 @@ fn a_primary_without_its_agent_is_critical_only_if_no_replica_can_confirm_its_wr
         let (bench, service) = (&scene.bench, crate::failover::world::service());
         let findings = bench
             .controller
-            .findings(bench.now, bench.wall, &bench.state.state, &service)
+            .health(bench.now, bench.wall, &bench.state.state, &service)
+            .map(|it| it.findings)
             .unwrap();
         let found = findings.iter().any(|it| it.severity == Severity::Critical);
         assert_eq!(found, is_critical, "{presence:?}: {findings:?}");

@@ -174,6 +174,7 @@ pub fn beat(session: u64, sequence: u64, heard: (u64, u64), status: InstanceStat
         agent: Some(Endpoint::new("a1:1").expect("a valid value")),
         leaving: false,
         statuses: vec![status],
+        self_tests: Default::default(),
     }
 }
 

@@ -52,6 +52,7 @@ fn a_replica_follows_its_primary_to_a_new_endpoint() {
     let wanted = DesiredRole::Replica {
         primary: NodeId(2),
         endpoint: moved(),
+        kind: tenure_core::ReplicaKind::Member,
     };
     let directive = Directive {
         wanted,

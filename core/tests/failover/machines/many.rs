@@ -83,6 +83,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
             DesiredRole::Replica {
                 primary: NodeId(2),
                 endpoint: endpoint.clone(),
+                kind: tenure_core::ReplicaKind::Member,
             }
         };
         Directive {
@@ -97,6 +98,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
             successor: None,
             rebuild: None,
             orders: vec![],
+            lags: false,
         }
     };
     Grant {

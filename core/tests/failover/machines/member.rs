@@ -346,6 +346,7 @@ pub fn directive(epoch: u64, wanted: DesiredRole) -> Directive {
         successor: None,
         rebuild: None,
         orders: vec![],
+        lags: false,
     }
 }
 
@@ -364,6 +365,7 @@ pub fn replica(epoch: u64) -> Directive {
     let wanted = DesiredRole::Replica {
         primary: NodeId(2),
         endpoint: endpoint("n2"),
+        kind: tenure_core::ReplicaKind::Member,
     };
     directive(epoch, wanted)
 }

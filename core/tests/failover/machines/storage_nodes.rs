@@ -311,6 +311,7 @@ impl Bench {
                 agent: None,
                 leaving: false,
                 statuses,
+                self_tests: Default::default(),
             },
         });
         let orders = out.into_iter().filter_map(|output| match output {

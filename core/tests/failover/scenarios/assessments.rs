@@ -415,3 +415,46 @@ fn a_first_primary_waits_until_it_and_its_replicas_have_no_epochs_of_an_earlier_
         }
     }
 }
+
+#[test]
+fn a_replica_whose_writes_arrive_late_gets_no_reads_and_does_not_count() {
+    let mut world = world(330);
+    let lags = |it: &World| {
+        it.state
+            .instance(&service(), NodeId(3))
+            .is_some_and(|it| it.report.facts.lags)
+    };
+    world.run(Millis(1_000));
+    assert_eq!(world.may_stop(2), Some(true));
+    world.store_mut(3).lag = Millis(60_000);
+    world.run_until(Millis(8_000), lags);
+    comes_to_say(&mut world, "WARNING replica_lags");
+    assert_eq!(
+        [1, 2, 3].map(|it| world.may_stop(it)),
+        [false, false, true].map(Some)
+    );
+
+    let revision = world.state.revision();
+    world.run(Millis(6_000));
+    assert_eq!(
+        world.state.revision(),
+        revision,
+        "a growing lag is not logged"
+    );
+    world.kill_server(world.leader().expect("a leader"));
+    assert!(
+        !world.comes(Millis(8_000), |it| !lags(it)),
+        "a new leader has cleared the flag"
+    );
+    world.store_mut(3).lag = Millis(0);
+    world.run_until(Millis(65_000), |it| !lags(it));
+}
+
+#[test]
+fn a_replica_that_keeps_up_comes_before_one_that_applies_late() {
+    let mut world = world(331);
+    let successor = |it: &World| it.what_if_lost(1).remove(0).decision;
+    assert_eq!(successor(&world), Ok(NodeId(2)));
+    world.store_mut(2).facts.apply_lag = Some(Millis(3_600_000));
+    world.run_until(Millis(2_000), |it| successor(it) == Ok(NodeId(3)));
+}

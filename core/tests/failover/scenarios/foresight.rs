@@ -123,9 +123,6 @@ fn an_explanation_lists_its_facts() {
             node: node_name("n1"),
             epoch: Epoch(1),
         },
-        Fact::InSync {
-            nodes: ["n1", "n2", "n3"].map(node_name).into(),
-        },
         Fact::Leader {
             has_quorum: true,
             hears_majority: true,
@@ -133,6 +130,8 @@ fn an_explanation_lists_its_facts() {
     ] {
         assert!(facts.contains(&fact), "{fact}\n{facts:?}");
     }
+    let in_sync = |fact: &&Fact| matches!(fact, Fact::Replica(it) if it.state == tenure_core::decision::ReplicaState::InSync);
+    assert_eq!(facts.iter().filter(in_sync).count(), 2, "{facts:?}");
     let follows = |fact: &Fact| {
         matches!(
             fact,

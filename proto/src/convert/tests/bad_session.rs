@@ -150,6 +150,7 @@ fn bad_wanted_roles_are_refused_with_the_field() {
         v1::directive::Wanted::Replica(v1::directive::Replica {
             primary,
             endpoint: endpoint.to_owned(),
+            is_reader: false,
         })
     };
     for (wanted, field) in [

@@ -133,7 +133,7 @@ fn bad_receipts_are_refused_with_the_field() {
         (|wire| wire.from = Some(v1::Member::default()), "from.node"),
         (|wire| wire.to = None, "to"),
         (|wire| wire.cause = 0, "cause"),
-        (|wire| wire.cause = 11, "cause"),
+        (|wire| wire.cause = 12, "cause"),
         (|wire| wire.fence = None, "fence"),
         (
             |wire| wire.fence = Some(v1::FenceProof { kind: None }),

@@ -58,6 +58,7 @@ pub(super) fn policies() -> Vec<Policy> {
             outage_ms: Millis(350),
             lease_ms: Millis(4_000),
             stuck_after_ms: Millis(9_000),
+            max_lag_ms: Millis(7_000),
             ..PrimaryPolicy::default()
         })
     };
@@ -103,42 +104,7 @@ pub(super) fn reports() -> Vec<Report> {
                 ),
                 note: note("müde"),
                 attributes: labels(),
-                facts: InstanceFacts {
-                    version: Some(note("8.4.3")),
-                    load: Some(40),
-                    apply_lag: Some(Millis(2_000)),
-                    never_primary: true,
-                    unfit: Some(Unfit::Writes),
-                    memory: Some(MemoryLimit {
-                        bytes: 1 << 30,
-                        is_reached: true,
-                    }),
-                    logins: Some(note("9f")),
-                    test_write: Some(TestWrite {
-                        epoch: Epoch(7),
-                        number: 12,
-                    }),
-                    unmanaged: Some(Unmanaged {
-                        has_data: true,
-                        attached: 2,
-                        follows: false,
-                        recorded_epoch: Some(Epoch(7)),
-                    }),
-                    warning: Some(note("no backups")),
-                    destroyed: Some(note("a full copy")),
-                    published: Some(Endpoint::new("db:6380").expect("an endpoint")),
-                    barrier: BarrierKind::Driver(note("redis")),
-                    needs_agent: true,
-                    ended: true,
-                    resigned: true,
-                    from_agent: true,
-                    has_caught_up: true,
-                    agent: Some(AgentFacts {
-                        version: note("0.2.0"),
-                        feature_level: 1,
-                        pledges: Endpoint::new("db:7403").ok(),
-                    }),
-                },
+                facts: instance_facts(),
             });
         }
     }
@@ -386,4 +352,46 @@ pub(super) fn commands() -> Vec<Command> {
     all.extend(automation::commands());
     all.push(Command::Batch(commands_of_nodes()));
     all
+}
+
+fn instance_facts() -> InstanceFacts {
+    InstanceFacts {
+        version: Some(note("8.4.3")),
+        load: Some(40),
+        apply_lag: Some(Millis(2_000)),
+        never_primary: true,
+        opt_out: Some(tenure_core::OptOut::Delayed(Millis(60_000))),
+        ack_control: Some(tenure_core::AckControl::PerReplica),
+        lags: true,
+        unfit: Some(Unfit::Writes),
+        memory: Some(MemoryLimit {
+            bytes: 1 << 30,
+            is_reached: true,
+        }),
+        logins: Some(note("9f")),
+        test_write: Some(TestWrite {
+            epoch: Epoch(7),
+            number: 12,
+        }),
+        unmanaged: Some(Unmanaged {
+            has_data: true,
+            attached: 2,
+            follows: false,
+            recorded_epoch: Some(Epoch(7)),
+        }),
+        warning: Some(note("no backups")),
+        destroyed: Some(note("a full copy")),
+        published: Some(Endpoint::new("db:6380").expect("an endpoint")),
+        barrier: BarrierKind::Driver(note("redis")),
+        needs_agent: true,
+        ended: true,
+        resigned: true,
+        from_agent: true,
+        has_caught_up: true,
+        agent: Some(AgentFacts {
+            version: note("0.2.0"),
+            feature_level: 1,
+            pledges: Endpoint::new("db:7403").ok(),
+        }),
+    }
 }

@@ -201,6 +201,7 @@ pub(super) fn beat() -> Heartbeat {
                 ..status
             })
             .collect(),
+        self_tests: self_tests(),
     }
 }
 
@@ -230,6 +231,7 @@ fn wishes() -> Vec<DesiredRole> {
         DesiredRole::Replica {
             primary: NodeId(7),
             endpoint: endpoint(),
+            kind: tenure_core::ReplicaKind::Member,
         },
         DesiredRole::Standby,
         DesiredRole::Peer,
@@ -250,6 +252,7 @@ pub(super) fn grant(control_loss: ControlLoss) -> Grant {
         survey: (at == 1).then_some(0),
         probe: at == 2,
         orders: orders(),
+        lags: false,
     };
     Grant {
         server: ServerId(1),
@@ -309,4 +312,43 @@ fn session_messages_round_trip() {
     }
     let pledge = pledge();
     assert_eq!(there_and_back::<v1::PledgeRequest, _>(&pledge), Ok(pledge));
+}
+
+fn self_tests() -> tenure_core::SelfTests {
+    use tenure_core::{Endpoint, Fault, FaultKind, InstanceRole, Note, ProxyStatus, ServiceName};
+    let (service, other) = (ServiceName::new("cache").unwrap(), NodeId(2));
+    let (address, why) = (
+        Endpoint::new("10.0.0.1:7400").unwrap(),
+        Note::truncated("refused"),
+    );
+    let kinds = [
+        FaultKind::Agent,
+        FaultKind::Server(address.clone()),
+        FaultKind::Pledges(other),
+        FaultKind::Instance(service.clone()),
+        FaultKind::Unreachable {
+            service: service.clone(),
+            other,
+        },
+        FaultKind::Mismatch {
+            service: service.clone(),
+            other,
+        },
+    ];
+    tenure_core::SelfTests {
+        faults: kinds
+            .map(|kind| Fault {
+                kind,
+                why: why.clone(),
+            })
+            .into(),
+        proxies: vec![ProxyStatus {
+            service,
+            role: InstanceRole::Replica,
+            listen: Note::truncated("/run/cache.sock"),
+            confirmed: Some(Millis(7)),
+            error: Some(why),
+            unreachable: vec![address],
+        }],
+    }
 }

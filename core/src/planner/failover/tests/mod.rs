@@ -31,6 +31,7 @@ fn candidate(node: u64) -> Candidate {
         zone: None,
         preference: 100,
         load: 0,
+        lags: false,
         release: (0, 0),
         position: at("h", 100),
         test_write: None,

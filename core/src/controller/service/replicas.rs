@@ -1,0 +1,82 @@
+//! Evaluates each replica, and keeps acknowledged writes from being stranded on one that must not take over.
+//!
+//! Such a replica follows as a *reader*, which acknowledges nothing. Where the store cannot do that, it stays a member. If
+//! it alone has the latest writes after a failure, it becomes an *interim primary*: it refuses all writes, and hands over
+//! as soon as another instance has caught up from it.
+
+use super::{View, observed::Observed};
+use crate::decision::{PassedOver, Replica, ReplicaState};
+use crate::{AckControl, NodeId, OptOut, Problem};
+
+pub(super) fn evaluate(view: &View<'_>, observed: &Observed, node: NodeId) -> Replica {
+    let lag = observed.lags.of(view, node);
+    let state = match view.status(node) {
+        None => ReplicaState::Unknown,
+        Some(status) if !status.linked => ReplicaState::Unlinked,
+        Some(_) if is_reader(view, node) => ReplicaState::Reader,
+        Some(_) if lag.received >= Some(view.policy.max_lag()) => ReplicaState::Behind,
+        Some(_) if view.assignment.in_sync.contains(&node) => ReplicaState::InSync,
+        Some(_) => ReplicaState::Syncing,
+    };
+    let node = view.ctx.name_of(node);
+    Replica { node, state, lag }
+}
+
+pub(super) fn all(view: &View<'_>, observed: &Observed) -> Vec<Replica> {
+    view.others()
+        .map(|it| evaluate(view, observed, it))
+        .collect()
+}
+
+/// Whether a replica would acknowledge a write in time, also under the next primary.
+pub(super) fn acknowledges(view: &View<'_>, observed: &Observed, node: NodeId) -> bool {
+    let state = evaluate(view, observed, node).state;
+    matches!(state, ReplicaState::InSync | ReplicaState::Syncing)
+}
+
+/// The problem of a running replica whose data are older than its operator has meant them to be.
+pub(super) fn lag_problem(view: &View<'_>, observed: &Observed, node: NodeId) -> Option<Problem> {
+    let status = view.status(node).filter(|it| it.has_process())?;
+    let (lag, limit) = (observed.lags.of(view, node), view.policy.max_lag());
+    let is_late = lag.received >= Some(limit)
+        || match status.report.facts.opt_out {
+            Some(OptOut::Delayed(by)) => lag.applied >= Some(limit.plus(by)),
+            Some(OptOut::PriorityZero) | None => observed.lags.is_over_limit(view, node),
+        };
+    is_late.then(|| Problem::ReplicaLags {
+        node: view.ctx.name_of(node),
+        lag,
+        limit,
+    })
+}
+
+/// The setting by which an operator keeps an instance from becoming primary.
+pub(super) fn opt_out(view: &View<'_>, node: NodeId) -> Option<PassedOver> {
+    match view.facts(node).and_then(|it| it.opt_out) {
+        Some(OptOut::Delayed(by)) => Some(PassedOver::Delayed { by }),
+        _ if view.instance(node)?.preference == 0 => Some(PassedOver::PreferenceZero),
+        Some(OptOut::PriorityZero) => Some(PassedOver::PriorityZero),
+        None => None,
+    }
+}
+
+/// Whether a replica should follow without acknowledging. It stays a member for as long as writes need it.
+pub(super) fn is_reader(view: &View<'_>, node: NodeId) -> bool {
+    ack_control(view, node) == Some(AckControl::PerReplica) && opt_out(view, node).is_some()
+}
+
+pub(super) fn ack_control(view: &View<'_>, node: NodeId) -> Option<AckControl> {
+    view.facts(node)?.ack_control
+}
+
+/// Whether the primary only passes its data on. An operator can let it serve by undoing the setting that forbids that.
+pub(super) fn has_interim_primary(view: &View<'_>) -> bool {
+    let Some(primary) = view.primary_node().and_then(|it| view.instance(it)) else {
+        return false;
+    };
+    // The facts of an instance that its agent cannot read say nothing.
+    let facts = view.primary_status().map(|it| &it.report.facts);
+    let is_allowed = facts.is_some_and(|it| it.ack_control.is_some() && it.opt_out.is_none());
+    let receipt = || view.ctx.state.receipt(view.name, view.assignment.epoch);
+    !(is_allowed && primary.preference > 0) && receipt().is_some_and(|it| it.account.is_interim())
+}

@@ -1,0 +1,191 @@
+//! Whether a server and a node may stop now. The answer follows from the leader's findings and forecasts, and in doubt it
+//! is no.
+
+use crate::controller::Forecast;
+use crate::decision::NodeProblem;
+use crate::{
+    Finding, Instance, InstanceRole, NodeId, NodeRef, Policy, Problem, ServerId, Service,
+    ServiceName, Severity, State, Subject, status::count,
+};
+
+/// Why a machine must not stop.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the comment of a variant explains its values")]
+pub enum StopObstacle {
+    /// Something is wrong already, or unknown.
+    Finding(Finding),
+    /// Too few voters would be left that store new entries.
+    Quorum {
+        server: ServerId,
+        left: u32,
+        need: u32,
+    },
+    /// The forecast says that a service would take no writes.
+    NoWrites { service: ServiceName, node: NodeRef },
+    /// The node has the only copy of some items.
+    OnlyCopy { service: ServiceName, node: NodeRef },
+    /// Too few instances of a service would be left.
+    TooFewInstances {
+        service: ServiceName,
+        node: NodeRef,
+        left: u32,
+        need: u32,
+    },
+}
+
+/// The findings which mean that Tenure cannot tell the health of all services. They forbid any stop.
+#[must_use]
+pub fn of_cluster(findings: &[Finding]) -> Vec<StopObstacle> {
+    let hides_health = |it: &&Finding| {
+        matches!(
+            it.what,
+            Problem::NoQuorum | Problem::Incomplete | Problem::Unheard(NodeProblem::LostService)
+        )
+    };
+    findings
+        .iter()
+        .filter(hides_health)
+        .cloned()
+        .map(StopObstacle::Finding)
+        .collect()
+}
+
+/// Why the server that clients reach at `api` must not stop.
+#[must_use]
+pub fn of_server(
+    findings: &[Finding],
+    voters: &[ServerId],
+    server: ServerId,
+    api: &str,
+) -> Option<StopObstacle> {
+    let left = count(
+        voters
+            .iter()
+            .filter(|it| **it != server && !is_unfit(findings, **it)),
+    );
+    let need = (count(voters.iter()) / 2).saturating_add(1);
+    if left < need {
+        return Some(StopObstacle::Quorum { server, left, need });
+    }
+    // This server may be the only one that such an agent reaches.
+    let misses_another = |it: &&Finding| matches!(&it.what, Problem::NoSession { api: missed, .. } if missed.as_str() != api);
+    findings
+        .iter()
+        .find(misses_another)
+        .cloned()
+        .map(StopObstacle::Finding)
+}
+
+/// Whether a server has a serious problem, or does not keep up with the leader.
+fn is_unfit(findings: &[Finding], server: ServerId) -> bool {
+    findings.iter().any(|finding| {
+        let lags = matches!(
+            finding.what,
+            Problem::NoAnswer(_)
+                | Problem::Behind { .. }
+                | Problem::OtherTerm { .. }
+                | Problem::NotDurable { .. }
+                | Problem::DiskFails(_)
+        );
+        finding.subject == Subject::Server(server) && (finding.severity > Severity::Warning || lags)
+    })
+}
+
+/// Why a node must not stop. `forecasts` are those for its loss.
+#[must_use]
+pub fn of_node(
+    findings: &[Finding],
+    forecasts: &[Forecast],
+    state: &State,
+    node: NodeId,
+) -> Vec<StopObstacle> {
+    let services = state
+        .services_on(node)
+        .filter_map(|it| state.services().get(it));
+    let of_services = services.filter_map(|it| of_service(findings, state, it, node));
+    let blocked = forecasts.iter().filter(|it| it.decision.is_err());
+    let blocked = blocked.map(|it| StopObstacle::NoWrites {
+        service: it.service.clone(),
+        node: state.named(node),
+    });
+    of_services.chain(blocked).collect()
+}
+
+fn of_service(
+    findings: &[Finding],
+    state: &State,
+    service: &Service,
+    id: NodeId,
+) -> Option<StopObstacle> {
+    let (subject, node) = (Subject::from(&service.name), state.named(id));
+    let primary = state.assignment(&service.name).and_then(|it| it.primary);
+    let is_primary = primary.is_some_and(|it| it.node == id);
+    let forbids = |it: &&Finding| {
+        // A program without data can start anywhere, whether it works now or not.
+        if matches!(it.what, Problem::ServingUnknown { .. }) {
+            return false;
+        }
+        let is_recovering = matches!(it.what, Problem::Moving(_) | Problem::ItemsLackCopies(_));
+        let hinders_successor = is_primary
+            && matches!(
+                it.what,
+                Problem::SuccessorLags { .. }
+                    | Problem::ProxyMissesReplica { .. }
+                    | Problem::InstanceUnreachable { .. }
+            );
+        it.subject == subject
+            && (it.severity > Severity::Warning || is_recovering || hinders_successor)
+    };
+    if let Some(finding) = findings.iter().find(forbids) {
+        return Some(StopObstacle::Finding(finding.clone()));
+    }
+    let (policy, service) = (service.policy, service.name.clone());
+    let left = count(
+        serving_nodes(findings, state, &service)
+            .iter()
+            .filter(|it| **it != id),
+    );
+    let need = match policy {
+        Policy::Primary(policy) => policy.write_acks.saturating_add(1),
+        Policy::Peers(policy) => policy.healthy_min,
+        Policy::Copies(policy) if policy.copies < 2 => {
+            return Some(StopObstacle::OnlyCopy { service, node });
+        }
+        Policy::Copies(policy) => policy.write_min,
+    };
+    (left < need).then_some(StopObstacle::TooFewInstances {
+        service,
+        node,
+        left,
+        need,
+    })
+}
+
+/// The nodes whose instances of a service send heartbeats, are healthy, have their role and keep up.
+#[must_use]
+pub fn serving_nodes(findings: &[Finding], state: &State, service: &ServiceName) -> Vec<NodeId> {
+    let is_unheard = |node| {
+        let subject = Subject::Node(state.named(node));
+        findings
+            .iter()
+            .any(|it| it.subject == subject && matches!(it.what, Problem::Unheard(_)))
+    };
+    let instances = state.instances(service);
+    let serving = instances
+        .filter(|it| has_its_role(state, it) && state.health(it).serves() && !is_unheard(it.node));
+    serving.map(|it| it.node).collect()
+}
+
+/// With a primary, whether the instance is in sync and reports a role in the current epoch. Without one, whether its
+/// node takes load.
+fn has_its_role(state: &State, instance: &Instance) -> bool {
+    let Some(assignment) = state.assignment(&instance.service) else {
+        return state.takes_load(instance.node);
+    };
+    let Some((InstanceRole::Primary | InstanceRole::Replica, epoch)) = instance.report.role else {
+        return false;
+    };
+    epoch == assignment.epoch
+        && assignment.in_sync.contains(&instance.node)
+        && !instance.report.facts.lags
+}

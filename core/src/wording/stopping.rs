@@ -1,0 +1,38 @@
+//! The messages of `tenure cluster may-stop`.
+
+use super::{agreeing, counted};
+use crate::stopping::StopObstacle;
+use std::fmt::{self, Display, Formatter};
+
+impl Display for StopObstacle {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Finding(finding) => finding.fmt(f),
+            Self::Quorum { server, left, need } => write!(
+                f,
+                "A quorum needs {}, but stopping server {server} would leave {left} that {} healthy and up to date. Run \
+                 `tenure raft status` to check the other servers.",
+                counted(need, "server"),
+                agreeing(left, "is", "are")
+            ),
+            Self::NoWrites { service, node } => write!(
+                f,
+                "{service} would take no writes. Run `tenure what-if node lost {node}` to see why."
+            ),
+            Self::OnlyCopy { service, node } => write!(
+                f,
+                "{service} keeps only one copy of each item, so the items on {node} would be unreadable until it is back."
+            ),
+            Self::TooFewInstances {
+                service,
+                node,
+                left,
+                need,
+            } => write!(
+                f,
+                "{service} needs {}, but stopping {node} would leave {left}.",
+                counted(need, "healthy instance")
+            ),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Converts the results of an agent's tests.
+
+use super::{field, node::node_id};
+use crate::v1::fault::{Kind, OtherInstance};
+use crate::{ParseError, v1};
+use tenure_core::{Fault, FaultKind, InstanceRole, Millis, NodeId, ProxyStatus, ServiceName};
+
+impl TryFrom<v1::Fault> for Fault {
+    type Error = ParseError;
+
+    fn try_from(wire: v1::Fault) -> Result<Self, ParseError> {
+        let kind = match wire.kind {
+            None => FaultKind::Agent,
+            Some(Kind::Server(api)) => FaultKind::Server(field::endpoint("server", &api)?),
+            Some(Kind::Pledges(node)) => FaultKind::Pledges(node_id("pledges", node)?),
+            Some(Kind::Instance(name)) => {
+                FaultKind::Instance(field::service_name("instance", &name)?)
+            }
+            Some(Kind::Unreachable(it)) => FaultKind::Unreachable {
+                service: field::service_name("unreachable.service", &it.service)?,
+                other: node_id("unreachable.node", it.node)?,
+            },
+            Some(Kind::Mismatch(it)) => FaultKind::Mismatch {
+                service: field::service_name("mismatch.service", &it.service)?,
+                other: node_id("mismatch.node", it.node)?,
+            },
+        };
+        let why = field::note("why", &wire.why)?;
+        Ok(Self { kind, why })
+    }
+}
+
+impl From<&Fault> for v1::Fault {
+    fn from(fault: &Fault) -> Self {
+        let instance = |service: &ServiceName, node: &NodeId| OtherInstance {
+            service: service.to_string(),
+            node: node.0,
+        };
+        let kind = match &fault.kind {
+            FaultKind::Agent => None,
+            FaultKind::Server(api) => Some(Kind::Server(api.to_string())),
+            FaultKind::Pledges(node) => Some(Kind::Pledges(node.0)),
+            FaultKind::Instance(service) => Some(Kind::Instance(service.to_string())),
+            FaultKind::Unreachable { service, other } => {
+                Some(Kind::Unreachable(instance(service, other)))
+            }
+            FaultKind::Mismatch { service, other } => {
+                Some(Kind::Mismatch(instance(service, other)))
+            }
+        };
+        let why = fault.why.to_string();
+        Self { why, kind }
+    }
+}
+
+impl TryFrom<v1::ProxyStatus> for ProxyStatus {
+    type Error = ParseError;
+
+    fn try_from(wire: v1::ProxyStatus) -> Result<Self, ParseError> {
+        Ok(Self {
+            service: field::service_name("service", &wire.service)?,
+            role: match field::known("role", wire.role)? {
+                v1::Role::Unspecified => return Err(field::unspecified("role")),
+                v1::Role::Primary => InstanceRole::Primary,
+                v1::Role::Replica => InstanceRole::Replica,
+                v1::Role::Peer => InstanceRole::Peer,
+            },
+            listen: field::note("listen", &wire.listen)?,
+            confirmed: wire.confirmed_ms.map(Millis),
+            error: wire.error.map(|it| field::note("error", &it)).transpose()?,
+            unreachable: field::list(
+                "unreachable",
+                wire.unreachable,
+                tenure_core::limits::IN_SYNC_MAX,
+                |place, it| field::endpoint(place, &it),
+            )?,
+        })
+    }
+}
+
+impl From<&ProxyStatus> for v1::ProxyStatus {
+    fn from(proxy: &ProxyStatus) -> Self {
+        Self {
+            service: proxy.service.to_string(),
+            role: v1::Role::from(proxy.role).into(),
+            listen: proxy.listen.to_string(),
+            confirmed_ms: proxy.confirmed.map(|it| it.0),
+            error: proxy.error.clone().map(String::from),
+            unreachable: proxy.unreachable.iter().map(ToString::to_string).collect(),
+        }
+    }
+}
