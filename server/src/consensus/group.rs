@@ -47,7 +47,7 @@ pub struct PeerStatus {
     pub voter: bool,
     /// Whether the server is the leader.
     pub leader: bool,
-    /// Number of log entries that the server still lacks. Only the leader knows; None when unknown.
+    /// Number of log entries that are not on the server's disk yet. Only the leader knows; None when unknown.
     pub lag: Option<u64>,
 }
 
@@ -117,9 +117,6 @@ pub(super) fn status(raft: &Raft) -> GroupStatus {
 
 fn lag(metrics: &openraft::RaftMetrics<TypeConfig>, id: u64, last_log: u64) -> Option<u64> {
     let replicated = metrics.replication.as_ref()?;
-    if id == metrics.id {
-        return Some(0);
-    }
     let matching = (*replicated.get(&id)?).map_or(0, |matching| matching.index);
     Some(last_log.saturating_sub(matching))
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{DiskUsage, Millis};
+use tenure_host::disk_probe::DiskProbe;
 use tenure_storage::{LogReader, work};
 use tokio::time::{sleep, timeout};
 
@@ -23,12 +24,20 @@ pub(crate) struct Space {
     log: LogReader,
     /// The free and the total bytes at the latest measurement, or why it failed.
     measured: Mutex<Result<(u64, u64), String>>,
+    /// None in a simulation.
+    probe: Option<DiskProbe>,
 }
 
 impl Space {
     pub(crate) fn new(log: LogReader) -> Self {
         let measured = Mutex::new(measure(&log));
-        Self { log, measured }
+        let is_real = !tenure_proto::net::is_simulated();
+        let probe = is_real.then(|| DiskProbe::start(log.dir().to_owned()));
+        Self {
+            log,
+            measured,
+            probe,
+        }
     }
 
     /// The latest measurement. The error says why the data directory cannot be found.
@@ -42,6 +51,13 @@ impl Space {
                 .unwrap_or(u64::MAX),
         );
         Ok(DiskUsage { free, total, sync })
+    }
+}
+
+impl Consensus {
+    /// Why the disk takes no writes now. An idle log would not show that.
+    pub(crate) fn disk_error(&self) -> Option<String> {
+        self.0.space.probe.as_ref()?.error()
     }
 }
 

@@ -20,6 +20,7 @@ fn beat(sequence: u64) -> Heartbeat {
         agent: None,
         leaving: false,
         statuses: Vec::new(),
+        self_tests: Default::default(),
     }
 }
 

@@ -232,6 +232,11 @@ pub(crate) const BEHIND: Metric = Metric(
     &["service", "node"],
     "How far a replica is behind its primary, in the store's unit of position.",
 );
+pub(crate) const REPLICA_LAG: Metric = Metric(
+    "instance_lag_seconds",
+    &["service", "node", "stage"],
+    "How long a write of the primary takes until the replica has received or applied it.",
+);
 pub(crate) const ORDERS: Metric = Metric(
     "copy_orders",
     &["service", "kind"],

@@ -10,7 +10,8 @@ use tenure_core::{
     Ask, Assignment, DiskUsage, Finding, LogIndex, LogState, Millis, Note, Problem, ServerId,
     ServiceName, Severity, State, Subject,
     access::AccessProblem,
-    controller::{Blocker, Controller},
+    controller::{Blocker, Controller, ServiceHealth},
+    decision::ReplicaState,
 };
 use tenure_proto::v1;
 use tokio::{
@@ -35,6 +36,9 @@ pub(in crate::api) struct HealthRounds {
     reads: Reads,
     latest: Mutex<Latest>,
 }
+
+/// How many replicas of each service are in sync now.
+type InSync = BTreeMap<ServiceName, u32>;
 
 /// The latest round.
 #[derive(Default)]
@@ -112,17 +116,19 @@ impl HealthRounds {
     async fn of_service(&self, name: ServiceName) -> Result<HealthReport, Status> {
         let found = self
             .control
-            .query_each(std::slice::from_ref(&name), Controller::findings)
+            .query_each(std::slice::from_ref(&name), Controller::health)
             .await;
         let found = found
             .map_err(|why| refusal::control(&self.consensus, why))?
             .pop()
             .flatten();
-        let mut findings =
+        let health =
             found.ok_or_else(|| refusal::not_found(format!("there is no service {name}")))?;
+        let in_sync = InSync::from([(name.clone(), count_in_sync(&health))]);
+        let mut findings = health.findings;
         findings.sort_by_key(|it| Reverse(it.severity));
         let (header, primaries) = self.reads.now(self.reads.age(), |state| {
-            primaries(state, [&name].into_iter(), Some(&findings))
+            primaries(state, [&name].into_iter(), Some(&findings), &in_sync)
         });
         let rest = v1::StatusResponse {
             header: Some(header),
@@ -158,8 +164,9 @@ impl HealthRounds {
         let (logs, mut findings) = self.of_servers(view == View::Leader).await;
         findings.extend(logs.iter().flat_map(disk_findings));
         let incomplete = Problem::Incomplete.of(Subject::Servers, Severity::Unknown);
+        let mut in_sync = InSync::new();
         match view {
-            View::Leader => match self.of_leader().await {
+            View::Leader => match self.of_leader(&logs, &mut in_sync).await {
                 Ok(found) => findings.extend(found),
                 Err(ControlError::Overloaded | ControlError::TimedOut(_)) => {
                     findings.push(incomplete)
@@ -175,7 +182,7 @@ impl HealthRounds {
             ),
         }
         let (header, mut rest) = self.reads.now(self.reads.age(), |state| {
-            self.of_state(state, &mut findings)
+            self.of_state(state, &mut findings, &in_sync)
         });
         (rest.header, rest.logs) = (Some(header), logs);
         if view == View::NoQuorum {
@@ -206,12 +213,13 @@ impl HealthRounds {
                     ),
                 }
             }
-            let own = log_state(&own_log(&self.consensus));
-            let others = logs
+            let leaders = own_log(&self.consensus);
+            let own = log_state(&leaders, &leaders);
+            let all = logs
                 .iter()
-                .map(log_state)
-                .filter(|it| leads && it.server != own.server);
-            let lags: Vec<Finding> = others
+                .filter(|_| leads)
+                .map(|it| log_state(it, &leaders));
+            let lags: Vec<Finding> = all
                 .filter_map(|it| it.finding(LogIndex(group.committed), &own))
                 .collect();
             // A server that hangs delays the first look. That time must not count against the others.
@@ -244,16 +252,22 @@ impl HealthRounds {
         )
     }
 
-    async fn of_leader(&self) -> Result<Vec<Finding>, ControlError> {
+    async fn of_leader(
+        &self,
+        logs: &[v1::RaftStatusResponse],
+        in_sync: &mut InSync,
+    ) -> Result<Vec<Finding>, ControlError> {
         let names = self
             .consensus
             .reader()
             .read(|it| Vec::from_iter(it.services().keys().cloned()));
-        let found = self
-            .control
-            .query_each(&names, Controller::findings)
-            .await?;
-        let mut findings: Vec<Finding> = found.into_iter().flatten().flatten().collect();
+        let found = self.control.query_each(&names, Controller::health).await?;
+        let mut findings = Vec::new();
+        for (name, health) in names.into_iter().zip(found) {
+            let health = health.unwrap_or_default();
+            in_sync.insert(name, count_in_sync(&health));
+            findings.extend(health.findings);
+        }
         // A pause has its own finding. A pause of the cluster would otherwise be repeated for each service.
         findings.retain(|it| !matches!(it.what, Problem::Unguarded(Blocker::Paused { .. })));
         let own = Subject::Server(self.consensus.id());
@@ -266,15 +280,23 @@ impl HealthRounds {
             (level > state.settings().feature_level)
                 .then(|| Problem::NotFinalized(level).of(Subject::Cluster, Severity::Warning))
         }));
+        let servers = self.consensus.group().servers.into_iter();
+        let answering = servers.filter(|it| logs.iter().any(|log| log.server == it.peer.id.0));
+        let answering = Vec::from_iter(answering.map(|it| it.peer.api));
         // This question comes last, because it fails if the server has stopped leading meanwhile.
-        let (_, heard) = self.control.hearing().await?;
-        let unheard =
-            |state: &State| findings.extend(heard.iter().flat_map(|it| it.findings(state)));
-        self.consensus.reader().read(unheard);
+        let of_nodes = self.control.query(move |controller, now, wall, state| {
+            controller.node_findings(now, wall, state, &answering)
+        });
+        findings.extend(of_nodes.await?.1);
         Ok(findings)
     }
 
-    fn of_state(&self, state: &State, findings: &mut Vec<Finding>) -> v1::StatusResponse {
+    fn of_state(
+        &self,
+        state: &State,
+        findings: &mut Vec<Finding>,
+        in_sync: &InSync,
+    ) -> v1::StatusResponse {
         findings.extend(state.findings());
         match self.consensus.access() {
             Some(access) => findings.extend(access.findings(state)),
@@ -295,7 +317,7 @@ impl HealthRounds {
             leader: group.leader.map_or(0, |id| id.0),
             term: group.term,
             servers: group.servers.into_iter().map(server_state).collect(),
-            primaries: primaries(state, state.services().keys(), seen),
+            primaries: primaries(state, state.services().keys(), seen, in_sync),
             nodes: state.nodes().values().filter(|it| it.is_present()).count() as u64,
             services: state.services().len() as u64,
             instances: state.instance_count() as u64,
@@ -309,6 +331,7 @@ fn primaries<'a>(
     state: &State,
     names: impl Iterator<Item = &'a ServiceName>,
     findings: Option<&[Finding]>,
+    in_sync: &InSync,
 ) -> Vec<v1::PrimaryStatus> {
     let mut problems = BTreeMap::new();
     for finding in findings.unwrap_or_default() {
@@ -323,7 +346,8 @@ fn primaries<'a>(
     let otherwise = findings.map_or("unknown", |_| "confirmed");
     let one = |name: &ServiceName| {
         let writes = problems.get(&Subject::from(name)).unwrap_or(&otherwise);
-        Some(primary(state, state.assignment(name)?, writes))
+        let replicas = in_sync.get(name).copied().unwrap_or(0);
+        Some(primary(state, state.assignment(name)?, writes, replicas))
     };
     names.filter_map(one).collect()
 }
@@ -338,16 +362,28 @@ fn disk_findings(log: &v1::RaftStatusResponse) -> Vec<Finding> {
         let (age, why) = (Millis(age), log.backup_error.clone());
         Problem::BackupOld { age, why }.of(Subject::Server(server), Severity::Warning)
     });
-    DiskUsage { free, total, sync }
-        .findings(server)
-        .chain(late)
-        .collect()
+    let disk = DiskUsage { free, total, sync };
+    let failing = (!log.disk_error.is_empty() && !disk.is_full()).then(|| {
+        Problem::DiskFails(Note::truncated(&log.disk_error))
+            .of(Subject::Server(server), Severity::Warning)
+    });
+    disk.findings(server).chain(failing).chain(late).collect()
 }
 
-fn primary(state: &State, now: &Assignment, writes: &str) -> v1::PrimaryStatus {
+fn count_in_sync(health: &ServiceHealth) -> u32 {
+    let all = health.replicas.iter();
+    all.map(|it| u32::from(it.state == ReplicaState::InSync))
+        .sum()
+}
+
+fn primary(
+    state: &State,
+    now: &Assignment,
+    writes: &str,
+    replicas_in_sync: u32,
+) -> v1::PrimaryStatus {
     let node = now.primary.map(|it| it.node);
     let instance = node.and_then(|node| state.instance(&now.service, node));
-    let replicas = now.in_sync.iter().filter(|it| Some(**it) != node).count();
     v1::PrimaryStatus {
         service: now.service.to_string(),
         node: node
@@ -358,12 +394,15 @@ fn primary(state: &State, now: &Assignment, writes: &str) -> v1::PrimaryStatus {
             .unwrap_or_default(),
         epoch: now.epoch.0,
         writes: writes.to_owned(),
-        replicas_in_sync: u32::try_from(replicas).unwrap_or(u32::MAX),
+        replicas_in_sync,
     }
 }
 
-fn log_state(log: &v1::RaftStatusResponse) -> LogState {
+fn log_state(log: &v1::RaftStatusResponse, leaders: &v1::RaftStatusResponse) -> LogState {
+    let known = leaders.servers.iter().find(|it| it.id == log.server);
+    let lag = known.and_then(|it| it.lag);
     LogState {
+        durable: lag.map(|it| LogIndex(leaders.last_log.saturating_sub(it))),
         server: ServerId(log.server),
         term: log.term,
         last: LogIndex(log.last_log),
@@ -414,6 +453,7 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
         total_bytes: disk.map_or(0, |it| it.total),
         sync_ms: disk.map_or(0, |it| it.sync.0),
         directory_lost,
+        disk_error: consensus.disk_error().unwrap_or_default(),
         feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
         clock_ms: clock::wall().0,
         late_backup_ms: late.map(|it| it.0),

@@ -188,6 +188,7 @@ fn entry(state: &State, kind: ServiceKind, instance: &Instance) -> Option<Entry>
     let fits = match kind {
         ServiceKind::Primary => {
             is_replica(state, instance)
+                && !instance.report.facts.lags
                 && !matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance)
         }
         ServiceKind::Peers | ServiceKind::Copies => state.takes_load(node.id),

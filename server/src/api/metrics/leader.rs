@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::controller::{Blocker, Controller, ServiceForecast};
+use tenure_core::decision::{Replica, ReplicaState};
 use tenure_core::{Finding, OrderKind, Problem, ServiceKind, ServiceName, Severity, Subject};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -207,7 +208,28 @@ fn write_forecast(page: &mut Page, service: &ServiceName, forecast: &ServiceFore
     if let Some(code) = forecast.blocked.as_ref().and_then(Blocker::runbook) {
         page.put(names::BLOCKED, &[service, &code], 1);
     }
+    write_replicas(page, service, &forecast.replicas);
     for (node, behind) in &forecast.behind {
         page.put(names::BEHIND, &[service, node], *behind);
+    }
+}
+
+fn write_replicas(page: &mut Page, service: &ServiceName, replicas: &[Replica]) {
+    let count = |state| replicas.iter().filter(|it| it.state == state).count();
+    let (in_sync, syncing) = (count(ReplicaState::InSync), count(ReplicaState::Syncing));
+    let out = replicas.len() - in_sync - syncing;
+    for (state, count) in [("in_sync", in_sync), ("syncing", syncing), ("out", out)] {
+        page.put(names::REPLICAS, &[service, &state], count);
+    }
+    for Replica { node, lag, .. } in replicas {
+        for (stage, lag) in [("received", lag.received), ("applied", lag.applied)] {
+            if let Some(lag) = lag {
+                page.seconds(
+                    names::REPLICA_LAG,
+                    &[service, node, &stage],
+                    Duration::from_millis(lag.0),
+                );
+            }
+        }
     }
 }

@@ -76,20 +76,10 @@ fn write_assignment(page: &mut Page, state: &State, name: &ServiceName) {
     let primary = assignment
         .primary
         .and_then(|it| state.nodes().get(&it.node));
-    let (mut in_sync, mut syncing, mut out) = (0, 0, 0);
-    for instance in state.instances(name) {
-        if let Some(node) = primary.filter(|it| it.id == instance.node) {
-            page.put(names::PRIMARY, &[name, &node.name, &instance.endpoint], 1);
-        } else if assignment.in_sync.contains(&instance.node) {
-            in_sync += 1;
-        } else if assignment.syncing.contains(&instance.node) {
-            syncing += 1;
-        } else {
-            out += 1;
-        }
-    }
-    for (set, count) in [("in_sync", in_sync), ("syncing", syncing), ("out", out)] {
-        page.put(names::REPLICAS, &[name, &set], count);
+    if let Some(node) = primary
+        && let Some(instance) = state.instance(name, node.id)
+    {
+        page.put(names::PRIMARY, &[name, &node.name, &instance.endpoint], 1);
     }
 }
 
