@@ -263,6 +263,33 @@ impl PledgeSender {
         }
     }
 
+    /// Sends a request on a new connection, because a firewall may let only established ones through. Returns why the
+    /// agent has not agreed.
+    pub(crate) async fn test(
+        &self,
+        agent: &Endpoint,
+        request: &PledgeRequest,
+    ) -> Result<(), String> {
+        let channel = self
+            .security(request.of)
+            .connect_lazy(&connection(agent, ANSWER_WITHIN * 2));
+        let mut client = PledgeClient::new(channel);
+        match tokio::time::timeout(ANSWER_WITHIN, client.ask(v1::PledgeRequest::from(request)))
+            .await
+        {
+            Ok(Ok(answer)) if answer.get_ref().pledged => Ok(()),
+            Ok(Ok(_)) => Err("the agent at that address refuses".to_owned()),
+            Ok(Err(status)) => {
+                let causes =
+                    std::iter::successors(std::error::Error::source(&status), |it| it.source());
+                Err(causes
+                    .last()
+                    .map_or(status.message().to_owned(), ToString::to_string))
+            }
+            Err(_) => Err("the request has timed out".to_owned()),
+        }
+    }
+
     fn connection(&self, agent: &Endpoint, node: NodeId, within: Duration) -> Channel {
         let mut connections = self.connections.lock();
         if let Some((_, channel)) = connections.get(agent).filter(|(of, _)| *of == node) {

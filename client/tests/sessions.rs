@@ -69,6 +69,7 @@ fn beat(sequence: u64) -> Heartbeat {
         agent: None,
         leaving: false,
         statuses: vec![status],
+        self_tests: Default::default(),
     }
 }
 

@@ -79,6 +79,19 @@ impl Node {
         Ok(())
     }
 
+    /// Says why it is unknown whether the instance serves while it has the lease, or with None that it does. This is for a
+    /// wrapper of another program. The health of the service is UNKNOWN meanwhile, but the role does not move.
+    ///
+    /// # Errors
+    /// [`NodeError::Invalid`] as for [`next_role`](Self::next_role).
+    pub fn set_unproven(&self, service: &str, why: Option<&str>) -> Result<(), NodeError> {
+        self.slot(service)?.send_if_modified(|it| {
+            let before = std::mem::replace(&mut it.unproven, why.map(str::to_owned));
+            before != it.unproven
+        });
+        Ok(())
+    }
+
     /// Waits until the program is no node any more, and returns why. For example, an operator has removed the node.
     /// A loss of the servers does not end it. You may drop the future and call again.
     pub async fn ended(&self) -> NodeError {

@@ -5,7 +5,7 @@ use crate::store::{
     StoreError, Validity, WriteAccess,
 };
 use std::{ops::Deref, time::Duration};
-use tenure_core::Endpoint;
+use tenure_core::{Endpoint, Note, Writes};
 use tokio::{sync::watch, time::timeout};
 
 /// After this time, a program that has not asked for its lease counts as failing.
@@ -89,6 +89,8 @@ pub(super) struct RoleSlot {
     is_taken: bool,
     lease_state: LeaseState,
     pub(super) error: Option<String>,
+    /// Why the lease alone does not show that the program serves.
+    pub(super) unproven: Option<String>,
     /// Whether the program has ended its latest lease on purpose, and without trouble.
     has_resigned: bool,
     /// How many leases have ended. Each lease is a run of its own, so that the leader gives the next one a new epoch, also
@@ -279,7 +281,14 @@ impl Store for Program {
     }
 
     fn report(&mut self, facts: Facts) -> Observation {
-        facts.report()
+        let mut seen = facts.report();
+        if let Some(why) = &self.slot.borrow().unproven
+            && seen.writes == Writes::Confirmed
+            && seen.health.serves()
+        {
+            (seen.writes, seen.note) = (Writes::Unknown, Note::truncated(why));
+        }
+        seen
     }
 
     async fn changed(&mut self) {

@@ -39,7 +39,7 @@ pub use leader::*;
 pub use records::*;
 pub use rehearsal::{RehearsalKind, RehearsalView};
 pub use spread::{ItemsAtRisk, SpreadView};
-pub use status::{DigestView, FindingView, ServerView, StatusView, WithHealth};
+pub use status::{DigestComparison, DigestView, FindingView, ServerView, StatusView, WithHealth};
 pub use stopping::StopView;
 pub use upgrade::{VersionView, VersionsView};
 

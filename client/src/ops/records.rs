@@ -9,8 +9,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::{collections::BTreeSet, fmt, sync::Arc};
 use tenure_core::{
-    Assignment, Attributes, Automation, Endpoint, Epoch, Instance, InstanceFacts, Key, NodeId,
-    NodeRecord, Note, Pause, Pin, Position, Record, Revision, Scope, ServerRecord, Service,
+    Assignment, Attributes, Automation, Endpoint, Epoch, Health, Instance, InstanceFacts, Key,
+    NodeId, NodeRecord, Note, Pause, Pin, Position, Record, Revision, Scope, ServerRecord, Service,
     ServiceName, Settings, State, Subject, Timestamp, controller::Hearing,
 };
 
@@ -144,15 +144,23 @@ pub enum Assigned {
     InSync,
     /// The replica may acknowledge writes, but may lack older writes.
     Syncing,
+    /// The replica may acknowledge writes, but it is down or further behind than the policy `max_lag` allows.
+    Behind,
 }
 
 impl Assigned {
-    fn of(assignment: &Assignment, node: NodeId) -> Option<Self> {
+    fn of(state: &State, instance: &Instance) -> Option<Self> {
+        let (assignment, node) = (state.assignment(&instance.service)?, instance.node);
+        let facts = &instance.report.facts;
+        let is_down =
+            facts.from_agent && matches!(state.health(instance), Health::Failing | Health::Unknown);
         if assignment
             .primary
             .is_some_and(|primary| primary.node == node)
         {
             Some(Self::Primary)
+        } else if (facts.lags || is_down) && assignment.acknowledgers().any(|it| it == node) {
+            Some(Self::Behind)
         } else if assignment.in_sync.contains(&node) {
             Some(Self::InSync)
         } else if assignment.syncing.contains(&node) {
@@ -169,6 +177,7 @@ impl fmt::Display for Assigned {
             Self::Primary => "primary",
             Self::InSync => "in sync",
             Self::Syncing => "syncing",
+            Self::Behind => "behind",
         })
     }
 }
@@ -201,14 +210,13 @@ pub struct InstanceView {
 impl InstanceView {
     pub(super) fn new(state: &State, instance: &Instance) -> Self {
         let report = &instance.report;
-        let assignment = state.assignment(&instance.service);
         Self {
             service: instance.service.clone(),
             node: node_name(state, instance.node),
             node_id: instance.node,
             endpoint: instance.endpoint.clone(),
             preference: instance.preference,
-            assigned: assignment.and_then(|assignment| Assigned::of(assignment, instance.node)),
+            assigned: Assigned::of(state, instance),
             health: state.health(instance).to_string(),
             role: report.role.map(|(role, _)| role.to_string()),
             role_epoch: report.role.map(|(_, epoch)| epoch),

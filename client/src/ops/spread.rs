@@ -1,10 +1,11 @@
 //! What `explain` and `what-if` say about a service without a primary.
 
-use super::{OF_SERVICES, Ops, node_name, stopping::serving_nodes};
+use super::{OF_SERVICES, Ops, node_name};
 use crate::{Consistency, Error, copies::ItemCopies};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt;
+use tenure_core::stopping::serving_nodes;
 use tenure_core::{
     CopiesPolicy, Millis, NodeId, Policy, ServiceName,
     copies::{CopyState, ITEMS_PER_REQUEST_MAX},
@@ -126,11 +127,11 @@ pub(super) async fn spreads(
     if services.is_empty() {
         return Ok(Vec::new());
     }
-    let status = ops.status().await?;
+    let findings = ops.status().await?.plain_findings();
     let mut found = Vec::new();
     for service in services {
         let mut serving = Vec::new();
-        for node in serving_nodes(&status, &state, &service.name) {
+        for node in serving_nodes(&findings, &state, &service.name) {
             if Some(node) != lost {
                 serving.push(node_name(&state, node));
             }

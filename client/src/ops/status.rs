@@ -122,6 +122,16 @@ impl From<ClusterStatus> for StatusView {
 }
 
 impl StatusView {
+    pub(super) fn plain_findings(&self) -> Vec<Finding> {
+        let plain = |it: &FindingView| {
+            it.what
+                .reason
+                .clone()
+                .of(it.subject.reason.clone(), it.severity)
+        };
+        self.findings.iter().map(plain).collect()
+    }
+
     /// The part of the health that is about the servers.
     #[must_use]
     pub fn of_servers(mut self) -> Self {
@@ -217,32 +227,43 @@ impl DigestView {
         }
     }
 
-    /// Critical if two states differ, a warning if a server did not answer, None if none did. Writes continue while
-    /// the servers answer, so only digests of the same log entry are compared.
+    /// Writes continue while the servers answer, so only digests of the same log entry are compared.
     #[must_use]
-    pub fn compare(all: &[Self]) -> Option<Severity> {
+    pub fn compare(all: &[Self]) -> DigestComparison {
         let answered: Vec<&Self> = all.iter().filter(|it| it.error.is_none()).collect();
-        if answered.is_empty() {
-            return None;
-        }
+        let mut alike = 0;
         for one in &answered {
-            for other in &answered {
-                if one.applied == other.applied && one.digest != other.digest {
-                    return Some(Severity::Critical);
-                }
+            let comparable = answered.iter().filter(|it| it.applied == one.applied);
+            if comparable.clone().any(|it| it.digest != one.digest) {
+                return DigestComparison::Different;
             }
+            alike = alike.max(comparable.count());
         }
-        if answered.len() < all.len() {
-            Some(Severity::Warning)
-        } else {
-            Some(Severity::Ok)
+        match alike {
+            0 | 1 => DigestComparison::NothingCompared,
+            _ if alike < all.len() => DigestComparison::PartlyCompared,
+            _ => DigestComparison::Equal,
         }
     }
 }
 
+/// What the servers' digests show.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
+pub enum DigestComparison {
+    /// All servers have the same state.
+    Equal,
+    /// Some have the same state. The others did not answer, or were at another log entry.
+    PartlyCompared,
+    /// No two servers have answered for the same log entry.
+    NothingCompared,
+    /// Two servers have different states at the same log entry.
+    Different,
+}
+
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{DigestComparison::*, *};
 
     #[test]
     fn only_states_at_the_same_entry_are_compared() {
@@ -254,16 +275,14 @@ mod tests {
             ..silent()
         };
         let table = [
-            (vec![at(5, "a"), at(5, "a"), at(6, "b")], Some(Severity::Ok)),
-            (
-                vec![at(5, "a"), at(6, "b"), at(5, "c")],
-                Some(Severity::Critical),
-            ),
-            (vec![at(5, "a"), silent()], Some(Severity::Warning)),
-            (vec![silent()], None),
+            (vec![at(5, "a"), at(5, "a")], Equal),
+            (vec![at(5, "a"), at(5, "a"), at(6, "b")], PartlyCompared),
+            (vec![at(5, "a"), at(6, "b"), at(5, "c")], Different),
+            (vec![at(5, "a"), at(6, "b"), at(7, "c")], NothingCompared),
+            (vec![at(5, "a"), silent()], NothingCompared),
         ];
-        for (digests, severity) in table {
-            assert_eq!(DigestView::compare(&digests), severity, "{digests:?}");
+        for (digests, result) in table {
+            assert_eq!(DigestView::compare(&digests), result, "{digests:?}");
         }
     }
 }

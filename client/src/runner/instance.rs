@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{Instrument, Span};
 
+use super::failures::Failures;
 use super::slot::{Order, Slot};
 use crate::clock;
 use crate::store::{PresenceWatch, Reconciler, StoreError, Validity, describe};
@@ -27,6 +28,7 @@ pub(super) struct Instance {
     context: TaskContext,
     /// The log from which the latest directions came.
     ballot: Option<Ballot>,
+    failures: Failures,
 }
 
 /// What the task needs while a call of the reconciler is running.
@@ -107,6 +109,7 @@ impl Instance {
             reconciler,
             context,
             ballot: None,
+            failures: Failures::default(),
         }
     }
 
@@ -179,7 +182,8 @@ impl Instance {
         loop {
             let observing = std::pin::pin!(self.reconciler.observe());
             match beside(&mut self.context, observing, Order::is_fence).await {
-                Ended::Returned(seen) => {
+                Ended::Returned(mut seen) => {
+                    self.failures.report(&mut seen);
                     self.context.observed(seen).await;
                     return None;
                 }
@@ -221,6 +225,8 @@ impl Instance {
             }
         };
         log_result(&context.service, &order.request, &result, began.elapsed());
+        self.failures
+            .note(&context.service, &order.request, result.as_ref().err());
         let outcome = result.map_err(|why| RequestError::from(&why));
         context.conclude(order.id, outcome).await;
         None

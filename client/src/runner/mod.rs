@@ -2,8 +2,10 @@
 //! out its outputs in order. Each instance has a task of its own, so a store that hangs delays no other.
 
 mod alarm;
+mod failures;
 mod instance;
 mod outputs;
+mod pledge_probe;
 mod shared_state;
 mod slot;
 #[cfg(test)]
@@ -234,6 +236,11 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
     /// # Errors
     /// The system's error if the timer fails. Without it the agent cannot stop a primary in time.
     pub async fn run(mut self) -> io::Result<()> {
+        let mut probe = JoinSet::new();
+        probe.spawn(pledge_probe::run(
+            self.shared(),
+            self.outputs.targets.asker.clone(),
+        ));
         loop {
             let due = self.shared.lock().machine.next_tick();
             let now = clock::now();
@@ -346,7 +353,12 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
     fn carry_out(&mut self, ready: Vec<AgentOutput>) {
         for output in ready {
             match output {
-                AgentOutput::Heartbeat(beat) => self.link.beat(beat),
+                AgentOutput::Heartbeat(mut beat) => {
+                    beat.self_tests
+                        .faults
+                        .clone_from(&self.shared.lock().pledge_faults);
+                    self.link.beat(beat);
+                }
                 AgentOutput::AnswerPledge { ask, pledged } => {
                     if let Some(question) = self.asked.remove(&ask) {
                         question.answer(pledged);

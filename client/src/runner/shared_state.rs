@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use parking_lot::{Mutex, MutexGuard};
 use tenure_core::agent::{Agent, AgentInput, AgentOutput, WriteRight};
 use tenure_core::store::{FenceKind, Observation, StoreRequest};
-use tenure_core::{Moment, ServiceName};
+use tenure_core::{Fault, Moment, ServiceName};
 
 /// Why the agent fences an instance, as the metrics name it.
 pub const FENCE_CAUSES: [&str; 4] = ["switchover", "lease_expired", "deposed", "not_primary"];
@@ -32,6 +32,8 @@ pub struct RunnerState {
     pub fences: BTreeMap<(ServiceName, &'static str), u64>,
     /// Why the agent cannot save its state. None if it can.
     pub unkept: Option<String>,
+    /// The agents from which a primary of this node would get no pledges.
+    pub pledge_faults: Vec<Fault>,
 }
 
 /// The lock around [`RunnerState`]. Hold it for microseconds only.
@@ -51,6 +53,7 @@ impl SharedState {
             seen: services.map(|name| (name, nothing.clone())).collect(),
             fences: BTreeMap::new(),
             unkept: None,
+            pledge_faults: Vec::new(),
         }))
     }
 

@@ -363,6 +363,7 @@ impl Link for Generous {
             survey: None,
             probe: false,
             orders: Vec::new(),
+            lags: false,
         };
         Some(Grant {
             server: ServerId(1),

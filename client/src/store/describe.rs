@@ -25,7 +25,7 @@ pub(crate) fn intention(service: &ServiceName, request: &StoreRequest) -> String
             (Goal::Primary(_), Aspect::Members) => {
                 format!("set which replicas may attach to {service}")
             }
-            (Goal::Replica { epoch, primary }, _) => {
+            (Goal::Replica { epoch, primary, .. }, _) => {
                 format!("make {service} a replica of {primary} in epoch {epoch}")
             }
             (Goal::Idle, _) => format!("detach {service} from its primary"),
@@ -67,7 +67,7 @@ pub(crate) fn outcome(service: &ServiceName, request: &StoreRequest, proof: &Pro
                 let replicas = counted(goal.members.len(), "replica");
                 format!("allowed {replicas} to attach to {service}; {at}")
             }
-            (Goal::Replica { epoch, primary }, _) => {
+            (Goal::Replica { epoch, primary, .. }, _) => {
                 let rejoin = rejoin(proof);
                 format!("made {service} a replica of {primary} in epoch {epoch}{rejoin}")
             }

@@ -156,7 +156,7 @@ impl Facts {
 fn fate_of_tail(rejoin: Rejoin) -> Note {
     match rejoin {
         Rejoin::Identical | Rejoin::Behind => Note::default(),
-        Rejoin::Ahead | Rejoin::Diverged => Note::truncated(
+        Rejoin::Ahead | Rejoin::Diverged | Rejoin::NotCompared => Note::truncated(
             "Tenure kept no copy of the writes that only this instance had, so they are lost unless your program saved them",
         ),
     }

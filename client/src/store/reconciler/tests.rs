@@ -190,6 +190,7 @@ fn replica() -> Goal {
     Goal::Replica {
         epoch: Epoch(1),
         primary: Endpoint::new("primary:1").unwrap(),
+        kind: tenure_core::ReplicaKind::Member,
     }
 }
 
