@@ -9,17 +9,19 @@ use tenure_client::runner::{Control, Runner, RunnerParts};
 use tenure_client::{Client, Credentials, Options, OrderBook, Sessions};
 use tenure_core::agent::{PersistentState, Start};
 use tenure_core::{Automation, Endpoint, Incarnation, Member, Millis, ServiceName};
+use tenure_host::disk_probe::DiskProbe;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
+use crate::audit::Audit;
 use crate::checks::{self, CheckContext, Joined, Protocol};
 use crate::config::AgentConfig;
 use crate::copies::CopyWorker;
-use crate::driver::{CopyDriver, Driver, health::ProbeTimes};
+use crate::driver::{CopyDriver, Driver, OperatorTools, health::ProbeTimes};
 use crate::error::Error;
 use crate::join::{self, Membership};
-use crate::link::Servers;
+use crate::link::{Errors, Servers};
 use crate::proxy::{Counters, Proxies};
 use tenure_client::clock;
 use tenure_client::store::Reconciler;
@@ -49,6 +51,9 @@ pub(crate) struct Startup {
     pub(crate) directory: Directory,
     pub(crate) lasting: Arc<KeptAcrossReloads>,
     pub(crate) drivers: BTreeMap<ServiceName, Driver>,
+    pub(crate) tools: BTreeMap<ServiceName, Box<dyn OperatorTools>>,
+    /// Why configured services were left out.
+    pub(crate) left_out: Vec<String>,
     pub(crate) controls: mpsc::Receiver<Control>,
     pub(crate) left: watch::Sender<bool>,
     pub(crate) member: watch::Sender<Option<Member>>,
@@ -164,8 +169,44 @@ impl Startup {
         }
     }
 
+    /// Starts the tasks whose errors the heartbeats carry.
+    fn watch_errors(
+        &mut self,
+        member: Member,
+        client: &Client,
+        sessions: &Sessions,
+        tasks: &mut JoinSet<()>,
+    ) -> Errors {
+        let mut audits = Vec::new();
+        for (service, tools) in std::mem::take(&mut self.tools) {
+            let (faults, found) = watch::channel(Vec::new());
+            let audit = Audit {
+                service,
+                node: member.node,
+                name: self.config.node.clone(),
+                tools,
+                faults,
+            };
+            tasks.spawn(audit.run(client.clone()));
+            audits.push(found);
+        }
+        let is_real = !tenure_proto::net::is_simulated();
+        Errors {
+            left_out: std::mem::take(&mut self.left_out),
+            registration: join::register(
+                &self.config,
+                client.clone(),
+                member,
+                sessions.session_states(),
+                tasks,
+            ),
+            disk: is_real.then(|| DiskProbe::start(self.config.state_dir.clone())),
+            audits,
+        }
+    }
+
     async fn run(
-        self,
+        mut self,
         membership: Membership,
         client: Client,
         questions: Option<PledgeListener>,
@@ -183,6 +224,8 @@ impl Startup {
         start.before_boot.clone_from(&file.synced);
         let sessions = Sessions::start(&client, member, session, &self.config.cluster);
         let session_states = sessions.session_states();
+        let errors = self.watch_errors(member, &client, &sessions, &mut tasks);
+        let problems = errors.registration.clone();
         let drivers = SplitDrivers::from(self.drivers);
         let books = drivers.copies.iter();
         let parts = RunnerParts {
@@ -192,6 +235,7 @@ impl Startup {
                 configured: self.config.configured_facts(),
                 proxies: context.proxies.clone(),
                 pledges,
+                errors,
             },
             saver: StateWriter::start(move |kept: &PersistentState| file.write(kept))
                 .map_err(Error::system)?,
@@ -215,12 +259,11 @@ impl Startup {
             tasks.spawn(worker.run());
         }
         join::watch_stores(&self.config, &client, &mut tasks);
-        let states = session_states.clone();
         let joined = Joined {
             member,
             shared: runner.shared(),
             probes: drivers.probe_times,
-            problems: join::register(&self.config, client, member, states, &mut tasks),
+            problems,
             session_states,
             pace: runner.pace(),
         };

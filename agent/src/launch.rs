@@ -25,6 +25,8 @@ const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
 pub struct Launch {
     config: AgentConfig,
     drivers: Drivers,
+    /// Why configured services are left out.
+    left_out: Vec<String>,
 }
 
 type Drivers = BTreeMap<ServiceName, Driver>;
@@ -45,6 +47,7 @@ impl Launch {
         Self {
             config,
             drivers: BTreeMap::new(),
+            left_out: Vec::new(),
         }
     }
 
@@ -63,7 +66,18 @@ impl Launch {
     /// [`Error`] if the directory or an address cannot be used, or if a driver is missing. A retry is safe, and
     /// helps once the cause is gone.
     pub async fn start(mut self) -> Result<Handle, Error> {
-        self.check_endpoints()?;
+        // A node that has joined before may have the primary, which the leader replaces only if its agent is silent.
+        if crate::state::Identity::id_in(self.config.state_dir()).is_some() {
+            self.check_endpoints()?;
+        }
+        // If a new agent refused to start, the cluster would not know of it, and only its log would say why.
+        while let Err(Error::Driver { service, why }) = self.check_endpoints() {
+            let why = format!("{service} is not registered, because {why}");
+            tracing::error!("{why}");
+            self.left_out.push(why);
+            self.config.services.retain(|it| it.name != service);
+            self.drivers.remove(&service);
+        }
         let drivers = self.drivers()?;
         let counters = self.config.proxies.iter().map(Counters::new).collect();
         self.start_with(
@@ -92,6 +106,8 @@ impl Launch {
             directory,
             lasting: lasting.clone(),
             drivers,
+            tools: self.tools()?,
+            left_out: self.left_out.clone(),
             controls,
             left: tell_left,
             member: tell_member,

@@ -9,6 +9,7 @@
 //! driver. That program handles signals itself, with [`Handle::leave`] and [`Handle::stop`].
 
 mod agent;
+mod audit;
 mod checks;
 mod config;
 mod copies;

@@ -4,8 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenure_client::Sessions;
+use tenure_client::member::RegistrationProblem;
 use tenure_client::runner::Link;
-use tenure_core::{AgentFacts, Endpoint, Grant, Heartbeat, Note, ServiceName, Settings};
+use tenure_core::{
+    AgentFacts, Endpoint, Fault, FaultKind, Grant, Heartbeat, Note, ServiceName, Settings,
+};
+use tenure_host::disk_probe::DiskProbe;
+use tokio::sync::watch;
+
+/// More would crowd the other faults out of a heartbeat.
+const UNREGISTERED_MAX: usize = 8;
 
 /// The sessions with all servers, and what the agent adds to its drivers' reports.
 pub(crate) struct Servers {
@@ -14,6 +22,54 @@ pub(crate) struct Servers {
     pub(crate) proxies: Vec<Arc<crate::proxy::Counters>>,
     /// The address at which other agents ask for pledges.
     pub(crate) pledges: Option<Endpoint>,
+    pub(crate) errors: Errors,
+}
+
+/// Where the agent's present errors come from.
+pub(crate) struct Errors {
+    /// Why configured services were left out at the start.
+    pub(crate) left_out: Vec<String>,
+    pub(crate) registration: watch::Receiver<Vec<RegistrationProblem>>,
+    /// None in a simulation.
+    pub(crate) disk: Option<DiskProbe>,
+    pub(crate) audits: Vec<watch::Receiver<Vec<Fault>>>,
+}
+
+impl Servers {
+    fn faults(&self) -> Vec<Fault> {
+        let Errors {
+            left_out,
+            registration,
+            disk,
+            audits,
+        } = &self.errors;
+        let mut own = left_out.clone();
+        let disk = disk.as_ref().and_then(DiskProbe::error);
+        own.extend(disk.map(|why| {
+            format!("the disk of its state_dir fails the test write ({why}), so it may be unable to take part in a failover. Repair the disk")
+        }));
+        own.extend(
+            registration
+                .borrow()
+                .iter()
+                .take(UNREGISTERED_MAX)
+                .map(ToString::to_string),
+        );
+        let fault = |kind, why: String| Fault {
+            kind,
+            why: Note::truncated(&why),
+        };
+        let mut faults = Vec::from_iter(own.into_iter().map(|why| fault(FaultKind::Agent, why)));
+        for session in self.sessions.session_states().now() {
+            faults.extend(
+                session
+                    .error
+                    .map(|why| fault(FaultKind::Server(session.api), why)),
+            );
+        }
+        faults.extend(audits.iter().flat_map(|it| it.borrow().clone()));
+        faults
+    }
 }
 
 impl Link for Servers {
@@ -27,13 +83,6 @@ impl Link for Servers {
                 facts.barrier.clone_from(&configured.barrier);
                 facts.needs_agent = configured.needs_agent;
             }
-            let mut proxies = self
-                .proxies
-                .iter()
-                .filter(|it| it.service == status.service);
-            if let Some(warning) = proxies.find_map(|it| it.warning()) {
-                facts.warning = Some(Note::truncated(&warning));
-            }
         }
         // One instance carries this for the node. With thousands, all of them would swell each heartbeat.
         if let Some(first) = beat.statuses.first_mut() {
@@ -43,6 +92,8 @@ impl Link for Servers {
                 pledges: self.pledges.clone(),
             });
         }
+        beat.self_tests.faults.extend(self.faults());
+        beat.self_tests.proxies = self.proxies.iter().map(|it| it.status()).collect();
         self.sessions.heartbeat(beat);
     }
 

@@ -219,6 +219,7 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
         goal: Goal::Replica {
             epoch: Epoch(8),
             primary: endpoint(),
+            kind: tenure_core::ReplicaKind::Member,
         },
         aspect: Aspect::Role,
     };

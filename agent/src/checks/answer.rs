@@ -108,6 +108,9 @@ pub(super) fn answer(
                 None => primary(&name, held, role),
             }
         }
+        Check::Replica if inner.machine.lags(&name) => Answer::no(format!(
+            "{name}: is further behind the primary than max_lag allows"
+        )),
         Check::Replica => match role {
             Observed::Following { linked: true } => {
                 Answer::yes(format!("{name}: replica, connected to the primary"))

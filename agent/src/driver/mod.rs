@@ -22,6 +22,7 @@ mod long_step;
 pub mod net;
 mod peer;
 pub mod process;
+mod profile;
 pub mod settings;
 mod state_file;
 mod tools;
@@ -29,6 +30,7 @@ mod tools;
 pub use barrier::{Barrier, Barriers, MakeBarriers, Unconfirmed};
 pub use journal::{Journal, JournalIntents, Notes};
 pub use long_step::{LongStep, LongStepState, StepProgress};
+pub use profile::{ClockReading, Profile};
 pub use settings::SettingsError;
 pub use tools::{DESERTED, Inspection, InspectionFinding, OperatorTools};
 

@@ -4,17 +4,27 @@
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch, Severity};
 
-use super::DriverFuture;
+use super::{DriverFuture, Profile, net::ConnectionError};
 
 /// Why a primary without the replicas that its writes need is not released. It would take writes beside its successor.
 pub const DESERTED: &str = "this primary lacks the replicas that its writes need, so another instance may be primary by now. Run the agent \
      until `tenure status` shows this instance's role, or lower write_acks if it is still the primary";
 
 /// The tools for one instance.
-pub trait OperatorTools: Send {
+pub trait OperatorTools: Send + Sync {
     /// Reads this node's instance, or the one at `other` with the same login. It changes nothing, and may run beside an
     /// agent. Returns within a bounded time.
     fn inspect<'a>(&'a mut self, other: Option<&'a Endpoint>) -> DriverFuture<'a, Inspection>;
+
+    /// Logs in on a new connection, as [`Self::inspect`] does, and reads the part of an inspection that a running agent
+    /// repeats every few seconds.
+    ///
+    /// # Errors
+    /// The instance cannot be read. A retry is safe.
+    fn profile<'a>(
+        &'a self,
+        other: Option<&'a Endpoint>,
+    ) -> DriverFuture<'a, Result<Profile, ConnectionError>>;
 
     /// Makes a test write at any instance of the service, as a client would. Returns whether `acks` replicas have
     /// it. It may run beside an agent, and may take any time.
@@ -47,6 +57,48 @@ pub struct Inspection {
     pub replicas: Vec<String>,
     /// What an operator must or should change.
     pub lacks: Vec<InspectionFinding>,
+}
+
+impl Inspection {
+    /// Adds what the running agent would report of the node's own instance, and of how it compares with its primary.
+    pub async fn add_profile(&mut self, tools: &impl OperatorTools) {
+        if self.version.is_none() {
+            return;
+        }
+        let not_compared = |why| {
+            InspectionFinding::warning(format!(
+                "the settings could not be compared with the primary's ({why})"
+            ))
+        };
+        let own = match tools.profile(None).await {
+            Ok(own) => own,
+            Err(why) => {
+                return self
+                    .lacks
+                    .extend(self.lacks.is_empty().then(|| not_compared(why)));
+            }
+        };
+        for lack in &own.lacks {
+            if !self.lacks.contains(lack) {
+                self.lacks.push(lack.clone());
+            }
+        }
+        let Some(primary) = &self.follows else {
+            return;
+        };
+        match tools.profile(Some(primary)).await {
+            Ok(theirs) => {
+                self.lacks
+                    .extend(own.clashes(&theirs).iter().map(InspectionFinding::critical));
+                self.lacks.extend(
+                    own.differences(&theirs)
+                        .iter()
+                        .map(InspectionFinding::warning),
+                );
+            }
+            Err(why) => self.lacks.push(not_compared(why)),
+        }
+    }
 }
 
 /// Something that an operator must change (critical), or should change (a warning).

@@ -1,5 +1,7 @@
 //! Accepts a proxy's connections, and forwards each to an instance.
 
+mod probe;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -28,10 +30,6 @@ use crate::driver::Barriers;
 const CONNECT_WITHIN: Duration = Duration::from_millis(500);
 /// The pause after a failure. New routes end it early.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-
-/// A client that has waited this long for a barrier causes a warning. No failover takes as long.
-const STALLED_AFTER: Duration = Duration::from_secs(3);
-const WARNS_FOR: Duration = Duration::from_secs(10);
 
 const NO_BARRIER: &str = "the durable proxy cannot check that writes are replicated, because no agent has reported which kind of store \
      the primary is. Start the primary's agent, or set durable = false, with which a failover can lose writes";
@@ -72,9 +70,8 @@ pub(crate) struct Counters {
     pub(crate) timed_out: AtomicU64,
     /// Connections that were reset because no barrier covered an answer.
     pub(crate) unconfirmed: AtomicU64,
-    /// When a client last waited in vain for a barrier, and why.
     #[serde(skip)]
-    stalled: Mutex<Option<(Instant, String)>>,
+    tested: Mutex<probe::Tested>,
 }
 
 impl Counters {
@@ -92,22 +89,8 @@ impl Counters {
             waits: Histogram::new(buckets::outage().map(|it| it.as_secs_f64())),
             timed_out: 0.into(),
             unconfirmed: 0.into(),
-            stalled: Mutex::new(None),
+            tested: Mutex::default(),
         })
-    }
-
-    /// The warning for the health. The agent's own test write may succeed while the proxy serves nobody.
-    pub(crate) fn warning(&self) -> Option<String> {
-        let stalled = self.stalled.lock();
-        let (_, why) = stalled.as_ref().filter(|it| it.0.elapsed() < WARNS_FOR)?;
-        Some(format!(
-            "the proxy at {} cannot serve clients, because {why}",
-            self.listen
-        ))
-    }
-
-    fn note_stall(&self, why: String) {
-        *self.stalled.lock() = Some((Instant::now(), why));
     }
 
     fn note_wait(&self, took: Duration) {
@@ -234,7 +217,6 @@ impl Proxy {
             let Some(target) = target else {
                 if routes.borrow().lacks_barrier {
                     *obstacle = Some(NO_BARRIER.to_owned());
-                    self.counters.note_stall(NO_BARRIER.to_owned());
                 }
                 obstacle.get_or_insert_with(|| format!("no {} is available", self.config.role));
                 tokio::select! {
@@ -299,16 +281,10 @@ impl Proxy {
                     .1
                     .clone()
             };
-            let (mut passing, began) = (std::pin::pin!(output_commit.pass()), Instant::now());
+            let mut passing = std::pin::pin!(output_commit.pass());
             loop {
-                if began.elapsed() >= STALLED_AFTER {
-                    self.counters.note_stall(output_commit.error());
-                }
                 match timeout(AGAIN_AFTER, &mut passing).await {
-                    Ok(Some(())) => {
-                        *self.counters.stalled.lock() = None;
-                        return Ok(output_commit.clone());
-                    }
+                    Ok(Some(())) => return Ok(output_commit.clone()),
                     Ok(None) => break,
                     Err(_) => *obstacle = Some(format!("{target}: {}", output_commit.error())),
                 }

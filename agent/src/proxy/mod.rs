@@ -81,7 +81,9 @@ impl Proxies {
                 service: proxy.service.clone(),
                 why: why.to_string(),
             })?;
-            handle.spawn(Proxy::new(proxy, barriers, routes, counters.clone()).serve(listener));
+            let proxy = Proxy::new(proxy, barriers, routes, counters.clone());
+            handle.spawn(proxy.clone().keep_testing());
+            handle.spawn(proxy.serve(listener));
         }
         Ok(proxies)
     }

@@ -15,6 +15,8 @@ pub(super) struct Routes {
     pub(super) groups: Vec<Vec<Endpoint>>,
     /// Open connections to these instances stay. The proxy resets all others.
     pub(super) kept: BTreeSet<Endpoint>,
+    /// The instances to which a failover could lead a proxy to the primary.
+    pub(super) standbys: Vec<Endpoint>,
     /// The primary's epoch, for a proxy to the primary.
     pub(super) epoch: Option<Epoch>,
     /// The primary may still refuse writes, so new connections wait.
@@ -85,7 +87,11 @@ impl View<'_> {
         let confirmed = primary.report.role == Some((InstanceRole::Primary, epoch));
         let follows = |it: &&Instance| it.report.role == Some((InstanceRole::Replica, epoch));
         let replicas = self.instances().filter(follows).count();
+        let standbys = self.members().filter(|it| {
+            it.node != member.node && it.preference > 0 && !it.report.facts.never_primary
+        });
         Some(Routes {
+            standbys: standbys.map(|it| it.endpoint.clone()).collect(),
             epoch: Some(epoch),
             is_early: !confirmed || replicas < self.replicas_needed() as usize,
             ..Routes::to(vec![vec![primary.endpoint.clone()]])
@@ -147,7 +153,9 @@ impl View<'_> {
             };
             let serves = instance.report.health.serves()
                 && instance.reported_in == node.incarnation
-                && assignment.is_none_or(|it| it.in_sync.contains(&node.id));
+                && !instance.report.facts.lags
+                && assignment
+                    .is_none_or(|it| it.in_sync.contains(&node.id) || is_reader(it, instance));
             let is_primary = primary == Some(node.id);
             if serves || is_primary {
                 routes.kept.insert(instance.endpoint.clone());
@@ -199,6 +207,13 @@ impl View<'_> {
             Some(&**instance)
         })
     }
+}
+
+/// Whether an instance follows the primary although the assignment does not name it.
+fn is_reader(assignment: &Assignment, instance: &Instance) -> bool {
+    instance.report.facts.ack_control == Some(tenure_core::AckControl::PerReplica)
+        && (instance.preference == 0 || instance.report.facts.opt_out.is_some())
+        && instance.report.role == Some((InstanceRole::Replica, assignment.epoch))
 }
 
 fn node_of(record: &Record) -> Option<&NodeRecord> {

@@ -49,6 +49,7 @@ fn directive(epoch: Epoch, wanted: DesiredRole) -> Directive {
         survey: None,
         probe: false,
         orders: vec![],
+        lags: false,
     }
 }
 
@@ -79,7 +80,14 @@ pub(super) fn with_pledger(directive: &mut Directive, node: NodeId, agent: &Endp
 
 pub(super) fn replica(epoch: Epoch, primary: NodeId) -> Directive {
     let endpoint = endpoint(primary);
-    directive(epoch, DesiredRole::Replica { primary, endpoint })
+    directive(
+        epoch,
+        DesiredRole::Replica {
+            primary,
+            endpoint,
+            kind: tenure_core::ReplicaKind::Member,
+        },
+    )
 }
 
 struct FakeLink {

@@ -61,7 +61,7 @@ fn verb(goal: &Goal, aspect: Aspect) -> Verb {
         (Goal::Primary(goal), Aspect::Members) => {
             ("permit", vec![("TENURE_MEMBERS", members(goal))])
         }
-        (Goal::Replica { epoch, primary }, _) => (
+        (Goal::Replica { epoch, primary, .. }, _) => (
             "follow",
             vec![
                 ("TENURE_EPOCH", epoch.to_string()),

@@ -16,7 +16,10 @@ pub struct PendingRejoin(Option<RejoinResult>);
 impl PendingRejoin {
     /// Keeps a comparison that found extra writes, and the first comparison of a former primary.
     pub fn note(&mut self, compared: RejoinResult, was_primary: bool) {
-        let has_extra = matches!(compared.0, Rejoin::Ahead | Rejoin::Diverged);
+        let has_extra = matches!(
+            compared.0,
+            Rejoin::Ahead | Rejoin::Diverged | Rejoin::NotCompared
+        );
         if has_extra || (was_primary && self.0.is_none()) {
             self.0 = Some(compared);
         }

@@ -4,8 +4,9 @@ use std::io::{Error, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 
 use rustix::io::Errno;
+use rustix::net::sockopt;
 use tenure_core::Endpoint;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
 use super::{ConnectionError, Denial, dns};
@@ -82,6 +83,31 @@ pub(crate) async fn connect(
     until: Instant,
 ) -> Result<TcpStream, ConnectionError> {
     Address::of(endpoint).connect(until).await
+}
+
+/// Finds out whether an instance's port is open, without the instance noticing. MySQL blocks a host whose connections end
+/// before the login (`max_connect_errors`). So this delays the last packet of the handshake, and sends a reset instead.
+pub(crate) async fn knock(endpoint: &Endpoint, until: Instant) -> Result<(), ConnectionError> {
+    let (place, began) = (Address::of(endpoint), Instant::now());
+    let mut error = ConnectionError::Refused;
+    for ip in place.addresses(until).await? {
+        let attempt = async {
+            let socket = if ip.is_ipv4() {
+                TcpSocket::new_v4()
+            } else {
+                TcpSocket::new_v6()
+            }?;
+            sockopt::set_tcp_quickack(&socket, false)?;
+            sockopt::set_socket_linger(&socket, Some(std::time::Duration::ZERO))?;
+            socket.connect(SocketAddr::new(ip, place.port)).await
+        };
+        match timeout_at(until, attempt).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(why)) => error = unconnected(&why),
+            Err(_) => return Err(ConnectionError::Timeout(began.elapsed())),
+        }
+    }
+    Err(error)
 }
 
 /// Why the connection failed. If this machine lacks something, the store is not at fault.

@@ -28,7 +28,7 @@ impl std::fmt::Display for Denial {
             ),
             Self::Login(why) => write!(
                 f,
-                "the store refuses the agent's login ({why}). Put the right password into the agent's password_file"
+                "the store refuses the agent's login ({why}). The store must have the password that the agent is given in password_file"
             ),
             Self::Full(why) => write!(
                 f,

@@ -5,8 +5,8 @@ mod dns;
 mod error;
 mod prefetch;
 
-pub(crate) use address::connect;
 pub use address::{Address, endpoint_of, host_and_port, unconnected};
+pub(crate) use address::{connect, knock};
 pub(super) use dns::by_address;
 pub use error::{ConnectionError, Denial};
 pub(crate) use prefetch::prefetch_addresses;

@@ -1,0 +1,165 @@
+//! Inspects the node's instance of a service all the time, and logs in at each other instance to compare the two.
+//!
+//! A replica talks only to its primary. Without this, a closed port or another password between two replicas would show
+//! only after a failover.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tenure_client::Client;
+use tenure_core::{
+    Endpoint, Fault, FaultKind, Filter, Key, NodeId, NodeName, Note, Record, RecordKind,
+    ServiceName,
+};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::driver::{InspectionFinding, OperatorTools};
+
+const EVERY: Duration = Duration::from_secs(4);
+/// The pause while something is wrong. A fault is reported once two rounds in a row have found it.
+const AGAIN_AFTER: Duration = Duration::from_millis(500);
+/// The pause while a reported fault lasts.
+const REPEAT_EVERY: Duration = Duration::from_secs(2);
+
+pub(crate) struct Audit {
+    pub(crate) service: ServiceName,
+    pub(crate) node: NodeId,
+    pub(crate) name: NodeName,
+    pub(crate) tools: Box<dyn OperatorTools>,
+    pub(crate) faults: watch::Sender<Vec<Fault>>,
+}
+
+/// The instances that serve and are or may become primary, by the log.
+#[derive(Debug, Clone, Default)]
+struct Others {
+    endpoints: BTreeMap<NodeId, Endpoint>,
+    primary: Option<NodeId>,
+    /// Whether this node's instance could replace the primary. Otherwise its settings are its operator's business.
+    is_standby: bool,
+}
+
+impl Audit {
+    /// Runs until its future is dropped.
+    pub(crate) async fn run(self, client: Client) {
+        let others = watch::Sender::new(Others::default());
+        tokio::join!(self.follow(&client, &others), self.repeat(&others));
+    }
+
+    async fn follow(&self, client: &Client, others: &watch::Sender<Others>) {
+        let filter = Filter {
+            kinds: [RecordKind::Assignment, RecordKind::Instance].into(),
+            services: [self.service.clone()].into(),
+        };
+        loop {
+            let mut mirror = client.mirror(&filter);
+            while let Ok(records) = mirror.next().await {
+                others.send_replace(self.others(records));
+            }
+            sleep(EVERY).await;
+        }
+    }
+
+    fn others(&self, records: &BTreeMap<Key, Record>) -> Others {
+        let mut others = Others::default();
+        for record in records.values() {
+            if let Record::Assignment(assignment) = record {
+                others.primary = assignment.primary.map(|it| it.node);
+            }
+        }
+        for record in records.values() {
+            let Record::Instance(it) = record else {
+                continue;
+            };
+            let is_standby = it.preference > 0 && !it.report.facts.never_primary;
+            if it.node == self.node {
+                others.is_standby = is_standby;
+            } else if it.report.health.serves() && (is_standby || others.primary == Some(it.node)) {
+                others.endpoints.insert(it.node, it.endpoint.clone());
+            }
+        }
+        others
+    }
+
+    async fn repeat(&self, others: &watch::Sender<Others>) {
+        let (mut before, mut pause) = (Vec::new(), REPEAT_EVERY);
+        loop {
+            sleep(pause).await;
+            let others = others.borrow().clone();
+            let mut found = self.round(&others).await;
+            let kinds = Vec::from_iter(found.iter().map(|it| it.kind.clone()));
+            found.retain(|it| before.contains(&it.kind));
+            pause = match kinds.len() {
+                0 => EVERY,
+                all if all > found.len() => AGAIN_AFTER,
+                _ => REPEAT_EVERY,
+            };
+            before = kinds;
+            self.faults.send_replace(found);
+        }
+    }
+
+    async fn round(&self, others: &Others) -> Vec<Fault> {
+        let theirs = join_all(
+            others
+                .endpoints
+                .values()
+                .map(|it| self.tools.profile(Some(it))),
+        );
+        let (own, theirs) = tokio::join!(self.tools.profile(None), theirs);
+        // The instance's own report says why it cannot be read.
+        let own = own.unwrap_or_default();
+        let mut faults = Vec::new();
+        let mut add = |kind: &FaultKind, why: &str| {
+            let (kind, why) = (kind.clone(), Note::truncated(why));
+            faults.push(Fault { kind, why });
+        };
+        for lack in &own.lacks {
+            add(
+                &FaultKind::Instance(self.service.clone()),
+                &self.with_advice(lack),
+            );
+        }
+        for ((&other, endpoint), profile) in others.endpoints.iter().zip(theirs) {
+            let service = self.service.clone();
+            let profile = match profile {
+                Ok(profile) => profile,
+                Err(why) => {
+                    add(
+                        &FaultKind::Unreachable { service, other },
+                        &format!("{endpoint}: {why}"),
+                    );
+                    continue;
+                }
+            };
+            let mismatch = FaultKind::Mismatch { service, other };
+            own.clashes(&profile)
+                .iter()
+                .for_each(|it| add(&mismatch, it));
+            if others.is_standby && others.primary == Some(other) {
+                own.differences(&profile)
+                    .iter()
+                    .for_each(|it| add(&mismatch, it));
+            }
+        }
+        faults
+    }
+
+    fn with_advice(&self, lack: &InspectionFinding) -> String {
+        let what = lack.what.split(". Run this").next().unwrap_or_default();
+        if lack.statements.is_empty() {
+            return what.to_owned();
+        }
+        let statements = Vec::from_iter(lack.statements.iter().map(|it| it.trim_end_matches(';')));
+        let whole = format!("{what}. On {}, run `{}`", self.name, statements.join("; "));
+        // Half a statement could do harm.
+        match Note::new(&whole) {
+            Ok(_) => whole,
+            Err(_) => format!(
+                "{what}. Run `tenure check` on {} for the statements",
+                self.name
+            ),
+        }
+    }
+}
