@@ -222,7 +222,7 @@ fn not_yet(why: impl ToString) -> Unconfirmed {
 
 fn lacks_login(why: impl std::fmt::Display) -> Unconfirmed {
     not_yet(format!(
-        "{why}. Give the proxy a Redis login in proxies.settings (see docs/guides/proxy.md)"
+        "{why}. Give the proxy a Redis login in proxies.settings, with the rights that docs/guides/proxy.md lists"
     ))
 }
 

@@ -200,6 +200,33 @@ pub(crate) fn try_rights() -> Query {
         .and(name_connection("tenure-tries"))
 }
 
+/// Runs an empty transaction, and then opens one for [`to_queue`]. Needs `+multi` and `+exec`.
+pub(crate) fn open_transaction() -> Query {
+    Query::of(&["MULTI"])
+        .and(Query::of(&["EXEC"]))
+        .and(Query::of(&["MULTI"]))
+}
+
+/// The other commands of a failover, by their rights. Redis checks the right when it queues a command. These are sent only
+/// inside an open transaction, which ends with its connection and is never executed.
+pub(crate) fn to_queue() -> [(&'static str, Query); 7] {
+    [
+        ("+client|pause", Query::of(&["CLIENT", "PAUSE", "0"])),
+        ("+client|unpause", Query::of(&["CLIENT", "UNPAUSE"])),
+        ("+client|list", list_replicas()),
+        ("+wait", Query::of(&["WAIT", "0", "1"])),
+        ("+acl|users", list_users()),
+        (
+            "+acl|setuser",
+            Query::of(&["ACL", "SETUSER", "tenure-tries", "its-rights"]),
+        ),
+        (
+            "+acl|deluser",
+            Query::of(&["ACL", "DELUSER", "tenure-tries"]),
+        ),
+    ]
+}
+
 /// Waits until replicas have acknowledged a test write or a barrier. Needs `+wait`.
 pub(crate) fn wait(replicas: u32, within: Duration) -> Query {
     Query::of(&[

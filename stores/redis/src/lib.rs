@@ -305,7 +305,7 @@ impl Store for Redis {
                 self.supervisor.fence_due = false;
                 self.supervisor.probe().turn(Some(goal.epoch));
             }
-            Goal::Replica { epoch, primary } => self.note_following(*epoch, primary, facts),
+            Goal::Replica { epoch, primary, .. } => self.note_following(*epoch, primary, facts),
             Goal::Idle => {}
         }
     }

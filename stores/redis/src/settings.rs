@@ -56,6 +56,7 @@ struct RawSettings {
     answer_within: Period,
     fence_within: Period,
     link_within: Period,
+    may_differ: Vec<String>,
     start_within: Period,
     probe_every: Period,
     min_replicas_max_lag: Period,
@@ -83,6 +84,7 @@ impl Default for RawSettings {
             answer_within: Period::from_millis(250),
             fence_within: Period::from_millis(500),
             link_within: Period::from_millis(100),
+            may_differ: Vec::new(),
             start_within: Period::from_millis(10_000),
             probe_every: Period::from_millis(250),
             min_replicas_max_lag: Period::from_millis(3_000),
@@ -115,6 +117,8 @@ pub(crate) struct Settings {
     pub(crate) fence_within: Duration,
     /// How long the agent waits for the link after it has attached the instance.
     pub(crate) link_within: Duration,
+    /// The names of the settings that are not compared between the instances.
+    pub(crate) may_differ: Vec<String>,
     /// Redis's `min-replicas-max-lag`. It is in seconds, because Redis has no smaller unit.
     pub(crate) min_replicas_max_lag: u64,
     pub(crate) on_restart: OnRestart,
@@ -163,6 +167,7 @@ impl Settings {
             answer_within: within("answer_within", raw.answer_within, 10, 10_000)?,
             fence_within: within("fence_within", raw.fence_within, 10, 60_000)?,
             link_within: within("link_within", raw.link_within, 1, 10_000)?,
+            may_differ: raw.may_differ.clone(),
             min_replicas_max_lag: lag.as_secs(),
             on_restart: raw.on_restart,
             on_diverged: raw.on_diverged,

@@ -243,7 +243,7 @@ async fn a_restarted_primary_with_an_unknown_history_is_saved_whole() {
     pair.old.launch();
     assert_eq!(pair.driver.observe().await.role, Observed::Fenced);
     let (rejoin, note) = pair.follows().await;
-    assert_eq!(rejoin, Rejoin::Diverged, "{note}");
+    assert_eq!(rejoin, Rejoin::NotCompared, "{note}");
     let [path] = &saved(&pair.old)[..] else {
         panic!("{:?}", saved(&pair.old));
     };

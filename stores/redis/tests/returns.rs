@@ -257,7 +257,7 @@ async fn an_unmanaged_instance_is_saved_before_it_is_overwritten() {
         matches!(
             outcome,
             Ok(Proof {
-                rejoin: Some((Rejoin::Diverged, _)),
+                rejoin: Some((Rejoin::NotCompared, _)),
                 ..
             })
         ),

@@ -145,6 +145,7 @@ pub fn following_at(epoch: u64, primary: &Endpoint) -> StoreRequest {
     let goal = Goal::Replica {
         epoch: Epoch(epoch),
         primary: primary.clone(),
+        kind: tenure_core::ReplicaKind::Member,
     };
     StoreRequest::Reach {
         goal,

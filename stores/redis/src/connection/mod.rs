@@ -192,6 +192,14 @@ impl Connector {
                 if said.contains(TOO_MANY) {
                     return ConnectionError::Denied(Denial::Full(said.trim_end().to_owned()));
                 }
+                if said.starts_with("-DENIED ") {
+                    let first = said
+                        .trim_start_matches('-')
+                        .split(". ")
+                        .next()
+                        .unwrap_or_default();
+                    return ConnectionError::Denied(Denial::Login(first.to_owned()));
+                }
                 error
             }
             // Without TLS, Redis sends a reason before it closes. A close without a reason comes from a proxy whose

@@ -364,7 +364,7 @@ impl Model for RedisModel {
         }
         match goal {
             Goal::Primary(_) => instance.agent.is_fence_due = false,
-            Goal::Replica { epoch, primary } => {
+            Goal::Replica { epoch, primary, .. } => {
                 instance.agent.is_fence_due = false;
                 facts
                     .running()

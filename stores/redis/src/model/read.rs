@@ -55,7 +55,7 @@ impl RedisModel {
         }
         let mut facts = instance.facts(world, at);
         facts.attachments = attachments;
-        if let (Goal::Replica { epoch, primary }, Aspect::Role) = (goal, aspect)
+        if let (Goal::Replica { epoch, primary, .. }, Aspect::Role) = (goal, aspect)
             && facts.refuses_writes()
             && !(facts.is_attached_to(primary) && facts.notes.follows(*epoch, primary))
         {

@@ -84,7 +84,7 @@ pub(crate) fn plan(found: &Found, goal: &Goal, attempt: &Attempt<Step>) -> Next<
         (Goal::Primary(goal), Aspect::Role) => as_primary(facts, goal, attempt),
         (Goal::Primary(goal), Aspect::Pause) => with_pause(facts, goal.pause, attempt),
         (Goal::Primary(_), Aspect::Members) => with_members_alone(facts, attempt),
-        (Goal::Replica { epoch, primary }, _) => as_replica(facts, *epoch, primary, attempt),
+        (Goal::Replica { epoch, primary, .. }, _) => as_replica(facts, *epoch, primary, attempt),
         (Goal::Idle, _) if facts.own.follows() => Next::step(StepKind::Role, Step::Detach),
         // A primary has no link to cut. As a replica of nowhere it would look like a replica, whose data may be
         // discarded.

@@ -316,11 +316,11 @@ fn after_save(facts: &Facts, target: &Target<'_>, fork: &Fork, tail: &Tail) -> N
     } else {
         StepKind::Destructive(resync(target.epoch))
     };
-    target.attach(
-        facts,
-        kind,
-        (rejoin(is_harmless, has_moved_on), said_of(fork, tail)),
-    )
+    let compared = match fork.offset {
+        None if !is_harmless => Rejoin::NotCompared,
+        None | Some(_) => rejoin(is_harmless, has_moved_on),
+    };
+    target.attach(facts, kind, (compared, said_of(fork, tail)))
 }
 
 /// The fork that an earlier comparison with this epoch's primary has found, if it is about the present data.

@@ -222,6 +222,7 @@ fn replica() -> Goal {
     Goal::Replica {
         epoch: Epoch(2),
         primary: endpoint("new"),
+        kind: tenure_core::ReplicaKind::Member,
     }
 }
 

@@ -139,7 +139,7 @@ impl Redis {
             attachments,
             ..self.facts(own)
         };
-        if let (Goal::Replica { epoch, primary }, Aspect::Role) = (goal, aspect) {
+        if let (Goal::Replica { epoch, primary, .. }, Aspect::Role) = (goal, aspect) {
             // Only an instance that receives nothing is compared, so the latest observation still has its test write.
             facts.own.test_write = self.checkpoints.test_write();
             facts.primary = self.read_primary_for(&facts, *epoch, primary).await?;

@@ -7,7 +7,8 @@ use tenure_agent::driver::net::{ConnectionError, Denial};
 use tenure_client::store::warn;
 use tenure_core::store::{Observation, Observed};
 use tenure_core::{
-    Attributes, Epoch, Health, InstanceFacts, MemoryLimit, Millis, Note, Presence, Unfit, Unmanaged,
+    AckControl, Attributes, Epoch, Health, InstanceFacts, MemoryLimit, Millis, Note, OptOut,
+    Presence, Unfit, Unmanaged,
 };
 
 use crate::Redis;
@@ -190,6 +191,7 @@ fn add_bars(facts: &Facts, reported: &mut InstanceFacts, remarks: &mut Vec<Strin
     }
     reported.never_primary = has_rejected || own.get("replica-priority") == "0";
     if own.get("replica-priority") == "0" {
+        reported.opt_out = (!has_rejected).then_some(OptOut::PriorityZero);
         remarks.push("replica-priority is 0, so this instance is never promoted".to_owned());
     }
 }
@@ -212,6 +214,7 @@ fn instance_facts(facts: &Facts) -> InstanceFacts {
             is_reached: is_at_limit,
         }),
         test_write: own.test_write,
+        ack_control: Some(AckControl::RefusesWrites),
         unmanaged: (!facts.is_managed).then(|| Unmanaged {
             // A Redis that never had a replica stays at offset 0, whatever it holds.
             has_data: own.keys > 0 || own.persistence.loading,

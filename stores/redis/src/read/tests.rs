@@ -93,6 +93,7 @@ async fn read_everything(redis: &mut Redis, other: &Server) {
     let replica = Goal::Replica {
         epoch: Epoch(2),
         primary: endpoint(other),
+        kind: tenure_core::ReplicaKind::Member,
     };
     for goal in [&replica, &Goal::Idle, &primary, &primary] {
         let found = redis.read(Purpose::Observation).await.unwrap();

@@ -15,7 +15,7 @@ const SETTINGS: [(&str, Treatment, &str); 18] = [
     ("replica-ignore-maxmemory", Repaired, "A replica must not evict what it has acknowledged."),
     ("maxclients", Repaired, "The agent raises it slightly when few connections are free, and warns about that."),
     ("repl-backlog-size", Repaired, "The agent raises the default to hold 5 s of writes, between 32 MiB and 256 MiB, but to at most an eighth of the free memory. If you have set the size or `maxmemory`, it only warns when the backlog holds less than a second."),
-    ("replica-priority", Honoured, "With 0 the instance is never promoted. For other values, set its `preference` in Tenure."),
+    ("replica-priority", Honoured, "With 0 the instance never takes writes. For other values, set its `preference` in Tenure."),
     ("repl-diskless-sync-delay", Honoured, "A replica that waits for its full resynchronization counts as starting, for a minute at most. While writes are waiting for that replica, the agent sets the delay to 0."),
     ("repl-rdb-channel", Honoured, "With this on, a replica's one-time login stays valid until its resynchronization ends. Valkey calls the setting `dual-channel-replication-enabled`."),
     ("client-output-buffer-limit", Named, "After three full resynchronizations in a row, the agent warns that this limit may be too low."),

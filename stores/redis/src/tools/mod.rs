@@ -2,6 +2,7 @@
 
 mod inspect;
 pub(crate) mod manual;
+mod profile;
 mod release;
 pub(crate) mod sentinels;
 
@@ -9,7 +10,8 @@ use std::sync::Arc;
 
 use tenure_agent::driver::health::ProbeWriter as _;
 use tenure_agent::driver::{
-    DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, SettingsError,
+    DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Profile, SettingsError,
+    net::ConnectionError,
 };
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
@@ -41,8 +43,19 @@ impl OperatorTools for Tools {
                 Connector::new(&self.settings).to(other.unwrap_or(&self.settings.endpoint));
             connector.within = inspect::WITHIN;
             let user = self.settings.login.username.as_deref().unwrap_or("default");
-            inspect::inspect(&connector, user, other.is_none()).await
+            let mut found = inspect::inspect(&connector, user, other.is_none()).await;
+            if other.is_none() {
+                found.add_profile(self).await;
+            }
+            found
         })
+    }
+
+    fn profile<'a>(
+        &'a self,
+        other: Option<&'a Endpoint>,
+    ) -> DriverFuture<'a, Result<Profile, ConnectionError>> {
+        Box::pin(profile::read(&self.settings, other))
     }
 
     fn test_write<'a>(

@@ -81,7 +81,7 @@ impl Writes {
     fn of(rejoin: Rejoin) -> Self {
         match rejoin {
             Rejoin::Identical | Rejoin::Behind => Self::AllOnPrimary,
-            Rejoin::Ahead | Rejoin::Diverged => Self::SomeOnlyHere,
+            Rejoin::Ahead | Rejoin::Diverged | Rejoin::NotCompared => Self::SomeOnlyHere,
         }
     }
 }

@@ -84,6 +84,7 @@ impl Request {
                 let goal = Goal::Replica {
                     epoch: Epoch(epoch),
                     primary: endpoint(primary),
+                    kind: tenure_core::ReplicaKind::Member,
                 };
                 reach(goal, Aspect::Role)
             }
