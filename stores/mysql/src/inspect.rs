@@ -1,17 +1,18 @@
 //! Reads an instance for `tenure adopt` and `tenure check`. It uses connections of its own, and changes nothing.
 
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
 
 use tenure_agent::driver::net::ConnectionError;
-use tenure_agent::driver::{Inspection, InspectionFinding};
+use tenure_agent::driver::{ClockReading, Inspection, InspectionFinding, Profile};
 use tenure_client::store::StoreError;
-use tenure_core::Endpoint;
+use tenure_core::{Endpoint, Timestamp};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
 use crate::connection::{Connections, Connector, On, wrong_password};
 use crate::facts::dialect::Dialect;
-use crate::facts::row::rows;
+use crate::facts::row::{Answers, Row, rows};
 use crate::facts::status::Status;
 use crate::facts::{CopyMethod, errant, variables};
 use crate::read::checks::Checks;
@@ -22,6 +23,32 @@ use crate::sql::{self, Right, rights};
 /// Longer than the agent waits. A busy moment is no reason to call a store unreachable.
 const WITHIN: Duration = Duration::from_secs(2);
 const OLDEST_MYSQL: [u32; 3] = [8, 0, 26];
+
+/// The variables whose change applications would notice, or with which a replica stores other data than its primary. The
+/// list has the names of both dialects.
+const COMPARED: [&str; 20] = [
+    "auto_increment_increment",
+    "autocommit",
+    "binlog_format",
+    "binlog_row_image",
+    "character_set_server",
+    "collation_server",
+    "default_storage_engine",
+    "event_scheduler",
+    "explicit_defaults_for_timestamp",
+    "init_connect",
+    "log_bin_trust_function_creators",
+    "lower_case_table_names",
+    "max_allowed_packet",
+    "require_secure_transport",
+    "sql_mode",
+    "time_zone",
+    "transaction_isolation",
+    "transaction_read_only",
+    "tx_isolation",
+    "tx_read_only",
+];
+const IDENTITIES: [&str; 2] = ["server_id", "server_uuid"];
 
 /// Why the agent cannot inspect an instance.
 #[derive(Debug, thiserror::Error)]
@@ -64,13 +91,99 @@ fn grants(wanted: &[Right], account: &str, shown: &[String]) -> Vec<String> {
     wanted.iter().copied().filter_map(granting).collect()
 }
 
-pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> Inspection {
+fn connections_to(settings: &Settings, other: Option<&Endpoint>) -> Connections {
     let mut connections = Connections::new(settings, None);
     connections.connector = connections
         .connector
         .to(other.unwrap_or(&settings.endpoint));
     connections.connector.within = WITHIN;
     connections.within = WITHIN;
+    connections
+}
+
+pub(crate) async fn profile(
+    settings: &Settings,
+    other: Option<&Endpoint>,
+) -> Result<Profile, ConnectionError> {
+    let mut connections = connections_to(settings, other);
+    let conn = connections.connector.open().await?;
+    let dialect = connections.watching.insert(conn).dialect;
+    let asked = SystemTime::now();
+    let variables = [COMPARED.as_slice(), &IDENTITIES].concat();
+    let answers = connections
+        .query(On::Watching, &sql::profile(&variables))
+        .await?;
+    let mut profile = Profile::default();
+    for row in answers.concat() {
+        let (name, value) = (
+            row.text("variable_name").to_owned(),
+            row.text("value").to_owned(),
+        );
+        if let Some(now) = row.number("now") {
+            profile.clock = Some(ClockReading::new(asked, Timestamp(now)));
+        } else if IDENTITIES.contains(&name.as_str()) {
+            profile.identities.insert(name, value);
+        } else if !settings.may_differ.contains(&name) {
+            profile.settings.insert(name, value);
+        }
+    }
+    if !settings.may_differ.iter().any(|it| it == "accounts") {
+        let open = connections
+            .query(
+                On::Watching,
+                &sql::open_accounts(dialect, &settings.login.username),
+            )
+            .await;
+        profile.accounts = open.ok().map(|it| accounts(&it));
+    }
+    if other.is_none() {
+        let said = connections.query(On::Watching, &sql::own_grants()).await?;
+        profile
+            .lacks
+            .extend(of_grants(&mut connections, dialect, &said).await);
+    }
+    connections.log_out().await;
+    Ok(profile)
+}
+
+/// Compares the answers to [`sql::own_grants`] with what the agent needs.
+async fn of_grants(
+    connections: &mut Connections,
+    dialect: Dialect,
+    said: &Answers,
+) -> Option<InspectionFinding> {
+    let own = rows(said, 0).first()?;
+    let shown = Vec::from_iter(rows(said, 1).iter().map(|it| it.first().to_owned()));
+    let mut wanted = rights(dialect);
+    wanted.extend(for_events(connections, dialect, own.text("version")).await);
+    let missing = grants(&wanted, &account_in(own), &shown);
+    let mut statements = vec![sql::advise_unlogged()];
+    statements.extend(own.is_on("sealed").then(sql::advise_unsealing));
+    (!missing.is_empty()).then(|| {
+        InspectionFinding::critical(
+            "the agent's account lacks privileges. Run this as an administrator",
+        )
+        .repaired_by([statements, missing].concat())
+    })
+}
+
+/// Each way to log in, with its password unless that is salted, and each privilege on a schema.
+fn accounts(answers: &Answers) -> BTreeMap<String, BTreeSet<String>> {
+    let mut all = BTreeMap::<_, BTreeSet<_>>::new();
+    for row in answers.iter().flatten() {
+        all.entry(row.text("account").to_owned())
+            .or_default()
+            .insert(row.text("has").to_owned());
+    }
+    all
+}
+
+fn account_in(row: &Row) -> String {
+    format!("'{}'", row.text("account").replace('@', "'@'"))
+}
+
+pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> Inspection {
+    let mut connections = connections_to(settings, other);
     let (dialect, process) = match connections.connector.open().await {
         Ok(conn) => (conn.dialect, connections.watching.insert(conn).id),
         Err(error @ ConnectionError::Denied(_)) => {
@@ -94,14 +207,9 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
         ))
         .into()
     };
-    let mut found = read(
-        &mut connections,
-        settings.copy_method(dialect),
-        dialect,
-        other.is_none(),
-    )
-    .await
-    .unwrap_or_else(unread);
+    let mut found = read(&mut connections, settings, dialect, other.is_none())
+        .await
+        .unwrap_or_else(unread);
     if other.is_none() && starts_read_only(process).await == Some(false) {
         found.lacks.push(InspectionFinding::warning(
             "after a restart, this instance would take writes until its agent fences it. Put `read-only = 1` into \
@@ -159,7 +267,7 @@ async fn of_tables(
 
 async fn read(
     connections: &mut Connections,
-    method: CopyMethod,
+    settings: &Settings,
     dialect: Dialect,
     is_own: bool,
 ) -> Result<Inspection, Unreadable> {
@@ -176,19 +284,9 @@ async fn read(
         )));
         return Ok(found);
     }
-    let account = format!("'{}'", own.text("account").replace('@', "'@'"));
-    let shown = Vec::from_iter(rows(&said, 1).iter().map(|it| it.first().to_owned()));
-    let mut wanted = rights(dialect);
-    wanted.extend(for_events(connections, dialect, version).await);
-    let missing = grants(&wanted, &account, &shown);
-    if !missing.is_empty() {
-        let statements = [vec![sql::advise_unlogged()], missing].concat();
-        found.lacks.push(
-            InspectionFinding::critical(
-                "the agent's account lacks privileges. Run this as an administrator",
-            )
-            .repaired_by(statements),
-        );
+    let account = account_in(&own);
+    if let Some(missing) = of_grants(connections, dialect, &said).await {
+        found.lacks.push(missing);
         return Ok(found);
     }
     let own = status(connections, On::Watching, dialect).await?;
@@ -206,6 +304,8 @@ async fn read(
         return Ok(found);
     }
     found.lacks = of_status(&own);
+    let plain = own.loses_encryption().filter(|_| settings.tls.is_none());
+    found.lacks.extend(plain.map(InspectionFinding::critical));
     found.lacks.extend(of_accounts(connections, dialect).await?);
     if let Some(primary) = found
         .follows
@@ -222,7 +322,7 @@ async fn read(
     }
     found
         .lacks
-        .extend(of_tables(connections, method, &own, &account).await?);
+        .extend(of_tables(connections, settings.copy_method(dialect), &own, &account).await?);
     let mut checks = Checks::default();
     checks.read_log_filter(connections, &own).await;
     found

@@ -37,6 +37,7 @@ struct RawSettings {
     answer_within: Period,
     fence_within: Period,
     link_within: Period,
+    may_differ: Vec<String>,
     apply_within: Period,
     start_within: Period,
     probe_every: Period,
@@ -66,6 +67,7 @@ impl Default for RawSettings {
             answer_within: Period::from_millis(500),
             fence_within: Period::from_millis(500),
             link_within: Period::from_millis(100),
+            may_differ: Vec::new(),
             apply_within: Period::from_millis(2_000),
             start_within: Period::from_millis(30_000),
             probe_every: Period::from_millis(250),
@@ -100,6 +102,8 @@ pub(crate) struct Settings {
     pub(crate) fence_within: Duration,
     /// How long the agent waits for the link when an instance begins to follow.
     pub(crate) link_within: Duration,
+    /// The names of the settings that are not compared between the instances.
+    pub(crate) may_differ: Vec<String>,
     /// How long one call waits for the instance to apply what it received.
     pub(crate) apply_within: Duration,
     pub(crate) on_diverged: OnDiverged,
@@ -170,6 +174,7 @@ impl Settings {
             answer_within: within("answer_within", raw.answer_within, 10, 10_000)?,
             fence_within: within("fence_within", raw.fence_within, 10, 60_000)?,
             link_within: within("link_within", raw.link_within, 1, 10_000)?,
+            may_differ: raw.may_differ.clone(),
             apply_within: within("apply_within", raw.apply_within, 10, 60_000)?,
             on_diverged: raw.on_diverged,
             readers: raw.readers,

@@ -28,7 +28,7 @@ use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::settings::{Secret, Tls};
 use tenure_core::{Endpoint, Epoch};
 
-use crate::facts::accounts::{AccountChange, PROBE, REPLICA_PREFIX};
+use crate::facts::accounts::{AccountChange, PROBE, READER, REPLICA_PREFIX};
 use crate::facts::dialect::{Dialect, at_least};
 use crate::facts::events::{Event, EventName};
 use crate::facts::gtid::Gtids;
@@ -223,6 +223,47 @@ pub(crate) fn status_without_epochs(dialect: Dialect) -> Query {
              'Rpl_semi_sync_master_clients')"
         ),
     })
+}
+
+/// The latest test write that the instance has applied.
+///
+/// Needs `SELECT` on `tenure.*`.
+pub(crate) fn read_test_write() -> Query {
+    query("SELECT epoch, written FROM tenure.progress WHERE id = 1")
+}
+
+/// The server's clock in milliseconds, and these global variables, as far as it has them.
+pub(crate) fn profile(variables: &[&str]) -> Query {
+    let names = variables.join("', '");
+    query(format!(
+        "SET SESSION time_zone = '+00:00'; SELECT ROUND(UNIX_TIMESTAMP(NOW(3)) * 1000) AS now; \
+         SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}')"
+    ))
+}
+
+/// The accounts that can log in from other machines, except those for replication and the agent's.
+/// Each row has one thing that an account needs: its login, with a checksum of its password unless that is salted,
+/// or its rights to the rows of one schema or of all.
+///
+/// Needs `SELECT` on `mysql.*`.
+pub(crate) fn open_accounts(dialect: Dialect, agent: &str) -> Query {
+    let unlocked = match dialect {
+        Dialect::MariaDb => {
+            "(User, Host) IN (SELECT User, Host FROM mysql.global_priv WHERE NOT JSON_VALUE(Priv, '$.account_locked') <=> 1)"
+        }
+        Dialect::MySql => "account_locked = 'N'",
+    };
+    let remote = format!(
+        "User NOT LIKE 'tenure-%' AND User NOT IN ('', {}) AND Host NOT IN ('', 'localhost', '127.0.0.1', '::1', @@hostname)",
+        literal(agent)
+    );
+    let rights = "Select_priv, Insert_priv, Update_priv, Delete_priv, Execute_priv";
+    query(format!(
+        "SELECT CONCAT(User, '@', Host) AS account, CONCAT_WS(' ', {rights}, \
+         IF(plugin = 'mysql_native_password', CRC32(authentication_string), 0)) AS has \
+         FROM mysql.user WHERE {remote} AND {unlocked} AND password_expired = 'N' AND Repl_slave_priv = 'N'; \
+         SELECT CONCAT(User, '@', Host) AS account, CONCAT_WS(' ', Db, {rights}) AS has FROM mysql.db WHERE {remote}"
+    ))
 }
 
 /// The GTID sets of a MySQL primary. They show transactions that it has never logged.
@@ -435,7 +476,9 @@ pub(crate) fn has_account(user: &str) -> Query {
 
 /// The server's version, and the agent's own account with its privileges.
 pub(crate) fn own_grants() -> Query {
-    query("SELECT @@version AS version, CURRENT_USER() AS account; SHOW GRANTS")
+    query(
+        "SELECT @@version AS version, CURRENT_USER() AS account /*!80000 , @@super_read_only AS sealed */; SHOW GRANTS",
+    )
 }
 
 /// The accounts that can write past a fence.
@@ -768,7 +811,7 @@ pub(crate) fn set_ack_count(plugins: Plugins, count: u64) -> Change {
 ///
 /// When MariaDB stops receiving, it first tries to end its connection at the primary. A frozen primary
 /// delays that until the timeout: 5 s by default, and 1 s at least.
-fn acknowledge(dialect: Dialect, plugins: Plugins) -> Change {
+fn acknowledge(dialect: Dialect, plugins: Plugins, is_member: bool) -> Change {
     let also = match dialect {
         Dialect::MariaDb => change("SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1"),
         Dialect::MySql => let_clients_in(),
@@ -776,7 +819,7 @@ fn acknowledge(dialect: Dialect, plugins: Plugins) -> Change {
     in_order([
         set_as_source(plugins, "enabled = 0"),
         also,
-        set_acknowledging(plugins, true),
+        set_acknowledging(plugins, is_member),
     ])
 }
 
@@ -791,7 +834,7 @@ pub(crate) fn restore_semi_sync(plugins: Plugins, former: Former) -> Change {
 
 // ----- Replication. These need `REPLICATION SLAVE ADMIN` / `REPLICATION_SLAVE_ADMIN`, and each `RESET` needs `RELOAD`. -----
 
-/// Names the primary, makes the replica acknowledge, and starts replication under the replica's own account. `secret` is
+/// Names the primary, makes a member acknowledge, and starts replication under the replica's own account. `secret` is
 /// the one from which the agent derives passwords.
 pub(crate) fn attach(
     own: &Status,
@@ -830,7 +873,7 @@ pub(crate) fn attach(
     };
     in_order([
         change(name_primary),
-        acknowledge(own.dialect, own.semi.plugins),
+        acknowledge(own.dialect, own.semi.plugins, user != READER),
         start_replication(own.dialect),
     ])
 }
@@ -1224,6 +1267,11 @@ pub(crate) fn rights(dialect: Dialect) -> Vec<Right> {
     all.push(right("SELECT", "mysql.*", ""));
     all.push(right("ALL PRIVILEGES", "tenure.*", PASSES_ON));
     all
+}
+
+/// Lets an administrator change a replica of MySQL. The agent undoes it at once, so it must be on the same line as the change.
+pub(crate) fn advise_unsealing() -> String {
+    format!("{};", allow_administrators().0)
 }
 
 /// Without this right the agent works, but sees only InnoDB's tables when it verifies a copy.

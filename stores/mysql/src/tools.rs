@@ -2,7 +2,8 @@
 
 use tenure_agent::driver::health::ProbeWriter;
 use tenure_agent::driver::{
-    DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, SettingsError,
+    DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Profile, SettingsError,
+    net::ConnectionError,
 };
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
@@ -28,7 +29,20 @@ pub(crate) fn make(
 
 impl OperatorTools for Tools {
     fn inspect<'a>(&'a mut self, other: Option<&'a Endpoint>) -> DriverFuture<'a, Inspection> {
-        Box::pin(inspect::inspect(&self.settings, other))
+        Box::pin(async move {
+            let mut found = inspect::inspect(&self.settings, other).await;
+            if other.is_none() {
+                found.add_profile(self).await;
+            }
+            found
+        })
+    }
+
+    fn profile<'a>(
+        &'a self,
+        other: Option<&'a Endpoint>,
+    ) -> DriverFuture<'a, Result<Profile, ConnectionError>> {
+        Box::pin(inspect::profile(&self.settings, other))
     }
 
     fn test_write<'a>(

@@ -15,6 +15,9 @@ use super::Setup;
 /// The name prefix of every replica's account.
 pub(crate) const REPLICA_PREFIX: &str = "tenure-replica-";
 
+/// The account of all replicas that follow without acknowledging.
+pub(crate) const READER: &str = "tenure-replica-reader";
+
 /// The account of the progress probe.
 pub(crate) const PROBE: &str = "tenure-probe";
 
@@ -156,7 +159,7 @@ fn wanted(found: &[Account], members: Option<&BTreeSet<String>>) -> Vec<AccountS
         .filter(|user| user.starts_with(REPLICA_PREFIX))
         .collect();
     replicas.extend(members.into_iter().flatten().cloned());
-    let is_open = |user: &String| members.map(|it| it.contains(user));
+    let is_open = |user: &String| members.map(|it| it.contains(user) || user == READER);
     let probe = AccountSpec {
         user: PROBE.to_owned(),
 

@@ -487,8 +487,8 @@ pub(crate) struct Predecessor {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BeforeAdoption {
     pub(crate) unmanaged: Unmanaged,
-    /// A sentence on transactions that only this replica has.
-    pub(crate) errant: Option<String>,
+    /// What the adoption would lose: transactions that only this replica has, or the encryption of its link.
+    pub(crate) obstacle: Option<String>,
 }
 
 /// What only an observation reads, most of it once a second.
@@ -594,6 +594,11 @@ impl Facts {
             .filter(|_| self.role() == Observed::Fenced && self.position().history().is_some())
     }
 
+    /// Whether the instance is to follow without acknowledging.
+    pub(crate) fn is_reader(&self) -> bool {
+        self.settings.account == accounts::READER
+    }
+
     /// Whether only attaching again repairs how the replica follows. One that does not acknowledge looks healthy until
     /// the other replicas are gone. Then every commit hangs.
     pub(crate) fn is_misattached(&self, replica: &Replica) -> bool {
@@ -602,7 +607,7 @@ impl Facts {
         !is_own
             || !is_secure
             || self.own.replication.channel.is_some()
-            || !self.own.semi.acknowledges
+            || self.own.semi.acknowledges == self.is_reader()
             || self.settings.has_wrong_heartbeat
     }
 

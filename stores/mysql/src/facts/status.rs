@@ -34,8 +34,10 @@ pub(crate) struct Replica {
     pub(crate) is_denied: bool,
     /// A filter by which the replica leaves transactions out.
     pub(crate) filter: Option<String>,
-    /// Whether it applies each transaction only after a delay.
-    pub(crate) is_delayed: bool,
+    /// Whether the replica uses TLS.
+    pub(crate) is_encrypted: bool,
+    /// How many seconds it waits before it applies a transaction.
+    pub(crate) delay_s: u64,
     /// The file and the offset in the relay log at which the applier goes on.
     pub(crate) resumes_at: Option<(String, u64)>,
 }
@@ -105,7 +107,8 @@ impl Replica {
                 }),
             is_denied: row.number("last_io_errno") == Some(ACCESS_DENIED),
             filter: filter(row),
-            is_delayed: row.number("sql_delay") > Some(0),
+            is_encrypted: either(row, "master_ssl_allowed", "source_ssl_allowed") == "Yes",
+            delay_s: row.number("sql_delay").unwrap_or(0),
             resumes_at: row
                 .number("relay_log_pos")
                 .map(|offset| (row.text("relay_log_file").to_owned(), offset)),
@@ -278,6 +281,20 @@ impl Status {
     pub(crate) fn upstream(&self) -> Option<&Replica> {
         self.replica()
             .or(self.replication.channel.as_ref().map(|it| &it.1))
+    }
+
+    /// Why an agent without TLS settings must not take over the replication that an operator has set up.
+    pub(crate) fn loses_encryption(&self) -> Option<&'static str> {
+        // From 11.4 on, MariaDB encrypts each new link by itself.
+        let is_default = self.dialect == Dialect::MariaDb
+            && super::dialect::at_least(self.values.text("version"), (11, 4));
+        let by_hand = self
+            .upstream()
+            .filter(|it| !it.user.starts_with("tenure-"))?;
+        (by_hand.is_encrypted && !is_default).then_some(
+            "this replica replicates over TLS, and the agent would replicate in plain text. List the service in \
+             agent.toml by hand, with the table settings.tls (see docs/guides/adopt.md)",
+        )
     }
 
     /// Each instance of a service needs a different one.

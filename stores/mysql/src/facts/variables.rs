@@ -57,7 +57,7 @@ const OTHERS: [(&str, Treatment, &str); 14] = [
     ("CHANGE MASTER 'name'", Repaired, "The agent removes a named channel from a replica, and warns about one on the primary."),
     ("max_connections", Repaired, "The agent raises it slightly when few connections are free, and warns about that."),
     ("semisync_master.so", Honoured, "The agent uses MySQL's older plug-ins where they are loaded."),
-    ("MASTER_DELAY", Honoured, "A delayed replica acknowledges writes, but is never promoted."),
+    ("MASTER_DELAY", Honoured, "A delayed replica follows each new primary, but acknowledges no writes and is never promoted."),
     ("version", Honoured, "Among equal replicas the oldest release is promoted, so that the others can follow it."),
     ("binlog_transaction_compression", Honoured, "The agent reads compressed transactions."),
     ("replica_preserve_commit_order", Honoured, "A replica with a gap in its GTID set reports no position."),

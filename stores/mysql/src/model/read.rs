@@ -222,7 +222,8 @@ impl Sql {
             verifies: false,
             is_denied,
             filter: None,
-            is_delayed: false,
+            is_encrypted: false,
+            delay_s: 0,
             resumes_at: None,
         }
     }
@@ -329,7 +330,7 @@ impl Sql {
                 facts.non_members = self.non_members(world, node);
             }
             (Goal::Primary(_), Aspect::Pause) => {}
-            (Goal::Replica { epoch, primary }, _) => {
+            (Goal::Replica { epoch, primary, .. }, _) => {
                 self.read_as_replica(world, node, &mut facts, *epoch, primary);
             }
         }

@@ -165,7 +165,7 @@ pub(crate) fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> N
         },
         (Goal::Primary(_), Aspect::Members) if facts.replica().is_some() => not_the_primary(),
         (Goal::Primary(_), Aspect::Members) => primary::with_members_alone(facts, attempt),
-        (Goal::Replica { epoch, primary }, _) => {
+        (Goal::Replica { epoch, primary, .. }, _) => {
             let next = replica::as_replica(facts, *epoch, primary, attempt);
             closing_intent(next, attempt)
         }

@@ -60,7 +60,7 @@ impl Choice<'_> {
             Some(found) => format!("up to {alone}, after {}", found.fork),
             None => format!("up to {alone}, nothing in common with the primary"),
         };
-        let rejoin = found.as_ref().map_or(Rejoin::Diverged, |it| it.rejoin);
+        let rejoin = found.as_ref().map_or(Rejoin::NotCompared, |it| it.rejoin);
         // Data of another history have no position in this one, whatever their transactions have changed.
         let is_related =
             |found: &Comparison| !found.fork.is_empty() || own.lineage.epoch().is_none();
@@ -179,7 +179,7 @@ impl Choice<'_> {
                 why,
                 self.facts.was_primary().then(|| {
                     (
-                        Rejoin::Diverged,
+                        Rejoin::NotCompared,
                         format!("all data was copied from the primary, because {why}"),
                     )
                 }),
@@ -200,7 +200,9 @@ impl Choice<'_> {
         let said = format!("all data was copied from the primary, because {why}");
         self.copying(
             why,
-            self.facts.was_primary().then_some((Rejoin::Diverged, said)),
+            self.facts
+                .was_primary()
+                .then_some((Rejoin::NotCompared, said)),
         )
     }
 
@@ -237,6 +239,14 @@ impl Choice<'_> {
     }
 
     pub(super) fn with_purged_logs(&self) -> Next<Step> {
+        // Promise 11: its old data are what a delayed replica is kept for.
+        if self.facts.replica().is_some_and(|it| it.delay_s > 0) {
+            return Next::Blocked(format!(
+                "the primary {} has purged binary logs that this delayed replica needs. Once you can do without its old \
+                 data, run {RESEED}, and set the delay again",
+                self.primary
+            ));
+        }
         if !self.facts.notes.may_be_importing {
             return self.copy("the primary has purged binary logs that this instance needs");
         }

@@ -61,6 +61,9 @@ fn attaching(
     if let Some(filter) = facts.replica().and_then(|it| it.filter.as_ref()) {
         return Next::Blocked(filtered(filter));
     }
+    if let Some(why) = own.loses_encryption().filter(|_| !facts.settings.needs_tls) {
+        return Next::Blocked(why.to_owned());
+    }
     // It would bring transactions that the primary lacks, and the server refuses to attach beside it.
     if let Some((name, from)) = &own.replication.channel {
         let what = format!(
@@ -238,6 +241,11 @@ impl Choice<'_> {
         // MySQL keeps its relay log while the applier runs. So no long statement and no backup delays the link.
         if own.dialect == Dialect::MySql && has_primary_all && replica.by_gtid {
             return None;
+        }
+        // Its relay log would take as long as the delay to apply, and may end in transactions that only the old primary had.
+        // A reader has acknowledged none of them, so it fetches its log anew.
+        if facts.is_reader() && replica.delay_s > 0 {
+            return replica.applies.then(|| take(Step::StopApplier));
         }
         if let Some(step) = await_applied(facts, attempt, APPLY_TIMEOUT) {
             return Some(take(step));

@@ -91,7 +91,8 @@ fn replica() -> Facts {
         verifies: false,
         is_denied: false,
         filter: None,
-        is_delayed: false,
+        is_encrypted: false,
+        delay_s: 0,
         resumes_at: None,
     });
     let theirs = status("1", A, false);
@@ -267,6 +268,7 @@ fn follow() -> Wanted {
         goal: Goal::Replica {
             epoch: Epoch(2),
             primary: endpoint("primary"),
+            kind: tenure_core::ReplicaKind::Member,
         },
         aspect: Aspect::Role,
     }

@@ -6,7 +6,7 @@ use tenure_agent::driver::health::Every;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::settings::TlsCheck;
 use tenure_client::store::StoreError;
-use tenure_core::Epoch;
+use tenure_core::{Epoch, TestWrite};
 use tokio::time::{Instant, timeout};
 
 use crate::connection::{Connections, On};
@@ -18,6 +18,7 @@ use crate::sql;
 
 /// How long the agent reuses its list of replica connections, while the same replicas are registered.
 const LISTED_FOR: Duration = Duration::from_secs(1);
+const READ_BACK_EVERY: Duration = Duration::from_millis(400);
 
 /// What the agent has found out about one server process.
 #[derive(Default)]
@@ -43,9 +44,31 @@ pub(crate) struct Checks {
     /// The replicas that were registered when the agent last found no non-member, and when that was.
     pub(crate) registered: Option<((u64, Answers), Instant)>,
     pub(crate) tls: TlsCheck,
+    /// The latest test write that the instance has applied, and when it is read again.
+    pub(crate) test_write: Option<TestWrite>,
+    reading_back: Every,
 }
 
 impl Checks {
+    /// Reads the test write back while the instance writes or replicates. In a failover it would mislead, because the
+    /// relay log may have much more.
+    pub(crate) async fn read_test_write(&mut self, connections: &mut Connections, own: &Status) {
+        if own.read_only && !own.replica().is_some_and(|it| it.is_linked()) {
+            self.test_write = None;
+        } else if self.reading_back.is_due(READ_BACK_EVERY) {
+            let answers = connections
+                .query(On::Watching, &sql::read_test_write())
+                .await;
+            self.test_write = answers.ok().and_then(|answers| {
+                let row = rows(&answers, 0).first()?;
+                Some(TestWrite {
+                    epoch: Epoch(row.number("epoch")?),
+                    number: row.number("written")?,
+                })
+            });
+        }
+    }
+
     /// Reads which transactions the binary log leaves out. Only a restart of the server changes that.
     ///
     /// The statement needs a lock that commits hold while they wait for replicas.

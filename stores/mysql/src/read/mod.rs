@@ -29,11 +29,11 @@ use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::{Endpoint, Epoch, ReplicaKind};
 use tokio::time::Instant;
 
 use crate::connection::On;
-use crate::facts::accounts::{AccountRules, repairs, replica_user};
+use crate::facts::accounts::{AccountRules, READER, repairs, replica_user};
 use crate::facts::comparison::compare;
 use crate::facts::dialect::Dialect;
 
@@ -135,7 +135,7 @@ impl Mysql {
             notes: self.journal.notes().clone(),
             settings: PlanSettings {
                 endpoint: settings.endpoint.clone(),
-                account: replica_user(&self.instance.endpoint),
+                account: self.account(own.replica().is_some_and(|it| it.user == READER)),
                 needs_tls: settings.tls.is_some(),
                 may_resync: settings.on_diverged == OnDiverged::SaveAndResync,
                 copy_method: settings.copy_method(own.dialect),
@@ -157,6 +157,14 @@ impl Mysql {
             tail,
             upkeep: UpkeepFacts::default(),
             own,
+        }
+    }
+
+    /// The account with which the instance logs in at its primary.
+    fn account(&self, is_reader: bool) -> String {
+        match is_reader {
+            true => READER.to_owned(),
+            false => replica_user(&self.instance.endpoint),
         }
     }
 
@@ -343,7 +351,16 @@ impl Mysql {
                 .map(|row| row.text("name").to_owned());
             facts.schemas = Some(names.collect());
         }
-        if let (Goal::Replica { epoch, primary }, Aspect::Role) = (goal, aspect) {
+        if let (
+            Goal::Replica {
+                epoch,
+                primary,
+                kind,
+            },
+            Aspect::Role,
+        ) = (goal, aspect)
+        {
+            facts.settings.account = self.account(*kind == ReplicaKind::Reader);
             self.read_as_replica(&mut facts, *epoch, primary).await?;
             self.read_for_rejoin(&mut facts, primary).await?;
         }
@@ -402,7 +419,9 @@ impl Mysql {
         if is_attached && knows_source && is_compared && !self.recovery.lacks_goal() {
             return Ok(());
         }
-        let theirs = self.read_primary(own, primary).await;
+        let theirs = self
+            .read_primary(own, primary, &facts.settings.account)
+            .await;
         if is_attached {
             self.forget_other_source(epoch, primary);
             if let Ok(theirs) = &theirs
@@ -519,6 +538,7 @@ impl Mysql {
         &mut self,
         own: &Status,
         primary: &Endpoint,
+        user: &str,
     ) -> Result<Primary, StoreError> {
         let about = |error: ConnectionError| error.about(primary, "the agent's request");
         let status = self
@@ -526,11 +546,10 @@ impl Mysql {
             .status(On::Other(primary), own.dialect)
             .await
             .map_err(about)??;
-        let user = replica_user(&self.instance.endpoint);
         let on = On::Other(primary);
         let account = self
             .connections
-            .query(on, &sql::has_account(&user))
+            .query(on, &sql::has_account(user))
             .await
             .map_err(about)?;
         let mut has_twin = false;
@@ -606,7 +625,8 @@ impl Mysql {
         let (own, others): (Vec<_>, Vec<_>) = rows(&answers, 0)
             .iter()
             .partition(|it| members.contains(it.text("user")));
-        let is_reader = |user: &str| self.settings.readers.iter().any(|it| it == user);
+        let is_reader =
+            |user: &str| user == READER || self.settings.readers.iter().any(|it| it == user);
         let mut may_read = true;
         if others.iter().any(|it| is_reader(it.text("user"))) {
             let status = self.connections.own_status(dialect).await?;

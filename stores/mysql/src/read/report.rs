@@ -8,7 +8,8 @@ use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::{StoreError, warn};
 use tenure_core::store::{Observation, Observed, Withheld};
 use tenure_core::{
-    Attributes, Epoch, Health, InstanceFacts, Millis, Note, Position, Presence, Unmanaged,
+    AckControl, Attributes, Epoch, Health, InstanceFacts, Millis, Note, OptOut, Position, Presence,
+    Unmanaged,
 };
 use tokio::time::Instant;
 
@@ -314,6 +315,9 @@ impl Mysql {
         }
         if facts.settings.is_managed {
             self.connections.warm_up().await;
+            self.checks
+                .read_test_write(&mut self.connections, &facts.own)
+                .await;
         } else {
             facts.upkeep.before_adoption = Some(self.before_adoption(&facts.own).await);
         }
@@ -343,6 +347,10 @@ impl Mysql {
         self.supervisor.writable = !facts.own.read_only;
         self.supervisor.position = facts.position();
         let mut seen = self.health(&facts);
+        // After its next restart, such a server would acknowledge again without being a member.
+        let may_stay_silent = !self.checks.started_as_semi_sync_replica;
+        seen.facts.ack_control = may_stay_silent.then_some(AckControl::PerReplica);
+        seen.facts.test_write = self.checks.test_write;
         seen.facts.has_caught_up = self.recovery.has_caught_up();
         if let Some(run) = self.recovery.complete_run() {
             self.journal.note(|notes| notes.complete_run = run);
@@ -358,7 +366,7 @@ impl Mysql {
         warn(&mut seen, self.limit.limit.said());
         if let Some(found) = facts.upkeep.before_adoption {
             seen.facts.unmanaged = Some(found.unmanaged);
-            if let Some(why) = found.errant {
+            if let Some(why) = found.obstacle {
                 seen.health = Health::Failing;
                 seen.note = Note::truncated(&why);
             }
@@ -395,7 +403,14 @@ impl Mysql {
             theirs = self.connections.glance(&primary, own.dialect).await;
         }
         let errant = theirs.and_then(|theirs| errant::before_adoption(own, &theirs));
-        BeforeAdoption { unmanaged, errant }
+        let plain = own
+            .loses_encryption()
+            .filter(|_| self.settings.tls.is_none());
+        let obstacle = errant.or(plain.map(str::to_owned));
+        BeforeAdoption {
+            unmanaged,
+            obstacle,
+        }
     }
 
     /// Finds out what an overdue test write waits for.
@@ -462,6 +477,12 @@ impl Mysql {
             )
         }));
         advice.extend(checks.remarks.clone());
+        if own.offline && own.replica().is_some_and(Replica::is_linked) {
+            advice.push(
+                "offline_mode is on, so this replica refuses all applications. Turn it off"
+                    .to_owned(),
+            );
+        }
         advice.extend(
             checks
                 .started_as_semi_sync_replica
@@ -591,6 +612,8 @@ fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
     let replica = facts.replica();
     let has_bad_copy = facts.notes.unverified_copy.is_some()
         || matches!(facts.notes.suspicion, Some(Suspicion::BadCopy(_)));
+    let delay = replica.map(|it| Millis(it.delay_s.saturating_mul(1_000)));
+    let delay = delay.filter(|it| *it > Millis(0));
     InstanceFacts {
         version: Some(Note::truncated(own.values.text("version"))),
         // Among replicas that are equally complete, the leader prefers the one that can serve soonest.
@@ -598,7 +621,8 @@ fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
         apply_lag: replica
             .and_then(|it| it.behind_s)
             .map(|seconds| Millis(seconds.saturating_mul(1_000))),
-        never_primary: has_bad_copy || replica.is_some_and(|it| it.is_delayed),
+        never_primary: has_bad_copy || delay.is_some(),
+        opt_out: delay.map(OptOut::Delayed),
         warning: (!warnings.is_empty()).then(|| Note::truncated(&warnings.join("; "))),
         ..InstanceFacts::default()
     }

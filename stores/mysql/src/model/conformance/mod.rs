@@ -166,6 +166,7 @@ impl<D: Deployment> Script<D> {
         Goal::Replica {
             epoch: self.epoch,
             primary: self.deployment.endpoint(self.primary),
+            kind: tenure_core::ReplicaKind::Member,
         }
     }
 
