@@ -8,9 +8,9 @@ use crate::{
 use clap::{Args, Subcommand};
 use tenure_client::{
     Target,
-    ops::{DigestView, StatusView},
+    ops::{DigestComparison, DigestView, StatusView},
 };
-use tenure_core::{Endpoint, ServerId};
+use tenure_core::{Endpoint, ServerId, Severity};
 
 /// The commands of `raft`.
 #[derive(Debug, Subcommand)]
@@ -88,8 +88,9 @@ pub(super) async fn run(command: RaftCommand, context: &Context) -> Result<Exit,
         }
         RaftCommand::Digest => {
             let all = ops.digests().await?;
-            out.show(&all, || digests(out, &all))?;
-            return Ok(DigestView::compare(&all).map_or(Exit::Unknown, Exit::from));
+            let (severity, result) = worded(DigestView::compare(&all));
+            out.show(&all, || format!("{}\n\n{result}", digests(out, &all)))?;
+            return Ok(severity.into());
         }
         RaftCommand::Add {
             server: Addresses { id, raft, api },
@@ -159,6 +160,24 @@ fn logs(out: Out, status: &StatusView) -> String {
         ]
     });
     format!("{table}\n\n{}", findings(out, &status.findings))
+}
+
+fn worded(comparison: DigestComparison) -> (Severity, &'static str) {
+    match comparison {
+        DigestComparison::Equal => (Severity::Ok, "All servers have the same state."),
+        DigestComparison::PartlyCompared => (
+            Severity::Warning,
+            "Some servers were not compared, because they did not answer or were at another log entry.",
+        ),
+        DigestComparison::NothingCompared => (
+            Severity::Unknown,
+            "Nothing was compared, because no two servers answered for the same log entry.",
+        ),
+        DigestComparison::Different => (
+            Severity::Critical,
+            "Two servers have different states. See docs/runbook/server-log-differs.md.",
+        ),
+    }
 }
 
 fn digests(out: Out, all: &[DigestView]) -> String {

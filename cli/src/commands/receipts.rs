@@ -139,7 +139,7 @@ pub(super) fn outage(receipt: &Receipt) -> Option<String> {
 fn is_planned(receipt: &Receipt) -> bool {
     matches!(
         receipt.account.cause,
-        tenure_core::Cause::Switchover | tenure_core::Cause::Drain
+        tenure_core::Cause::Switchover | tenure_core::Cause::Drain | tenure_core::Cause::CaughtUp
     )
 }
 

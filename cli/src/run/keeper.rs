@@ -1,7 +1,7 @@
 //! The keeper: it is the node, and runs the program during each lease.
 
 use super::backstop::{Timer, Tripwire};
-use super::{CANNOT_START, FRONT, RunArgs, Signals, Stop, asks_to_stop, tree};
+use super::{CANNOT_START, FRONT, RunArgs, Signals, Stop, asks_to_stop, evidence, tree};
 use crate::{context::Context, exit::CommandError, home::Reach};
 use rustix::process::{self, Pid, Signal};
 use std::process::Command;
@@ -120,6 +120,7 @@ impl Keeper<'_> {
         let service = self.args.service.as_str();
         tracing::info!(service, "waiting as a standby");
         while !self.must_end() {
+            node.set_unproven(service, Some(evidence::STARTING))?;
             let is_stopped = tree::is_stopped(self.front);
             node.set_failing(
                 service,
@@ -147,6 +148,7 @@ impl Keeper<'_> {
         tracing::info!(epoch = lease.epoch().0, pid = %program, "the program has started");
         // The end of the lease when the program got SIGTERM. A later renewal must not keep a program that winds down.
         let mut deposed_until: Option<Instant> = None;
+        let mut checking = Box::pin(evidence::keep_checking(self.args, node));
         let status = loop {
             arm()?;
             if let Some(status) = tree::reap(program) {
@@ -168,10 +170,11 @@ impl Keeper<'_> {
             tokio::select! {
                 signal = self.wake(next) => signal.into_iter().for_each(|it| send(program, it)),
                 () = lease.lost(), if deposed_until.is_none() => {}
+                () = &mut checking, if deposed_until.is_none() => {}
             }
         };
         let is_deposed = deposed_until.is_some();
-        drop(tripwire);
+        drop((tripwire, checking));
         tree::kill_all(&[]).await;
         let code = status.map_or(128 + Signal::KILL.as_raw(), tree::exit_code);
         // Otherwise the leader would take a crash for a handover, and `status` would not show it.

@@ -4,6 +4,7 @@
 //! starts the *keeper*, which is the node and the program's parent. If both fail, the kernel kills the program.
 
 mod backstop;
+mod evidence;
 mod keeper;
 mod tree;
 
@@ -40,6 +41,8 @@ Signals are forwarded to the program. When the program exits by itself, this com
 same code, and a standby takes over. Otherwise the exit code is 125 if Tenure failed, 126 if the
 program cannot be started, and 127 if it was not found.
 
+The health of the service is UNKNOWN unless the program passes --check or listens at --endpoint.
+
 Before the first run, add the service with `tenure service add cron kind=primary stateless=true`.
 
 Example:
@@ -56,6 +59,9 @@ pub struct RunArgs {
     /// Address at which clients reach the program, for `tenure primary`, DNS and proxies
     #[arg(long, value_name = "HOST:PORT", value_parser = Endpoint::new)]
     endpoint: Option<Endpoint>,
+    /// Shell command that exits with 0 while the program works [default: connect to --endpoint]
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<String>,
     /// Failure domain of this node
     #[arg(long)]
     zone: Option<Zone>,
