@@ -13,8 +13,9 @@ use tenure_client::{
     ops::{ForecastView, Ops, OpsError, ReceiptView, node_name},
 };
 use tenure_core::{
-    Epoch, Health, NodeRef, Receipt, Record, Service, ServiceKind, ServiceName, State,
+    Epoch, Health, NodeName, NodeRef, Receipt, Record, Service, ServiceKind, ServiceName, State,
     controller::Forecast,
+    decision::{Fact, ReplicaState},
 };
 use tokio::{
     sync::watch,
@@ -124,10 +125,16 @@ impl Overview<'_> {
                 state.put(Record::Receipt(receipt.clone().into()));
             }
         }
-        let forecasts = self.forecasts(&state).await?;
+        let mut forecasts = self.forecasts(&state).await?;
         for (name, service) in state.services() {
             let mut summary = self.summary(&state, service).await?;
-            summary["forecast"] = json!(forecasts.get(name));
+            summary["forecast"] = Value::Null;
+            if let Some(mut forecast) = forecasts.remove(name) {
+                // The facts differ in each poll, so every page would get every forecast again. Leave them out.
+                let facts = std::mem::take(&mut forecast.facts);
+                summary["in_sync"] = json!(in_sync(facts));
+                summary["forecast"] = json!(ForecastView::new(&state, forecast));
+            }
             self.tell("overview", name.as_str(), &summary);
         }
         Ok(())
@@ -154,7 +161,7 @@ impl Overview<'_> {
     }
 
     /// What would happen to each service if the node of its primary were lost.
-    async fn forecasts(&self, state: &State) -> Result<BTreeMap<ServiceName, ForecastView>, Error> {
+    async fn forecasts(&self, state: &State) -> Result<BTreeMap<ServiceName, Forecast>, Error> {
         let automatic = state
             .services()
             .keys()
@@ -163,12 +170,18 @@ impl Overview<'_> {
         let (admin, mut all) = (self.ops.client().admin(), BTreeMap::new());
         for node in primaries.collect::<BTreeSet<_>>() {
             for forecast in admin.what_if_lost(&NodeRef::Id(node)).await?.1 {
-                // The facts differ in each poll, so every page would get every forecast again. Leave them out.
-                let facts = Vec::new();
-                let forecast = Forecast { facts, ..forecast };
-                all.insert(forecast.service.clone(), ForecastView::new(state, forecast));
+                all.insert(forecast.service.clone(), forecast);
             }
         }
         Ok(all)
     }
+}
+
+/// The replicas that the leader counts as in sync now.
+fn in_sync(facts: Vec<Fact>) -> Vec<NodeName> {
+    let node = |fact| match fact {
+        Fact::Replica(it) if it.state == ReplicaState::InSync => Some(it.node),
+        _ => None,
+    };
+    facts.into_iter().filter_map(node).collect()
 }

@@ -79,7 +79,8 @@ const moved = ({ service, primary, epoch, receipt }) => html`
 function Switchover({ name }) {
   const { now, replicas, forecast } = standing(name);
   const [seen] = useState(now);
-  const [to, setTo] = useState(forecast?.takes_over ?? replicas[0] ?? '');
+  const [chosen, setTo] = useState(forecast?.takes_over ?? replicas[0]);
+  const to = chosen ?? replicas[0] ?? '';
   const [reason, setReason] = useState('');
   const explained = useRead(`/v1/explain/${name}`, 1000);
   const from = seen.primary.node;

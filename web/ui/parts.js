@@ -172,7 +172,7 @@ export function standing(name) {
   const isUnknown = !known || Boolean(get('failed', 'overview'));
   const overview = isUnknown || (now && known.epoch !== now.epoch) ? null : known;
   const primary = now?.primary?.node;
-  const replicas = now?.in_sync.filter((it) => it !== primary) ?? [];
+  const replicas = overview?.in_sync ?? [];
   const isMoving = !isUnknown && (!overview || (!overview.confirmed && Date.now() - overview.since_ms < 2000));
   const health = say.worst(findings().filter((it) => it.subject.code === 'service' && it.subject.values === name));
   const isBlind = !status() || get('failed', 'status') || findings().some((it) => ['incomplete', 'no_quorum'].includes(it.what.code));

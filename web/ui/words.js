@@ -42,6 +42,7 @@ export const cause = ({ cause, from }) => ({
   stuck: `${from} was running, but stopped taking writes`,
   one_way_partition: `${from} no longer received messages from Tenure's leader`,
   cut_off: `${from} was cut off from its replicas`,
+  caught_up: `Another instance caught up from the interim primary ${from}`,
   switchover: 'An operator asked for a switchover',
   drain: `${from} was drained or stopped`,
   operator: 'An operator asked for a failover',
@@ -56,9 +57,10 @@ export const fence = ({ fence, from }) => ({
 })[fence.proof] ?? fence.proof;
 
 const cameBack = ({ returned }) => ['ahead', 'diverged'].includes(returned?.rejoin);
-export const lossLevel = (it) => (!it.completeness.lossless ? 'critical' : cameBack(it) ? 'warning' : 'ok');
+const notCompared = ({ returned }) => returned?.rejoin === 'not_compared';
+export const lossLevel = (it) => (!it.completeness.lossless ? 'critical' : cameBack(it) || notCompared(it) ? 'warning' : 'ok');
 export const loss = (it) => (!it.completeness.lossless ? 'Acknowledged writes may be lost' : cameBack(it) ? 'Unacknowledged writes were lost'
-  : it.other_writes ? 'No acknowledged write lost' : 'Nothing lost');
+  : it.other_writes || notCompared(it) ? 'No acknowledged write lost' : 'Nothing lost');
 
 const covered = ({ completeness, from, to }) => ({
   first: 'Nothing was written before.',

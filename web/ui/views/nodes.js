@@ -22,7 +22,7 @@ function Zone({ name, cells }) {
 function allCells() {
   const of = findingsBy('node');
   const primaries = grouped(all('assignment'), (it) => it.primary?.node);
-  const replicas = grouped(all('assignment').flatMap((it) => it.in_sync.filter((name) => name !== it.primary?.node)), (name) => name);
+  const replicas = grouped(all('overview').flatMap((it) => it.in_sync ?? []), (name) => name);
   const failing = grouped(get('deployment', 'failing') ?? [], ([name]) => name);
   const cells = all('node').map(({ name, zone, lifecycle, labels }) => {
     const [leads, follows, pin] = [primaries.get(name), replicas.get(name), get('pin', name)];

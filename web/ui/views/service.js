@@ -7,7 +7,7 @@ import { findingsBy, node, readiness, runbookCode, sentence, standing } from '..
 import * as say from '../words.js';
 import { Replication } from './replication.js';
 
-const ROLES = { primary: 'primary', in_sync: 'replica, in sync', syncing: 'replica, catching up' };
+const ROLES = { primary: 'primary', in_sync: 'replica, in sync', syncing: 'replica, catching up', behind: 'replica, behind' };
 export const role = (it) => ROLES[it.assigned] ?? (get('assignment', it.service) ? 'not in sync' : 'peer');
 export const health = (it) => html`<${Mark} level=${say.healthLevel(it.health)}>${it.health}${it.note && html`<small>${it.note}</small>`}<//>`;
 
