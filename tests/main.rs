@@ -2,9 +2,11 @@
 #![allow(missing_docs)]
 
 mod access;
+mod advice;
 mod agents;
 mod aimed;
 mod bad_input;
+mod breakages;
 mod calls;
 mod chaos;
 mod copies;

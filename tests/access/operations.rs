@@ -236,7 +236,7 @@ async fn a_rehearsal_measures_a_move_and_waits_while_anything_is_in_doubt() {
     deployment
         .paste(
             [2],
-            "redis-cli -h 10.0.0.2 CONFIG SET maxmemory 0; tenure status --wait",
+            "redis-cli -h 10.0.0.2 CONFIG SET maxmemory 0 maxmemory-policy noeviction; tenure status --wait",
         )
         .await;
 

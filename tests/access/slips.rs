@@ -65,9 +65,9 @@ async fn servers_with_slow_disks_elect_a_leader_and_name_the_disks() {
     all[0].until("status", "[disk-slow]").await;
 }
 
-#[test]
-fn an_agent_refuses_a_loopback_endpoint_among_several_machines() {
-    let machine = Machine::new();
+#[tokio::test]
+async fn an_agent_leaves_out_a_service_that_other_machines_cannot_reach() {
+    let mut machine = Machine::new();
     let file = machine.dir.path().join("agent.toml");
     let text = format!(
         "cluster = 'a'\nservers = ['192.0.2.1:7400']\nnode = 'db-1'\nstate_dir = {:?}\n\
@@ -75,6 +75,12 @@ fn an_agent_refuses_a_loopback_endpoint_among_several_machines() {
         machine.dir.path().join("state")
     );
     fs::write(file, text).expect("written");
-    let refused = machine.try_run("agent").expect_err("it refuses");
-    assert!(refused.contains("cannot reach its endpoint"), "{refused}");
+    machine.start("agent");
+    let log = || machine.daemon.as_ref().expect("an agent").log();
+    let is_said = async || {
+        log()
+            .contains("r is not registered, because other machines cannot reach")
+            .then_some(())
+    };
+    testkit::wait::eventually("the error", is_said).await;
 }

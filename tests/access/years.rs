@@ -100,7 +100,7 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     ann.until("history", "node db-1 renewed its key").await;
     ann.until("history", "user ann renewed its key").await;
     server.run("status");
-    server.run("raft digest");
+    refused(server.try_run("raft digest"), "Nothing was compared");
     says(
         server.daemon.as_ref().expect("a server").log(),
         "audit: server 1 calls /tenure.v1.Admin/Digest",

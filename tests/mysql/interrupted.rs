@@ -24,7 +24,11 @@ impl Deployment {
     pub fn following(&self, primary: u64, epoch: Epoch) -> StoreRequest {
         let primary = self.endpoint(primary);
         StoreRequest::Reach {
-            goal: Goal::Replica { epoch, primary },
+            goal: Goal::Replica {
+                epoch,
+                primary,
+                kind: tenure_core::ReplicaKind::Member,
+            },
             aspect: Aspect::Role,
         }
     }

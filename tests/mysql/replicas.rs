@@ -1,6 +1,7 @@
 //! Unusable replicas: one whose replication has broken, and one that is far behind.
 
-use tenure_core::Cause;
+use tenure_core::decision::ReplicaState;
+use tenure_core::{Cause, Epoch};
 use testkit::mariadb::config::{KEEPER, OPERATOR};
 
 use super::deployment::{Deployment, Plan, eventually, rounds};
@@ -86,6 +87,79 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
     }
     load.acknowledged(200).await;
     deployment.finish(load).await;
+}
+
+pub async fn a_delayed_replica_follows_each_primary_and_acknowledges_nothing(dialect: Dialect) {
+    let mut deployment = Deployment::of_store(dialect).await;
+    let load = deployment.busy().await;
+    let delay = async |deployment: &mut Deployment, seconds: u32| {
+        let change = match dialect {
+            Dialect::MariaDb => format!("CHANGE MASTER TO MASTER_DELAY = {seconds}"),
+            Dialect::MySql => format!("CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {seconds}"),
+        };
+        deployment.stop_agent(3).await;
+        let statements = ["STOP REPLICA", &change, "START REPLICA"];
+        link::tell(deployment.address(3), OPERATOR, &statements)
+            .await
+            .expect("done");
+        deployment.start_agent(3).await;
+    };
+    delay(&mut deployment, 3_600).await;
+    deployment.in_sync(&[1, 2]).await;
+    deployment.named("db-3 is a delayed replica").await;
+    deployment.replica_is(3, ReplicaState::Reader).await;
+    load.acknowledged(50).await;
+
+    deployment.kill(1);
+    assert_eq!(deployment.moved(Epoch(1), Cause::Exited).await.to.node.0, 2);
+    deployment.replica_is(3, ReplicaState::Reader).await;
+    let query = format!("SHOW STATUS LIKE '{}'", dialect.semi_sync("clients"));
+    deployment.start_store(1);
+    deployment.in_sync(&[1, 2]).await;
+    let acknowledging = link::shown(deployment.address(2), OPERATOR, &query).await;
+    assert_eq!(acknowledging.expect("an answer"), "1");
+    load.acknowledged(50).await;
+
+    delay(&mut deployment, 0).await;
+    deployment.whole().await;
+    deployment.finish(load).await;
+}
+
+pub async fn a_replica_that_applies_too_late_gets_no_reads(dialect: Dialect) {
+    let mut deployment = Deployment::of_store(dialect).await;
+    deployment
+        .policy(|it| it.max_lag_ms = tenure_core::Millis(2_000))
+        .await;
+    let load = deployment.busy().await;
+    let checks = deployment.agent(3).checks().expect("an address");
+    let is_offered = async |wanted: bool| {
+        let agree = async || {
+            let resolved = deployment.resolved().await?;
+            let logged = resolved.instances.iter().find(|it| it.node.0 == 3)?;
+            let passes = passes_check(checks).await.ok()?;
+            (passes == wanted && logged.report.facts.lags != wanted).then_some(())
+        };
+        deployment.until("the check and the routes", agree).await;
+    };
+    is_offered(true).await;
+    let lock = Session::open(deployment.address(3), KEEPER).await;
+    lock.tell("FLUSH TABLES WITH READ LOCK").await;
+    deployment.named("db-3 of mysql-server gets no reads").await;
+    is_offered(false).await;
+    deployment.replica_is(3, ReplicaState::InSync).await;
+    drop(lock);
+    is_offered(true).await;
+    deployment.finish(load).await;
+}
+
+async fn passes_check(agent: std::net::SocketAddr) -> std::io::Result<bool> {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let (mut stream, mut answer) = (tokio::net::TcpStream::connect(agent).await?, String::new());
+    stream
+        .write_all(b"GET /replica/mysql-server HTTP/1.0\r\n\r\n")
+        .await?;
+    stream.read_to_string(&mut answer).await?;
+    Ok(answer.contains(" 200 "))
 }
 
 /// Runs a statement that locks a table on a replica, outside the binary log.

@@ -41,6 +41,8 @@ macro_rules! table {
                 switching::a_switchover_is_cancelled_if_the_candidate_does_not_catch_up,
                 replicas::a_replica_whose_replication_has_broken_is_left_out_and_says_why,
                 replicas::a_replica_that_is_far_behind_is_passed_over_or_waited_for,
+                replicas::a_delayed_replica_follows_each_primary_and_acknowledges_nothing,
+                replicas::a_replica_that_applies_too_late_gets_no_reads,
             }
         }
     };

@@ -112,7 +112,7 @@ impl Programs for Cluster {
 
     async fn run(&self, host: &Host, node: &str, script: &str) -> Process {
         let credentials = self.node_credentials(node, "cron").await;
-        let mut args = vec!["run", "cron"];
+        let mut args = vec!["run", "cron", "--check", "true"];
         // In a secure cluster the credentials file names the node.
         if credentials.is_none() {
             args.extend(["--node", node]);

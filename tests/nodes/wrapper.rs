@@ -3,7 +3,7 @@
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use tenure_core::access::AccessRole;
+use tenure_core::{Severity, access::AccessRole};
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 use tokio::{io::AsyncWriteExt, process::Command};
@@ -190,4 +190,41 @@ async fn a_log_that_nobody_reads_and_blocked_signals_stop_nothing() {
         );
     }
     assert!(cluster.dir().join("begun").exists());
+}
+
+#[tokio::test]
+async fn a_program_serves_only_while_its_endpoint_accepts_connections() {
+    let cluster = start(Options::servers(1)).await;
+    let endpoint = Host::LOOPBACK.free_address().expect("a port");
+    let credentials = cluster.node_credentials("a", "cron").await;
+    let mut command = Command::from(cluster.command(credentials.as_ref()));
+    command.args([
+        "run",
+        "cron",
+        "--endpoint",
+        &endpoint.to_string(),
+        "--",
+        "sleep",
+        "100",
+    ]);
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    let _wrapper = command.kill_on_drop(true).spawn().expect("it starts");
+    let (admin, cron) = (cluster.client().admin(), "cron".parse().expect("a name"));
+    let is_named = async || {
+        let found = admin.findings(&cron).await.ok()?;
+        found
+            .iter()
+            .find(|it| it.to_string().contains("accepts no connection"))
+            .map(|it| it.severity)
+    };
+    assert_eq!(
+        WAIT.eventually("the closed port", is_named).await,
+        Severity::Unknown
+    );
+
+    let _listener = std::net::TcpListener::bind(endpoint).expect("the port");
+    let serves = async || {
+        (Severity::worst(&admin.findings(&cron).await.ok()?) <= Severity::Warning).then_some(())
+    };
+    WAIT.eventually("a program that serves", serves).await;
 }

@@ -66,3 +66,26 @@ async fn a_primary_that_somebody_made_a_replica_is_replaced() {
     deployment.nothing_lost(load).await;
     deployment.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn the_successor_catches_up_from_a_replica_that_must_not_take_over() {
+    let mut deployment = Deployment::start().await;
+    let never = ["CONFIG", "SET", "replica-priority", "0"];
+    ask(deployment.port(3), &never).await.expect("done");
+    let load = deployment.busy().await;
+    deployment.freeze(2);
+    let cut = ask(deployment.port(1), &["CLIENT", "KILL", "TYPE", "replica"]).await;
+    cut.expect("done");
+    load.acknowledged(50).await;
+    deployment.kill(1);
+    deployment.thaw(2);
+
+    let handed_over = deployment.moved(Epoch(2), Cause::CaughtUp).await;
+    assert_eq!(handed_over.to.node.0, 2);
+    assert_eq!(deployment.receipt(Epoch(2)).await.to.node.0, 3);
+    load.acknowledged(50).await;
+    deployment.start_store(1);
+    deployment.whole().await;
+    deployment.finish(load).await;
+}

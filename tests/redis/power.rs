@@ -148,7 +148,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     deployment.whole().await;
     let said = deployment.returned(next).await;
     println!("{said}");
-    assert_eq!(said.rejoin, Rejoin::Diverged, "{said}");
+    assert_eq!(said.rejoin, Rejoin::NotCompared, "{said}");
     assert!(said.tail.as_str().contains("so all its data"), "{said}");
     load.acknowledged(200).await;
     load.rest().await;

@@ -191,7 +191,7 @@ async fn an_old_primary_that_was_killed_and_kept_its_data_has_all_of_it_saved() 
     deployment.start_store(primary);
     let said = deployment.returned(next).await;
     println!("{said}");
-    assert_eq!(said.rejoin, Rejoin::Diverged, "{said}");
+    assert_eq!(said.rejoin, Rejoin::NotCompared, "{said}");
     assert!(said.tail.as_str().contains("so all its data"), "{said}");
     deployment.whole().await;
     let tail = deployment.one_saved(primary, "rdb");

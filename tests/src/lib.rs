@@ -32,6 +32,7 @@ pub mod small_disk;
 pub mod store;
 pub mod tools;
 pub mod wait;
+pub mod warnings;
 pub mod watches;
 
 pub use error::Error;

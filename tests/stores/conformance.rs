@@ -240,6 +240,7 @@ impl<S: Conforms> Trio<S> {
         let goal = Goal::Replica {
             epoch: self.epoch,
             primary: endpoint(self.nodes[self.primary].store.address()),
+            kind: tenure_core::ReplicaKind::Member,
         };
         StoreRequest::Reach { goal, aspect }
     }

@@ -80,6 +80,7 @@ pub fn log() {
     let _set_before = tracing_subscriber::registry()
         .with(shown)
         .with(shapes)
+        .with(testkit::warnings::Warnings.with_filter(LevelFilter::WARN))
         .try_init();
 }
 
@@ -171,6 +172,8 @@ pub struct Deployment<S> {
     /// A change of `agent` applies to the agents that start later.
     pub plan: Plan,
     follow: PrimaryWatcher,
+    /// Ends with the first warning that the agents repeat and no finding shows.
+    unshown: tokio::task::JoinSet<String>,
     /// Holds all files. It is the last field, so it outlives the processes.
     pub directory: TempDir,
 }
@@ -235,7 +238,13 @@ impl<S: Kind> Deployment<S> {
         let client = servers.admin.client().clone();
         let service = ServiceName::new(S::SERVICE).expect("a valid name");
         let follow = client.follow(service.clone()).await.expect("a watch");
+        let mut unshown = tokio::task::JoinSet::new();
+        // Plain `cargo test` mixes the logs of several deployments in one process.
+        if std::env::var_os("NEXTEST").is_some() {
+            unshown.spawn(testkit::warnings::first_unshown(client.clone()));
+        }
         let deployment = Self {
+            unshown,
             agents: BTreeMap::new(),
             servers,
             stores,
@@ -541,6 +550,25 @@ impl<S: Kind> Deployment<S> {
         self.until(&format!("the outcome {wanted}"), judged).await
     }
 
+    /// Waits until a finding of the service contains these words.
+    pub async fn named(&self, words: &str) {
+        let named = async || {
+            let found = self.client.admin().findings(&self.service).await.ok()?;
+            found
+                .iter()
+                .any(|it| it.to_string().contains(words))
+                .then_some(())
+        };
+        self.until(words, named).await;
+    }
+
+    /// Waits until the leader says this of a replica.
+    pub async fn replica_is(&self, node: u64, state: tenure_core::decision::ReplicaState) {
+        let is_it = |fact: &Fact| matches!(fact, Fact::Replica(it) if it.node == node_name(node) && it.state == state);
+        let said = async || self.explained().await.facts.iter().any(is_it).then_some(());
+        self.until(&format!("node {node} is {state:?}"), said).await;
+    }
+
     /// Waits until a replica could take over. The in-sync set does not show that: a new or restarted member counts
     /// only after the leader has seen it catch up.
     pub async fn guarded(&self) {
@@ -666,7 +694,10 @@ impl<S: Kind> Deployment<S> {
     }
 
     /// Stops the agents, then the servers, and kills the stores.
-    pub async fn stop(self) {
+    pub async fn stop(mut self) {
+        if let Some(unshown) = self.unshown.try_join_next() {
+            panic!("{}", unshown.expect("the check does not panic"));
+        }
         for agent in self.agents.into_values() {
             let _ended = timeout(STOP_BOUND, agent.stop()).await;
         }

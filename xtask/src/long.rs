@@ -132,6 +132,43 @@ impl Aimed {
     }
 }
 
+/// Break one setting, right, port or disk at a time on real stores, and check that the health names it.
+#[derive(Debug, Args)]
+pub struct Breakages {
+    /// Try only the breakages whose name contains one of these comma-separated texts.
+    #[arg(long, default_value = "")]
+    matching: String,
+    /// How many deployments run at the same time.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..))]
+    at_once: u32,
+    /// Run on this store only
+    #[arg(long, value_name = "STORE")]
+    only: Option<Store>,
+}
+
+impl Breakages {
+    /// Runs `tests/breakages.rs` with `TENURE_BREAKAGES` and `TENURE_BREAKAGES_AT_ONCE`.
+    ///
+    /// # Errors
+    /// When a breakage is neither named nor harmless; the output names each such breakage.
+    pub fn run(&self) -> Result<(), Failure> {
+        tools::ensure(Need::Tests)?;
+        if self.only.is_none_or(|only| only == Store::Mysql) {
+            tools::ensure(Need::Mysql)?;
+        }
+        let store = match self.only {
+            None => "",
+            Some(Store::Redis) => "redis",
+            Some(Store::Mariadb) => "mariadb",
+            Some(Store::Mysql) => "mysql",
+        };
+        let command = tests_named(&format!("breakages::in_namespaces_on_{store}"))
+            .env("TENURE_BREAKAGES", self.matching.clone())
+            .env("TENURE_BREAKAGES_AT_ONCE", self.at_once.to_string());
+        timed("breakages", || command.stage("breakages"))
+    }
+}
+
 /// Try the alert rules in a real Prometheus.
 #[derive(Debug, Args)]
 pub struct Alerts {

@@ -47,6 +47,7 @@ enum Stress {
     Operators(long::Operators),
     /// Aim a second fault at the recovery from the first, on real stores with a lagging replica.
     Aimed(long::Aimed),
+    Breakages(long::Breakages),
     /// Partition, kill and stall real processes in network namespaces.
     Trials(long::Trials),
     /// Lose, drain, remove and join storage nodes under load.
@@ -92,6 +93,7 @@ fn run(task: Task) -> Result<(), Failure> {
         Task::Stress(Stress::Chaos(chaos)) => chaos.run(),
         Task::Stress(Stress::Operators(operators)) => operators.run(),
         Task::Stress(Stress::Aimed(aimed)) => aimed.run(),
+        Task::Stress(Stress::Breakages(breakages)) => breakages.run(),
         Task::Stress(Stress::Trials(trials)) => trials.run(),
         Task::Stress(Stress::Copies(copies)) => copies.run(),
         Task::Stress(Stress::PowerLoss(power_loss)) => power_loss.run(),

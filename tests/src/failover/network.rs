@@ -128,6 +128,15 @@ impl Host {
         Err(failed(message(&output)))
     }
 
+    /// Silently drops all that a TCP port of this host sends to `client`, so that its connections time out.
+    ///
+    /// # Errors
+    /// A system call or `ip` failed. A retry is safe.
+    pub fn close_port(&self, port: u16, client: &Self) -> Result<(), NetworkError> {
+        let to = client.ip;
+        self.ip(&[format!("rule add to {to} ipproto 6 sport {port} blackhole")])
+    }
+
     /// The interface that connects this host to the others.
     fn interface(&self) -> &'static str {
         if self.holder.is_some() {

@@ -69,6 +69,7 @@ pub const SOMETIMES: &[&str] = &[
     "prober served",
     "prober failed",
     "forecast tried",
+    "stop tried",
     "outage ended by itself",
     "outage excused: NotProvable",
     "primary kept its data",

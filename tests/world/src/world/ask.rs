@@ -134,10 +134,7 @@ impl World {
         let Some(Blocker::NoCandidate { excluded }) = self.blocked() else {
             return false;
         };
-        // No instance of the world has the preference 0. Only a driver gives this reason, for a copy that it has not verified.
-        let are_unfinished = excluded
-            .iter()
-            .all(|it| it.why == PassedOver::PreferenceZero);
+        let are_unfinished = excluded.iter().all(|it| it.why == PassedOver::SuspectData);
         are_unfinished && !excluded.is_empty() && !self.store(self.primary()).writable
     }
 

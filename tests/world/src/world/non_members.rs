@@ -239,6 +239,7 @@ impl World {
             agent: None,
             leaving: false,
             statuses: statuses.collect(),
+            self_tests: Default::default(),
         }
     }
 

@@ -6,7 +6,7 @@ use crate::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
     Epoch, FenceProof, Finding, Lifecycle, LossPolicy, Millis, Moment, NodeId, PinKind, Policy,
-    PrimaryPolicy, Problem, Severity, decision::Evidence,
+    PrimaryPolicy, Problem, Severity, decision::Evidence, stopping,
 };
 
 /// How often the prober compares the health with the stores.
@@ -199,7 +199,8 @@ impl World {
     pub fn findings_of(&self, service: usize) -> Option<Vec<Finding>> {
         let leader = self.leader().filter(|it| self.has_quorum(*it))?;
         let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
-        controller.findings(now, self.wall(), &self.state, &self.services[service])
+        let health = controller.health(now, self.wall(), &self.state, &self.services[service]);
+        health.map(|it| it.findings)
     }
 
     /// Lets a copy of this world settle without further faults, and checks there what takes time to show.
@@ -217,7 +218,60 @@ impl World {
             if !self.serves() && copy.works(0) == Some(true) {
                 self.count("outage ended by itself");
             }
+            self.check_may_stop(&copy);
             self.check_forecast(copy);
+        }
+    }
+
+    /// Ends the faults that only the tests of real agents find: closed paths between replicas, and a jam at a replica.
+    fn heal_unmodelled(&mut self) {
+        let is_between_nodes =
+            |cut: &(Place, Place)| matches!(cut, (Place::Node(_), Place::Node(_)));
+        self.net.cuts.retain(|cut| !is_between_nodes(cut));
+        for node in self.node_ids() {
+            self.store_mut(node).jammed = false;
+        }
+    }
+
+    /// The answer of `tenure cluster may-stop` for a node. None without a leader that has a quorum.
+    pub fn may_stop(&self, node: u64) -> Option<bool> {
+        let leader = self.leader()?;
+        let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
+        let mut findings = controller.node_findings(now, self.wall(), &self.state, &[])?;
+        for service in 0..self.services.len() {
+            findings.extend(self.findings_of(service)?);
+        }
+        let obstacles = stopping::of_node(
+            &findings,
+            &self.what_if_lost(node),
+            &self.state,
+            NodeId(node),
+        );
+        Some(obstacles.is_empty() && stopping::of_cluster(&findings).is_empty())
+    }
+
+    /// Switches off a node that may stop. Without a replica, writes must not even pause. The world itself checks that no
+    /// write is lost.
+    fn check_may_stop(&mut self, settled: &Self) {
+        // The dice must stay as they are, or this check would change the faults of each seed.
+        let node = 1 + settled.state.revision().0 % settled.node_ids().end();
+        if settled.may_stop(node) != Some(true) || settled.checks.clocks_broken {
+            return self.count("stop refused");
+        }
+        let mut copy = settled.clone();
+        let goes_on = if node == copy.primary() {
+            // `check_forecast` switches it off.
+            copy.is_said_to_survive()
+        } else {
+            copy.power_off(node);
+            !copy.comes(Millis(1_500), |it| it.works(0) == Some(false))
+        };
+        self.count("stop tried");
+        if !goes_on {
+            self.broken(&format!(
+                "n{node} may stop, but writes end\n{}",
+                copy.picture()
+            ));
         }
     }
 
@@ -230,14 +284,7 @@ impl World {
         let syncing = copy.assignment().syncing.clone();
         let within = copy.forecast_outage(primary);
         copy.power_off(primary);
-        // Tenure has no evidence on the links between replicas. It says nothing about them.
-        let is_between_nodes =
-            |cut: &(Place, Place)| matches!(cut, (Place::Node(_), Place::Node(_)));
-        copy.net.cuts.retain(|cut| !is_between_nodes(cut));
-        // The model shows a jam only at a primary.
-        for node in copy.node_ids() {
-            copy.store_mut(node).jammed = false;
-        }
+        copy.heal_unmodelled();
         let serves = |it: &World| it.epoch() > epoch && it.works(0) == Some(true);
         let survived = copy.comes(within, serves);
         self.count("forecast tried");

@@ -1,0 +1,261 @@
+//! The settings and rights of Redis, MariaDB and MySQL that the generator breaks.
+
+use std::path::Path;
+use std::time::Duration;
+
+use testkit::failover::network::Host;
+use testkit::launcher::Launcher;
+use testkit::mariadb::config::{Files, OPERATOR};
+use testkit::mariadb::server::{Mariadb, arguments};
+use testkit::mariadb::{dialect, dialect::Dialect, page, template::Template, writer::Insert};
+use testkit::redis::{self, Redis, writer::Set};
+use testkit::store::Store as _;
+
+use super::kinds::{At, Breakage, statement};
+use crate::stores::deployment::Kind;
+
+pub trait Breakable: Kind {
+    /// How an application writes. It waits for no replica itself.
+    const THROUGH_PROXY: Self::Protocol;
+    /// More lines for the service's table in an agent's file.
+    const DRIVER_SETTINGS: &str;
+
+    /// Prepares a store on a host, with its data in `directory`.
+    fn on(host: &Host, launcher: &Launcher, dialect: Dialect, directory: &Path) -> Self;
+
+    /// Runs statements that are separated by semicolons, as an administrator.
+    async fn run(&self, statements: &str) -> Result<(), String>;
+
+    fn statements(dialect: Dialect) -> Vec<Breakage>;
+}
+
+const REDIS_EVERYWHERE: [&str; 12] = [
+    "min-replicas-to-write 3",
+    "min-replicas-max-lag 0",
+    "repl-backlog-size 16384",
+    "repl-timeout 1",
+    "repl-ping-replica-period 3600",
+    "repl-diskless-sync no",
+    "maxmemory 1",
+    "maxmemory-policy allkeys-random",
+    "maxclients 4",
+    "appendonly no",
+    "proto-max-bulk-len 1mb",
+    "protected-mode yes",
+];
+const REDIS_AT_REPLICAS: [&str; 18] = [
+    "replica-priority 0",
+    "replica-read-only no",
+    "replica-serve-stale-data no",
+    "replica-ignore-maxmemory no",
+    "replica-announce-ip 10.9.9.9",
+    "replica-announce-port 9",
+    "replica-announced no",
+    "masterauth wrong",
+    "masteruser nobody",
+    "repl-diskless-load swapdb",
+    "repl-diskless-sync-delay 600",
+    "repl-backlog-ttl 1",
+    "repl-disable-tcp-nodelay yes",
+    "client-query-buffer-limit 1mb",
+    "notify-keyspace-events KEA",
+    "timeout 1",
+    "bind 127.0.0.1",
+    "port 1",
+];
+const REDIS_RIGHTS: &str = "info role exists get set wait config|get config|set config|rewrite replicaof client|pause \
+    client|unpause client|list client|kill client|setname script|kill psync acl|users acl|setuser acl|deluser multi exec";
+
+impl Breakable for Redis {
+    const THROUGH_PROXY: Set = Set {
+        wait_ms: None,
+        timeout: Duration::from_secs(3),
+    };
+    const DRIVER_SETTINGS: &str =
+        "[services.settings]\nusername = \"tenure\"\npassword = \"secret\"\n";
+
+    fn on(host: &Host, launcher: &Launcher, _: Dialect, directory: &Path) -> Self {
+        let settings = "appendonly yes\nuser tenure on >secret ~* &* +@all\n";
+        Self::new(launcher, redis::PROGRAM.as_ref(), host, directory, settings).expect("a store")
+    }
+
+    async fn run(&self, statements: &str) -> Result<(), String> {
+        for line in statements.split(';') {
+            let words = Vec::from_iter(line.split_whitespace());
+            let answer = redis::link::ask::<()>(self.address(), &words).await;
+            answer.map_err(|error| format!("{line}: {error}"))?;
+        }
+        Ok(())
+    }
+
+    fn statements(_: Dialect) -> Vec<Breakage> {
+        let set = |at, setting: &str| {
+            // A store that listens elsewhere cannot be asked for its settings.
+            let thing = match first_word(setting) {
+                "bind" | "port" => "refuse",
+                "protected-mode" => "protected",
+                name => name,
+            };
+            statement(at, format!("CONFIG SET {setting}"), thing)
+        };
+        let acl = |at, rule: &str, thing| statement(at, format!("ACL SETUSER {rule}"), thing);
+        let mut all = Vec::from(REDIS_AT_REPLICAS.map(|it| set(At::Replicas, it)));
+        for at in [At::Primary, At::Replicas] {
+            all.extend(REDIS_EVERYWHERE.map(|it| set(at, it)));
+            all.push(acl(at, "tenure resetpass >another", "password"));
+            all.push(acl(at, "tenure resetkeys", "key"));
+            all.push(acl(at, "default resetchannels", "channel"));
+        }
+        for right in REDIS_RIGHTS.split(' ') {
+            all.push(acl(At::Replicas, &format!("tenure -{right}"), right));
+        }
+        for right in ["set", "wait", "config|set", "client|list", "acl|setuser"] {
+            all.push(acl(At::Primary, &format!("tenure -{right}"), right));
+        }
+        all.push(acl(At::Replicas, "default -set", "ACL"));
+        all.push(statement(At::Replicas, "REPLICAOF NO ONE", "replica"));
+        all
+    }
+}
+
+/// With MariaDB's names.
+const SQL_AT_PRIMARY: [&str; 7] = [
+    "rpl_semi_sync_master_enabled = 0",
+    "rpl_semi_sync_master_timeout = 10",
+    "rpl_semi_sync_master_wait_point = AFTER_COMMIT",
+    "read_only = 1",
+    "sync_binlog = 0",
+    "binlog_checksum = NONE",
+    "max_connections = 10",
+];
+const SQL_AT_REPLICAS: [&str; 14] = [
+    "rpl_semi_sync_slave_enabled = 0",
+    "read_only = 0",
+    "server_id = 7",
+    "slave_exec_mode = IDEMPOTENT",
+    "slave_net_timeout = 3600",
+    "innodb_flush_log_at_trx_commit = 0",
+    "binlog_format = STATEMENT",
+    "binlog_row_image = MINIMAL",
+    "max_allowed_packet = 16384",
+    "sql_mode = ANSI",
+    "time_zone = '+05:00'",
+    "autocommit = 0",
+    "init_connect = 'nonsense'",
+    "tx_read_only = 1",
+];
+const SQL_OF_APPLICATION: [&str; 5] = [
+    "ALTER USER app ACCOUNT LOCK",
+    "ALTER USER app PASSWORD EXPIRE",
+    "ALTER USER app IDENTIFIED BY 'another'",
+    "RENAME USER app TO app@'10.9.9.9'",
+    "REVOKE INSERT ON app.* FROM app",
+];
+const SQL_OF_CHANNEL: [(&str, &str); 4] = [
+    ("MASTER_DELAY = 3600", "delay"),
+    ("MASTER_PASSWORD = 'wrong'", "denied"),
+    ("MASTER_PORT = 9", ":9"),
+    ("MASTER_HEARTBEAT_PERIOD = 0", "heartbeat"),
+];
+
+impl Breakable for Mariadb {
+    const THROUGH_PROXY: Insert = Insert;
+    const DRIVER_SETTINGS: &str = "";
+
+    fn on(host: &Host, _: &Launcher, dialect: Dialect, directory: &Path) -> Self {
+        let template = Template::of(dialect, Path::new(env!("CARGO_TARGET_TMPDIR")));
+        let template = template.expect("a template");
+        let files = Files {
+            directory: directory.to_owned(),
+        };
+        let program = match dialect {
+            Dialect::MariaDb => dialect::program(),
+            Dialect::MySql => dialect.tool("mysqld"),
+        };
+        let process = host.process(
+            host.ip.to_string(),
+            &program,
+            arguments(&files),
+            &files.log(),
+        );
+        let (address, id) = (host.free_address().expect("a port"), host.ip.octets()[3]);
+        Self::new(&template, files, address, id.into(), process, "").expect("a store")
+    }
+
+    async fn run(&self, statements: &str) -> Result<(), String> {
+        let done = testkit::mariadb::link::tell(self.address, OPERATOR, &[statements]).await;
+        done.map_err(|error| format!("{statements}: {error}"))
+    }
+
+    fn statements(dialect: Dialect) -> Vec<Breakage> {
+        let set = |at, setting: &str| {
+            let setting = in_dialect(dialect, setting);
+            statement(at, format!("SET GLOBAL {setting}"), first_word(&setting))
+        };
+        let mut all = Vec::from(SQL_AT_PRIMARY.map(|it| set(At::Primary, it)));
+        all.extend(SQL_AT_REPLICAS.map(|it| set(At::Replicas, it)));
+        for (option, thing) in SQL_OF_CHANNEL {
+            let text = format!("STOP REPLICA; CHANGE MASTER TO {option}; START REPLICA");
+            all.push(statement(At::Replicas, in_dialect(dialect, &text), thing));
+        }
+        let unlogged = |text: &str, thing: &str| {
+            let unfence = match dialect {
+                Dialect::MariaDb => "",
+                Dialect::MySql => "SET GLOBAL super_read_only = 0; ",
+            };
+            statement(
+                At::Replicas,
+                format!("SET sql_log_bin = 0; {unfence}{text}"),
+                thing,
+            )
+        };
+        for line in page::agents_account(dialect, "") {
+            let granted = line
+                .strip_prefix("GRANT ")
+                .and_then(|it| it.split_once(" ON "));
+            let Some((rights, scope)) = granted else {
+                continue;
+            };
+            for right in rights.split(", ") {
+                let text = format!("REVOKE {right} ON {} FROM tenure", first_word(scope));
+                all.push(unlogged(
+                    &text,
+                    if right == "ALL PRIVILEGES" {
+                        "privilege"
+                    } else {
+                        right
+                    },
+                ));
+            }
+        }
+        all.push(unlogged(
+            "ALTER USER tenure IDENTIFIED BY 'another'",
+            "denied",
+        ));
+        all.push(unlogged("ALTER USER tenure ACCOUNT LOCK", "locked"));
+        for text in SQL_OF_APPLICATION {
+            all.push(unlogged(text, "account app"));
+        }
+        all.push(unlogged("DROP USER 'tenure-probe'", "tenure-probe"));
+        all
+    }
+}
+
+fn in_dialect(dialect: Dialect, text: &str) -> String {
+    let names = [
+        ("CHANGE MASTER", "CHANGE REPLICATION SOURCE"),
+        ("MASTER", "SOURCE"),
+        ("master", "source"),
+        ("slave", "replica"),
+        ("tx_", "transaction_"),
+    ];
+    let mut text = text.to_owned();
+    for (old, new) in names.iter().filter(|_| dialect == Dialect::MySql) {
+        text = text.replace(old, new);
+    }
+    text
+}
+
+fn first_word(text: &str) -> &str {
+    text.split(' ').next().unwrap_or_default()
+}
