@@ -4,8 +4,8 @@
 use crate::controller::Forecast;
 use crate::decision::NodeProblem;
 use crate::{
-    Finding, Instance, InstanceRole, NodeId, NodeRef, Policy, Problem, ServerId, Service,
-    ServiceName, Severity, State, Subject, status::count,
+    Finding, Instance, InstanceRole, Lifecycle, NodeId, NodeRef, Policy, Problem, ServerId,
+    Service, ServiceName, Severity, State, Subject, status::count,
 };
 
 /// Why a machine must not stop.
@@ -22,6 +22,8 @@ pub enum StopObstacle {
     },
     /// The forecast says that a service would take no writes.
     NoWrites { service: ServiceName, node: NodeRef },
+    /// The node of a service's primary is out of service, so a switchover may begin at any moment.
+    SwitchoverPending { service: ServiceName, from: NodeRef },
     /// The node has the only copy of some items.
     OnlyCopy { service: ServiceName, node: NodeRef },
     /// Too few instances of a service would be left.
@@ -140,6 +142,10 @@ fn of_service(
         return Some(StopObstacle::Finding(finding.clone()));
     }
     let (policy, service) = (service.policy, service.name.clone());
+    if let Some(primary) = primary.filter(|it| !is_primary && is_handing_over(state, it.node)) {
+        let from = state.named(primary.node);
+        return Some(StopObstacle::SwitchoverPending { service, from });
+    }
     let left = count(
         serving_nodes(findings, state, &service)
             .iter()
@@ -159,6 +165,11 @@ fn of_service(
         left,
         need,
     })
+}
+
+fn is_handing_over(state: &State, node: NodeId) -> bool {
+    let node = state.nodes().get(&node);
+    node.is_some_and(|it| matches!(it.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance))
 }
 
 /// The nodes whose instances of a service send heartbeats, are healthy, have their role and keep up.

@@ -19,6 +19,11 @@ impl Display for StopObstacle {
                 f,
                 "{service} would take no writes. Run `tenure what-if node lost {node}` to see why."
             ),
+            Self::SwitchoverPending { service, from } => write!(
+                f,
+                "The primary of {service} has yet to move away from {from}, which is out of service. Wait for that \
+                 switchover, or cancel it with `tenure node activate {from}`."
+            ),
             Self::OnlyCopy { service, node } => write!(
                 f,
                 "{service} keeps only one copy of each item, so the items on {node} would be unreadable until it is back."

@@ -259,9 +259,15 @@ impl World {
             return self.count("stop refused");
         }
         let mut copy = settled.clone();
-        let goes_on = if node == copy.primary() {
+        let is_primary = node == copy.primary();
+        let goes_on = if is_primary && copy.is_said_to_survive() {
             // `check_forecast` switches it off.
-            copy.is_said_to_survive()
+            true
+        } else if is_primary {
+            let (epoch, within) = (copy.epoch(), copy.forecast_outage(node));
+            copy.power_off(node);
+            copy.heal_unmodelled();
+            copy.comes(within, |it| it.epoch() > epoch && it.works(0) == Some(true))
         } else {
             copy.power_off(node);
             !copy.comes(Millis(1_500), |it| it.works(0) == Some(false))
