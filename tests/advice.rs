@@ -184,3 +184,34 @@ async fn on_redis_the_advice_leads_through_failures() {
     operator.sees_end_of(RunbookCode::CopiesRestarted).await;
     operator.has_lost_nothing().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn on_redis_the_advice_brings_back_a_node_that_was_away() {
+    let mut operator = Operator::start().await;
+    operator.run("cluster set away_max=10s").expect("done");
+    let node = &mut operator.deployment.nodes[2];
+    node.agent.kill().expect("killed");
+    node.stores[0].kill().expect("killed");
+    let is_pinned = async || {
+        let message = operator.message(RunbookCode::NodeAway).await?;
+        message.contains("gets no roles").then_some(())
+    };
+    WAIT.eventually("the end of away_max", is_pinned).await;
+    let node = &mut operator.deployment.nodes[2];
+    node.stores[0].start().expect("started");
+    node.agent.start().expect("started");
+    operator.sees_end_of(RunbookCode::NodeSilent).await;
+    operator.deployment.replicating().await.expect("replicas");
+    operator.follow(RunbookCode::NodeAway).await;
+    operator.has_lost_nothing().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn on_redis_the_advice_finishes_a_rotation_of_the_ca() {
+    let operator = Operator::start().await;
+    operator.run("access ca rotate").expect("done");
+    operator.follow(RunbookCode::CaRotationUnfinished).await;
+    operator.has_lost_nothing().await;
+}
