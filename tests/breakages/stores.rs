@@ -189,8 +189,8 @@ impl Breakable for Mariadb {
 
     fn statements(dialect: Dialect) -> Vec<Breakage> {
         let set = |at, setting: &str| {
-            let setting = in_dialect(dialect, setting);
-            statement(at, format!("SET GLOBAL {setting}"), first_word(&setting))
+            let text = in_dialect(dialect, &format!("SET GLOBAL {setting}"));
+            statement(at, text, first_word(&in_dialect(dialect, setting)))
         };
         let mut all = Vec::from(SQL_AT_PRIMARY.map(|it| set(At::Primary, it)));
         all.extend(SQL_AT_REPLICAS.map(|it| set(At::Replicas, it)));
@@ -248,6 +248,11 @@ fn in_dialect(dialect: Dialect, text: &str) -> String {
         ("master", "source"),
         ("slave", "replica"),
         ("tx_", "transaction_"),
+        // MySQL refuses this while its applier runs.
+        (
+            "SET GLOBAL binlog_format = STATEMENT",
+            "STOP REPLICA SQL_THREAD; SET GLOBAL binlog_format = STATEMENT; START REPLICA SQL_THREAD",
+        ),
     ];
     let mut text = text.to_owned();
     for (old, new) in names.iter().filter(|_| dialect == Dialect::MySql) {

@@ -19,6 +19,9 @@ pub struct Profile {
     pub identities: BTreeMap<String, String>,
     /// What each account has. A replica may have more than its primary. None if they were not read.
     pub accounts: Option<BTreeMap<String, BTreeSet<String>>>,
+    /// A checksum of each account's salted password hash. Replication copies the salt, so equal checksums prove equal
+    /// passwords. Different ones prove nothing.
+    pub salted_passwords: BTreeMap<String, String>,
     /// None if the store does not show its clock.
     pub clock: Option<ClockReading>,
     /// Only of the node's own instance: what it lacks for a failover.
@@ -91,6 +94,17 @@ impl Profile {
             found.push(format!(
                 "the account {name} is missing or locked on the replica, or has another password or other privileges. Unless \
                  replication is about to bring the change, make it there, or add \"accounts\" to may_differ in the agents' settings"
+            ));
+        }
+        let is_set_apart = |(name, theirs): &(&String, &String)| {
+            self.salted_passwords
+                .get(*name)
+                .is_some_and(|own| own != *theirs)
+        };
+        if let Some((name, _)) = primary.salted_passwords.iter().find(is_set_apart) {
+            found.push(format!(
+                "the password of the account {name} was set separately on the replica, so it cannot be compared. Set the \
+                 present password again on the primary, which replicates it, or add \"accounts\" to may_differ in the agents' settings"
             ));
         }
         let apart = self

@@ -134,7 +134,10 @@ pub(crate) async fn profile(
                 &sql::open_accounts(dialect, &settings.login.username),
             )
             .await;
-        profile.accounts = open.ok().map(|it| accounts(&it));
+        if let Ok(open) = open {
+            profile.accounts = Some(accounts(&open));
+            profile.salted_passwords = salted_passwords(&open);
+        }
     }
     if other.is_none() {
         let said = connections.query(On::Watching, &sql::own_grants()).await?;
@@ -176,6 +179,19 @@ fn accounts(answers: &Answers) -> BTreeMap<String, BTreeSet<String>> {
             .insert(row.text("has").to_owned());
     }
     all
+}
+
+fn salted_passwords(answers: &Answers) -> BTreeMap<String, String> {
+    rows(answers, 0)
+        .iter()
+        .filter(|row| !row.text("salted").is_empty())
+        .map(|row| {
+            (
+                row.text("account").to_owned(),
+                row.text("salted").to_owned(),
+            )
+        })
+        .collect()
 }
 
 fn account_in(row: &Row) -> String {

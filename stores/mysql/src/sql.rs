@@ -243,7 +243,7 @@ pub(crate) fn profile(variables: &[&str]) -> Query {
 
 /// The accounts that can log in from other machines, except those for replication and the agent's.
 /// Each row has one thing that an account needs: its login, with a checksum of its password unless that is salted,
-/// or its rights to the rows of one schema or of all.
+/// or its rights to the rows of one schema or of all. The checksum of a salted password has a column of its own.
 ///
 /// Needs `SELECT` on `mysql.*`.
 pub(crate) fn open_accounts(dialect: Dialect, agent: &str) -> Query {
@@ -260,7 +260,8 @@ pub(crate) fn open_accounts(dialect: Dialect, agent: &str) -> Query {
     let rights = "Select_priv, Insert_priv, Update_priv, Delete_priv, Execute_priv";
     query(format!(
         "SELECT CONCAT(User, '@', Host) AS account, CONCAT_WS(' ', {rights}, \
-         IF(plugin = 'mysql_native_password', CRC32(authentication_string), 0)) AS has \
+         IF(plugin = 'mysql_native_password', CRC32(authentication_string), 0)) AS has, \
+         IF(plugin = 'mysql_native_password', '', CRC32(authentication_string)) AS salted \
          FROM mysql.user WHERE {remote} AND {unlocked} AND password_expired = 'N' AND Repl_slave_priv = 'N'; \
          SELECT CONCAT(User, '@', Host) AS account, CONCAT_WS(' ', Db, {rights}) AS has FROM mysql.db WHERE {remote}"
     ))
