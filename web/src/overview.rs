@@ -179,9 +179,11 @@ impl Overview<'_> {
 
 /// The replicas that the leader counts as in sync now.
 fn in_sync(facts: Vec<Fact>) -> Vec<NodeName> {
-    let node = |fact| match fact {
-        Fact::Replica(it) if it.state == ReplicaState::InSync => Some(it.node),
-        _ => None,
+    let node = |fact| {
+        let Fact::Replica(replica) = fact else {
+            return None;
+        };
+        (replica.state == ReplicaState::InSync).then_some(replica.node)
     };
     facts.into_iter().filter_map(node).collect()
 }
