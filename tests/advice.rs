@@ -212,6 +212,16 @@ async fn on_redis_the_advice_brings_back_a_node_that_was_away() {
 async fn on_redis_the_advice_finishes_a_rotation_of_the_ca() {
     let operator = Operator::start().await;
     operator.run("access ca rotate").expect("done");
-    operator.follow(RunbookCode::CaRotationUnfinished).await;
+    let advice = operator.advice(RunbookCode::CaRotationUnfinished).await;
+    // The command is refused until the agents have renewed their certificates, which they do by themselves.
+    let finished = WAIT.until("new certificates", async || {
+        operator
+            .run(&advice[0])
+            .inspect_err(|why| assert!(why.contains("only the old"), "{why}"))
+    });
+    finished.await.expect("the advice works");
+    operator
+        .sees_end_of(RunbookCode::CaRotationUnfinished)
+        .await;
     operator.has_lost_nothing().await;
 }
