@@ -121,7 +121,8 @@ impl Credentials {
     }
 
     /// Starts a task that reloads the file regularly, unless one runs already. The task ends with the last clone.
-    pub(crate) fn follow_file(&self) {
+    #[doc(hidden)]
+    pub fn follow_file(&self) {
         let mut reloader = self.0.reloader.lock();
         if reloader.as_ref().is_some_and(|it| !it.is_finished()) {
             return;

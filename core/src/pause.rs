@@ -42,3 +42,19 @@ pub struct Pause {
     /// The revision that set the pause.
     #[n(3)] pub modified: Revision,
 }
+
+impl Pause {
+    /// The reason with which `tenure service leave` pauses a service. Such a pause orders each node to give its instance back to
+    /// the operator. The order is a pause, because no failover may begin while only some instances are released.
+    pub const LEAVING: &str =
+        "the service is leaving Tenure; run `tenure service leave` to finish that";
+
+    /// The service that this pause orders to leave.
+    #[must_use]
+    pub fn leaving(&self) -> Option<&ServiceName> {
+        match &self.scope {
+            Scope::Service(name) => (self.reason.as_str() == Self::LEAVING).then_some(name),
+            Scope::Cluster | Scope::Node(_) => None,
+        }
+    }
+}

@@ -67,6 +67,9 @@ impl Rules<'_> {
             Command::AddInstance { service, node, .. } => {
                 self.own_node(node).and(self.own_service(service))
             }
+            Command::RemoveInstance { service, node, .. } if self.state.is_leaving(service) => {
+                self.own_node(node)
+            }
             Command::AddNode { .. }
             | Command::SetLifecycle { .. }
             | Command::RemoveNode { .. }

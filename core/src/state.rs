@@ -158,6 +158,13 @@ impl State {
         &self.pauses
     }
 
+    /// Whether an operator has ordered this service to leave (see [`Pause::LEAVING`]).
+    #[must_use]
+    pub fn is_leaving(&self, service: &ServiceName) -> bool {
+        let pause = self.pauses.get(&Scope::Service(service.clone()));
+        pause.is_some_and(|it| it.leaving().is_some())
+    }
+
     /// Receipts of a service, oldest first.
     pub fn receipts(
         &self,

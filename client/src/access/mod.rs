@@ -47,6 +47,8 @@ pub struct TokenOptions {
     pub valid: Duration,
     /// How long a user lasts. None means for ever.
     pub lasts: Option<Duration>,
+    /// Whether the join token may take over the named node although it has a valid key. That key then stops working.
+    pub replaces: bool,
 }
 
 impl TokenOptions {
@@ -60,6 +62,7 @@ impl TokenOptions {
             uses: 1,
             valid: Duration::from_secs(3_600),
             lasts: None,
+            replaces: false,
         }
     }
 }
@@ -109,6 +112,7 @@ impl Access {
             name: options.name.clone(),
             services: texts(&options.services),
             uses: options.uses,
+            replaces: options.replaces,
             valid_ms: ms(options.valid),
             lasts_ms: options.lasts.map_or(0, ms),
             actor: self.shared.options.actor.clone(),
@@ -234,6 +238,7 @@ fn done(changed: v1::AccessChanged) -> Done {
 
 setters!(TokenOptions {
     with_services => services: Vec<ServiceName>,
+    with_replaces => replaces: bool,
     with_uses => uses: u32,
     with_valid => valid: Duration,
     with_lasts => lasts: Option<Duration>,

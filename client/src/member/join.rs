@@ -174,10 +174,7 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
     // join, so the update comes after the join.
     if known.is_some_and(|node| update(spec, &node).is_some()) {
         // The join has modified the record, and an operator may have too. So read it again.
-        let node = find(spec, read(client).await?.0)?;
-        if let Some(command) = node.and_then(|node| update(spec, &node)) {
-            client.admin().execute(command).await?;
-        }
+        update_once(client, spec).await?;
     }
     Ok(Joined {
         member: Member {
@@ -186,6 +183,31 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
         },
         longest_lease: automation.longest_lease(),
     })
+}
+
+/// Gives a node that has joined the zone, labels and weight of `spec`. Retries without a limit while no server answers.
+///
+/// # Errors
+/// [`JoinError`]; a retry cannot help.
+pub async fn update_node(client: &Client, spec: &NodeSpec) -> Result<(), JoinError> {
+    if spec.zone.is_none() && spec.labels.is_none() && spec.weight.is_none() {
+        return Ok(());
+    }
+    loop {
+        match update_once(client, spec).await {
+            Ok(()) => return Ok(()),
+            Err(Failure::Final(error)) => return Err(error),
+            Err(Failure::Again(_) | Failure::Failed(_)) => tokio::time::sleep(PAUSE_LONGEST).await,
+        }
+    }
+}
+
+async fn update_once(client: &Client, spec: &NodeSpec) -> Result<(), Failure> {
+    let node = find(spec, read(client).await?.0)?;
+    if let Some(command) = node.and_then(|node| update(spec, &node)) {
+        client.admin().execute(command).await?;
+    }
+    Ok(())
 }
 
 async fn read(client: &Client) -> Result<(Vec<Arc<NodeRecord>>, Automation, Era), Failure> {

@@ -4,6 +4,6 @@
 mod join;
 mod register;
 
-pub use join::{JoinError, Joined, NodeSpec, join};
+pub use join::{JoinError, Joined, NodeSpec, join, update_node};
 pub(crate) use join::{is_denied, join_alone};
 pub use register::{InstanceSpec, Registrar, RegistrationProblem};

@@ -5,8 +5,9 @@
 )]
 
 use super::{
-    FindingView, LOOK_EVERY, MovedView, Ops, ReceiptView, find_node, find_service, node_name,
-    not_found,
+    FindingView, LOOK_EVERY, MovedView, Ops, ReceiptView,
+    differences::{ValueChange, value_changes},
+    find_node, find_service, node_name, not_found,
     values::{self, Pair},
 };
 use crate::{Error, FailoverOptions, MovedPrimary, ReseedOptions};
@@ -57,6 +58,8 @@ impl DoneView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct StartView {
+    /// False if the service had a primary already.
+    pub changed: bool,
     pub service: ServiceName,
     pub primary: String,
     pub epoch: Epoch,
@@ -80,6 +83,8 @@ pub struct AckView {
 pub struct PlanView {
     /// The changes, in order.
     pub steps: Vec<Worded<PlanStep>>,
+    /// For each step, the values that it changes in an existing node, service or instance.
+    pub changes: Vec<Vec<ValueChange>>,
     /// The differences that remain, each with its reason.
     pub blockers: Vec<Worded<PlanBlocker>>,
     /// Whether the steps were carried out.
@@ -230,7 +235,7 @@ impl Ops {
 
     /// Makes the instance on `node` the first primary of a service. Waits for that instance to run, and then until a
     /// failover would work, for at most the client's `change_deadline`. `waiting` hears what is still missing.
-    /// Repeating the call is safe. [`Error::Invalid`] when another node is primary already.
+    /// Repeating the call is safe: it changes nothing once the service has a primary, on whichever node.
     pub async fn start(
         &self,
         service: &ServiceName,
@@ -239,9 +244,11 @@ impl Ops {
         mut waiting: impl FnMut(String),
     ) -> Result<StartView, Error> {
         let until = Instant::now() + self.client.shared().options.change_deadline;
+        let mut changed = false;
         loop {
             let assignment = self.assignment(service).await?;
             let Some(primary) = assignment.primary else {
+                changed = true;
                 let options = FailoverOptions {
                     to: Some(node.clone()),
                     accept_loss: loss == DataLoss::Accept,
@@ -252,18 +259,13 @@ impl Ops {
                     Err(why) if is_too_early(&why) && Instant::now() < until => {
                         waiting(awaited_before_start(&why, service, node));
                     }
+                    // Another caller has started the service at the same time.
+                    Err(_) if self.assignment(service).await?.primary.is_some() => {}
                     Err(why) => return Err(why),
                 }
                 sleep(LOOK_EVERY).await;
                 continue;
             };
-            if *node != NodeRef::Id(primary.node_id) && node.to_string() != primary.node {
-                return Err(Error::Invalid(format!(
-                    "{} is already the primary of {service}. To move the primary, run \
-             `tenure switchover {service} --to {node}`",
-                    primary.node
-                )));
-            }
             let pending = self.pending_findings(service, primary.node_id).await?;
             let awaited = pending.iter().find(|it| !needs_operator(&it.what.reason));
             match awaited {
@@ -276,6 +278,7 @@ impl Ops {
                         primary: primary.node,
                         epoch: assignment.epoch,
                         pending,
+                        changed,
                     });
                 }
             }
@@ -574,7 +577,14 @@ impl Ops {
         let remove = unlisted == Unlisted::Remove;
         let plan = self.client.admin().plan(topology, remove).await?;
         let steps = plan.steps.iter().map(|step| Worded::new(step.what.clone()));
+        let kinds = [RecordKind::Node, RecordKind::Service, RecordKind::Instance];
+        let state = self.state(&kinds, &[]).await?;
+        let changes = plan
+            .steps
+            .iter()
+            .map(|step| value_changes(&state, &step.command));
         Ok(PlanView {
+            changes: changes.collect(),
             steps: steps.collect(),
             blockers: plan.blockers.iter().cloned().map(Worded::new).collect(),
             applied: false,

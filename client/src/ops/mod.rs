@@ -17,8 +17,10 @@
 mod balance;
 mod changes;
 mod copies;
+mod differences;
 mod failure;
 mod leader;
+mod leaving;
 mod records;
 mod rehearsal;
 mod spread;
@@ -34,6 +36,7 @@ pub use changes::{
     Unlisted,
 };
 pub use copies::{CopiesView, CopyView, DryRunView, ItemView, ItemsView, LocationView, Selection};
+pub use differences::ValueChange;
 pub use failure::{OpsError, OpsErrorKind};
 pub use leader::*;
 pub use records::*;

@@ -171,7 +171,7 @@ pub struct WriteAccess {
 }
 
 impl WriteAccess {
-    /// The permission for a change that an operator has ordered while no agent runs, such as by `tenure agent --release`.
+    /// The permission for a change that an operator has ordered while no agent runs, such as by `tenure service leave`.
     #[must_use]
     pub fn for_operator() -> Self {
         Self { lease: None }

@@ -41,6 +41,8 @@ pub enum Denied {
     #[n(13)] NotInvited,
     /// These nodes still have a certificate of an old CA.
     #[n(14)] NotRenewed { #[n(0)] count: u64, #[n(1)] first: Vec<NodeName> },
+    /// A node of this name has a valid key, and the join token was not made to replace it.
+    #[n(15)] NameTaken(#[n(0)] NodeName),
 }
 
 /// A finding about access.

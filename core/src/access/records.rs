@@ -147,6 +147,8 @@ pub struct JoinTokenRecord {
     #[n(5)] pub until: Timestamp,
     /// The author of the join token. The join token becomes invalid when its author loses the right to invite.
     #[n(6)] pub by: Principal,
+    /// Whether the join token may take over a node that has a valid key. That key then stops working.
+    #[cbor(n(7), default)] pub replaces: bool,
 }
 
 /// A certificate authority of the cluster. Its private key is not in the state.

@@ -321,6 +321,11 @@ fn invited_node(
         Some(invited) => invited == name,
         None => known.is_none_or(is_free),
     };
+    let identity = known.and_then(|id| state.access.identities.get(&Principal::Node(id)));
+    let is_for_another = invited.as_ref().is_some_and(|it| it != name);
+    if identity.is_some_and(|it| !it.revoked) && !invite.replaces && !is_for_another {
+        return Err(Reject::denied(name, Denied::NameTaken(name.clone())));
+    }
     if !is_covered {
         return Err(Reject::denied(name, Denied::NotInvited));
     }

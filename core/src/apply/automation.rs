@@ -82,6 +82,7 @@ fn pause(
         Scope::Service(name) => drop(known_service(change.state, name)?),
         Scope::Node(node) => drop(present_node(change.state, &NodeRef::Id(*node))?),
     }
+    not_leaving(change, scope)?;
     let subject = Subject::Pause(scope.clone());
     match (change.state.pauses.get(scope), expected) {
         (None, None) => within_limit(Subject::Pauses, change.state.pauses.len(), PAUSES_MAX)?,
@@ -110,12 +111,30 @@ fn pause(
     Ok(None)
 }
 
+/// Promise 1: nothing can fence a primary that has been given back, so the order to leave ends only with its service.
+fn not_leaving(change: &Change<'_>, scope: &Scope) -> Result<(), Reject> {
+    let Some(order) = change
+        .state
+        .pauses
+        .get(scope)
+        .filter(|it| it.leaving().is_some())
+    else {
+        return Ok(());
+    };
+    let detail = Detail::Paused {
+        since: order.modified,
+        reason: order.reason.clone(),
+    };
+    Err(Reject::new(RejectCode::Invalid, Subject::Pause(scope.clone())).detail(detail))
+}
+
 fn resume(change: &mut Change<'_>, scope: &Scope, expected: Revision) -> ApplyResult {
     let subject = Subject::Pause(scope.clone());
     let Some(now) = change.state.pauses.get(scope) else {
         return Err(Reject::new(RejectCode::NotFound, subject));
     };
     unchanged(&subject, expected, now.modified)?;
+    not_leaving(change, scope)?;
     change.delete(&Key::Pause(scope.clone()));
     Ok(None)
 }

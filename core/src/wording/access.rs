@@ -46,6 +46,12 @@ impl fmt::Display for Denied {
                 f,
                 "the join token was made for another name or role. Ask an admin for one with this name"
             ),
+            Self::NameTaken(name) => write!(
+                f,
+                "another machine has joined under this name. Choose a different name with --name. If this machine \
+                 replaces that one, get a join token with `tenure invite node {name} --replace`, which locks the \
+                 other machine out"
+            ),
             Self::NotRenewed { count, first } => write!(
                 f,
                 "{} still {} only the old certificate authority ({}{}). Start the missing agents, or add --force",

@@ -54,6 +54,7 @@ fn invite(number: u8, role: AccessRole, name: &str, services: &[&str]) -> JoinTo
         uses: 1,
         until: Timestamp(2_000),
         by: who(ROOT),
+        replaces: false,
     }
 }
 
@@ -187,7 +188,7 @@ fn a_node_that_names_itself_takes_over_nothing() {
     world.lead(redeem(1, 1, Some("new"))).unwrap();
     assert_eq!(
         denied(world.lead(redeem(1, 2, Some("new")))),
-        Denied::NotInvited
+        Denied::NameTaken("new".parse().unwrap())
     );
     world.lead(redeem(1, 2, Some("newer"))).unwrap();
     assert_eq!(
@@ -195,7 +196,10 @@ fn a_node_that_names_itself_takes_over_nothing() {
         Denied::JoinTokenUsed
     );
     let expected = world
-        .enrol(invite(2, AccessRole::Node, "new", &[]))
+        .enrol(JoinTokenRecord {
+            replaces: true,
+            ..invite(2, AccessRole::Node, "new", &[])
+        })
         .revision;
     assert!(world.counts("node/6", 2) && !world.counts("node/6", 1));
 
@@ -347,4 +351,22 @@ fn the_status_warns_in_time() {
         );
         assert_eq!(key(2).is_due(now), days > 30);
     }
+}
+
+#[test]
+fn only_a_token_that_says_so_takes_over_a_node() {
+    let mut world = Secure::new();
+    for (number, replaces) in [(1, false), (2, false), (3, true)] {
+        let token = JoinTokenRecord {
+            replaces,
+            ..invite(number, AccessRole::Node, "new", &[])
+        };
+        world.lead(Access::Invite(token)).unwrap();
+    }
+    world.lead(redeem(1, 1, None)).unwrap();
+    assert_eq!(
+        denied(world.lead(redeem(2, 2, None))),
+        Denied::NameTaken("new".parse().unwrap())
+    );
+    world.lead(redeem(3, 2, None)).unwrap();
 }

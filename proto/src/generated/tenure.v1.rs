@@ -7687,6 +7687,9 @@ pub struct InviteRequest {
     pub lasts_ms: u64,
     #[prost(string, tag = "7")]
     pub actor: ::prost::alloc::string::String,
+    /// Lets the join token take over the named node although it has a valid key. That key then stops working.
+    #[prost(bool, tag = "8")]
+    pub replaces: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InviteResponse {

@@ -41,6 +41,7 @@ fn invite() -> JoinTokenRecord {
         uses: 1,
         until: Timestamp(7),
         by: Principal::User("ann".parse().expect("a name")),
+        replaces: false,
     }
 }
 

@@ -31,6 +31,17 @@ pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
     anti_flap(view)
 }
 
+/// Promise 1: the primary of a leaving service may have no agent any more, and take writes without a lease or a replica.
+pub(super) fn not_leaving(view: &View<'_>) -> Result<(), Blocker> {
+    if !view.ctx.state.is_leaving(view.name) {
+        return Ok(());
+    }
+    Err(Blocker::Paused {
+        scope: Subject::of_scope(view.ctx.state, &Scope::Service(view.name.clone())),
+        reason: crate::Note::truncated(crate::Pause::LEAVING),
+    })
+}
+
 /// As [`check`], for a primary that has failed.
 ///
 /// An operator who restarts each store in turn meets the primary more than once. So the anti-flap window lets a lossless

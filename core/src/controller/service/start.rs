@@ -205,6 +205,7 @@ fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Blocker>
         return Ok(begun.map_or(Stage::Steady, Stage::Switchover));
     }
     if must_hand_over(view) {
+        restraint::not_leaving(view)?;
         restraint::log_is_current(view)?;
         return Switchover::begin(view, None, Cause::Drain, None, effects).map(Stage::Switchover);
     }
@@ -219,6 +220,13 @@ pub(super) fn on_request(
     effects: &mut Effects,
 ) -> Result<Stage, Blocker> {
     restraint::log_is_current(view)?;
+    if !matches!(
+        request,
+        OperatorRequest::Failover { fenced: true, .. }
+            | OperatorRequest::Reseed { fenced: true, .. }
+    ) {
+        restraint::not_leaving(view)?;
+    }
     match request {
         OperatorRequest::Switchover { to, reason, .. } => {
             let (to, request) = (resolve(view, to)?, Some(OpenRequest { ask, reason }));

@@ -63,8 +63,17 @@ fn is_primary(state: &State, service: &ServiceName, node: NodeId) -> bool {
 }
 
 fn is_run_by_agents(state: &State, service: &ServiceName) -> bool {
-    let is_replica = |it: &Instance| matches!(it.report.role, Some((InstanceRole::Replica, _)));
-    state.has_confirmed_primary(service) || state.instances(service).any(|it| is_replica(it))
+    state.has_confirmed_primary(service)
+        || state.instances(service).any(|it| serves_beside_others(it))
+}
+
+/// Whether an instance is a replica, or a peer that takes requests.
+fn serves_beside_others(instance: &Instance) -> bool {
+    match instance.report.role {
+        Some((InstanceRole::Replica, _)) => true,
+        Some((InstanceRole::Peer, _)) => instance.report.health.serves(),
+        Some((InstanceRole::Primary, _)) | None => false,
+    }
 }
 
 /// Copies of a service that a node has, in any state.
@@ -83,9 +92,8 @@ fn stays(state: &State, instance: &Instance, is_primary: bool) -> Option<Obstacl
     } else if copies > 0 {
         Some(Obstacle::HasCopies { copies })
     } else {
-        // A wrong file must not take the replicas from a primary that serves.
-        matches!(instance.report.role, Some((InstanceRole::Replica, _)))
-            .then_some(Obstacle::AgentRuns)
+        // A wrong file must not take the replicas from a primary that serves, or the peers from their clients.
+        serves_beside_others(instance).then_some(Obstacle::AgentRuns)
     }
 }
 

@@ -1,0 +1,118 @@
+//! Takes a service out of Tenure. An operator gives the order, each node gives its instance back and says so, and then the
+//! service is removed.
+
+use super::{End, Ops, Scoped, find_service};
+use crate::Error;
+use tenure_core::{
+    Command, Instance, InstanceRole, NodeName, NodeRef, Note, Pause, RecordKind, ServiceName, State,
+};
+
+const KINDS: [RecordKind; 5] = [
+    RecordKind::Node,
+    RecordKind::Service,
+    RecordKind::Assignment,
+    RecordKind::Instance,
+    RecordKind::Pause,
+];
+
+impl Ops {
+    /// The records that say which services can leave, and how far they are.
+    pub async fn leaving_state(&self) -> Result<State, Error> {
+        self.state(&KINDS, &[]).await
+    }
+
+    /// Orders a service to leave. [`Error::Invalid`] if an instance lacks its role, because that one would stay fenced.
+    /// Repeating the call is safe.
+    pub async fn order_to_leave(&self, service: &ServiceName) -> Result<(), Error> {
+        let state = self.leaving_state().await?;
+        find_service(&state, service)?;
+        if state.is_leaving(service) {
+            return Ok(());
+        }
+        let epoch = state
+            .assignment(service)
+            .filter(|it| it.primary.is_some())
+            .map(|it| it.epoch);
+        for instance in state.instances(service) {
+            let role = if is_primary(&state, instance) {
+                InstanceRole::Primary
+            } else {
+                InstanceRole::Replica
+            };
+            if !instance.report.health.serves()
+                || epoch.is_some_and(|it| instance.report.role != Some((role, it)))
+            {
+                let node = state.named(instance.node);
+                return Err(Error::Invalid(format!(
+                    "{service} on {node} is not serving in its role, so it would stay fenced. Repair it first (see \
+                     `tenure status`). If it is gone for good, run `tenure service instance remove {service} {node}`"
+                )));
+            }
+        }
+        let (scope, reason) = (
+            Scoped::Service(service.clone()),
+            Note::truncated(Pause::LEAVING),
+        );
+        self.pause(&scope, End::Never, reason, None).await.map(drop)
+    }
+
+    /// Records that a node has given its instance back. A primary's instance cannot be removed, so it gets preference 0.
+    /// Repeating the call is safe.
+    pub async fn note_released(&self, service: &ServiceName, node: &NodeName) -> Result<(), Error> {
+        let state = self.leaving_state().await?;
+        let Some(instance) = state
+            .find_node(&node.into())
+            .and_then(|it| state.instance(service, it.id))
+        else {
+            return Ok(());
+        };
+        let (service, node, expected) = (service.clone(), instance.node.into(), instance.modified);
+        let command = match is_primary(&state, instance) {
+            true => Command::UpdateInstance {
+                service,
+                node,
+                expected,
+                endpoint: instance.endpoint.clone(),
+                preference: 0,
+            },
+            false => Command::RemoveInstance {
+                service,
+                node,
+                expected,
+            },
+        };
+        self.client.admin().execute(command).await.map(drop)
+    }
+
+    /// Removes a leaving service once all nodes have given their instances back. Returns the nodes that have not.
+    /// Repeating the call is safe.
+    pub async fn finish_leaving(&self, service: &ServiceName) -> Result<Vec<NodeRef>, Error> {
+        let state = self.leaving_state().await?;
+        let left = state
+            .instances(service)
+            .filter(|it| !is_primary(&state, it) || it.preference > 0);
+        let left = Vec::from_iter(left.map(|it| state.named(it.node)));
+        if let Some(found) = state
+            .services()
+            .get(service)
+            .filter(|_| left.is_empty() && state.is_leaving(service))
+        {
+            let command = Command::RemoveService {
+                name: service.clone(),
+                expected: found.modified,
+            };
+            match self.client.admin().execute(command).await {
+                Err(Error::Rejected(it)) if it.code == tenure_core::RejectCode::NotFound => {}
+                removed => drop(removed?),
+            }
+        }
+        Ok(left)
+    }
+}
+
+fn is_primary(state: &State, instance: &Instance) -> bool {
+    let primary = state
+        .assignment(&instance.service)
+        .and_then(|it| it.primary);
+    primary.is_some_and(|it| it.node == instance.node)
+}
