@@ -4,5 +4,6 @@
 pub mod disk_probe;
 pub mod durable;
 pub mod file_lock;
+pub mod pinned;
 pub mod program;
 pub mod secret;
