@@ -1,12 +1,12 @@
 //! Runs one agent: opens its addresses, joins the cluster, and serves until the agent is asked to stop.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use tenure_client::pledge::{self, PledgeListener, PledgeSender};
 use tenure_client::runner::{Control, Runner, RunnerParts};
-use tenure_client::{Client, Credentials, Options, OrderBook, Sessions};
+use tenure_client::{Client, Credentials, OrderBook, Sessions};
 use tenure_core::agent::{PersistentState, Start};
 use tenure_core::{Automation, Endpoint, Incarnation, Member, Millis, ServiceName};
 use tenure_host::disk_probe::DiskProbe;
@@ -22,7 +22,7 @@ use crate::driver::{CopyDriver, Driver, OperatorTools, health::ProbeTimes};
 use crate::error::Error;
 use crate::join::{self, Membership};
 use crate::link::{Errors, Servers};
-use crate::proxy::{Counters, Proxies};
+use crate::proxy::{self, ProxyReport};
 use tenure_client::clock;
 use tenure_client::store::Reconciler;
 
@@ -38,11 +38,11 @@ pub(crate) struct Addresses {
     pub(crate) pledges: Option<SocketAddr>,
 }
 
-/// What outlives a reload. The proxies keep their connections, and with them the credentials file that the agent renews.
+/// What outlives a reload.
 #[derive(Default)]
 pub(crate) struct KeptAcrossReloads {
-    pub(crate) counters: Vec<Arc<Counters>>,
-    pub(crate) started: OnceLock<(Option<Credentials>, Proxies)>,
+    /// Promise 7: a reload must not fail because the credentials file has become unreadable.
+    credentials: OnceLock<Option<Credentials>>,
 }
 
 /// The configuration, drivers and channels that an agent needs to start.
@@ -57,6 +57,8 @@ pub(crate) struct Startup {
     pub(crate) controls: mpsc::Receiver<Control>,
     pub(crate) left: watch::Sender<bool>,
     pub(crate) member: watch::Sender<Option<Member>>,
+    /// The services that an operator has ordered to leave.
+    pub(crate) leaving: watch::Sender<BTreeSet<ServiceName>>,
     pub(crate) ready: oneshot::Sender<Addresses>,
 }
 
@@ -85,11 +87,18 @@ pub(crate) fn live_here(startup: Startup, ended: watch::Sender<Option<Result<(),
 impl Startup {
     async fn live(mut self) -> Result<(), Error> {
         let mut tasks = JoinSet::new();
+        let (publish, proxies) =
+            watch::channel(self.config.proxies.iter().map(ProxyReport::new).collect());
+        if !tenure_proto::net::is_simulated() {
+            let (state_dir, configured) =
+                (self.config.state_dir.clone(), self.config.proxies.clone());
+            tasks.spawn(proxy::follow_reports(state_dir, configured, publish));
+        }
         let context = Arc::new(CheckContext {
             cluster: self.config.cluster.clone(),
             node: self.config.node.as_str().to_owned(),
             anonymous_may_see: self.config.anonymous_may_see.clone(),
-            proxies: self.lasting.counters.clone(),
+            proxies,
             joined: OnceLock::new(),
         });
         let mut addresses = Addresses::default();
@@ -106,12 +115,6 @@ impl Startup {
         for copies in self.drivers.values().filter_map(|it| it.copies.as_ref()) {
             copies.attach(&client, &self.config.node);
         }
-        if self.lasting.started.get().is_none() {
-            let proxies = Proxies::start(&self.config, &context.proxies, &client)?;
-            self.lasting
-                .started
-                .get_or_init(|| (client.credentials().cloned(), proxies));
-        }
         tasks.spawn(client.access().keep_credentials());
         let questions = questions(&self.config, &client).await?;
         addresses.pledges = questions.as_ref().map(PledgeListener::address);
@@ -127,29 +130,12 @@ impl Startup {
     }
 
     fn client(&self) -> Result<Client, Error> {
-        let credentials = match self.lasting.started.get() {
-            Some((credentials, _)) => credentials.clone(),
+        let credentials = match self.lasting.credentials.get() {
+            Some(credentials) => credentials.clone(),
             None => join::credentials(&self.config)?,
         };
-        let mut options = Options::default()
-            .with_actor(format!("agent of {}", self.config.node))
-            .with_credentials(credentials);
-        if self.config.services.iter().all(|it| it.driver == "peer") {
-            options.keepalive = Options::KEEPALIVE_SLOW;
-        }
-        // The configuration may list only the servers that existed when the node joined.
-        let learnt = options
-            .credentials
-            .as_ref()
-            .map(|it| it.servers())
-            .unwrap_or_default();
-        let servers = self
-            .config
-            .servers
-            .iter()
-            .chain(&learnt)
-            .map(Endpoint::to_string);
-        Client::new(servers, options).map_err(Error::Refused)
+        self.lasting.credentials.get_or_init(|| credentials.clone());
+        join::client(&self.config, credentials)
     }
 
     /// Joins the cluster. None if the agent is asked to stop first.
@@ -186,6 +172,7 @@ impl Startup {
                 name: self.config.node.clone(),
                 tools,
                 faults,
+                leaving: self.leaving.clone(),
             };
             tasks.spawn(audit.run(client.clone()));
             audits.push(found);
@@ -257,6 +244,9 @@ impl Startup {
                 tell: runner.inputs(),
             };
             tasks.spawn(worker.run());
+        }
+        if !membership.joined_now {
+            tasks.spawn(join::update_node(&self.config, client.clone(), member));
         }
         join::watch_stores(&self.config, &client, &mut tasks);
         let joined = Joined {

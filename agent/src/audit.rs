@@ -3,7 +3,7 @@
 //! A replica talks only to its primary. Without this, a closed port or another password between two replicas would show
 //! only after a failover.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -15,7 +15,7 @@ use tenure_core::{
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::driver::{InspectionFinding, OperatorTools};
+use crate::driver::{InspectionFinding, OperatorTools, Profile};
 
 const EVERY: Duration = Duration::from_secs(4);
 /// The pause while something is wrong. A fault is reported once two rounds in a row have found it.
@@ -29,6 +29,8 @@ pub(crate) struct Audit {
     pub(crate) name: NodeName,
     pub(crate) tools: Box<dyn OperatorTools>,
     pub(crate) faults: watch::Sender<Vec<Fault>>,
+    /// The audit follows the service's records anyway, so it also notes an order to leave.
+    pub(crate) leaving: watch::Sender<BTreeSet<ServiceName>>,
 }
 
 /// The instances that serve and are or may become primary, by the log.
@@ -38,6 +40,8 @@ struct Others {
     primary: Option<NodeId>,
     /// Whether this node's instance could replace the primary. Otherwise its settings are its operator's business.
     is_standby: bool,
+    /// Whether this node's instance serves. Otherwise its own report says why it cannot be read.
+    is_serving: bool,
 }
 
 impl Audit {
@@ -49,13 +53,24 @@ impl Audit {
 
     async fn follow(&self, client: &Client, others: &watch::Sender<Others>) {
         let filter = Filter {
-            kinds: [RecordKind::Assignment, RecordKind::Instance].into(),
+            kinds: [
+                RecordKind::Assignment,
+                RecordKind::Instance,
+                RecordKind::Pause,
+            ]
+            .into(),
             services: [self.service.clone()].into(),
         };
         loop {
             let mut mirror = client.mirror(&filter);
             while let Ok(records) = mirror.next().await {
                 others.send_replace(self.others(records));
+                let is_order = |it: &Record| matches!(it, Record::Pause(it) if it.leaving() == Some(&self.service));
+                self.leaving
+                    .send_if_modified(|all| match records.values().any(is_order) {
+                        true => all.insert(self.service.clone()),
+                        false => all.remove(&self.service),
+                    });
             }
             sleep(EVERY).await;
         }
@@ -75,6 +90,7 @@ impl Audit {
             let is_standby = it.preference > 0 && !it.report.facts.never_primary;
             if it.node == self.node {
                 others.is_standby = is_standby;
+                others.is_serving = it.report.health.serves();
             } else if it.report.health.serves() && (is_standby || others.primary == Some(it.node)) {
                 others.endpoints.insert(it.node, it.endpoint.clone());
             }
@@ -108,14 +124,20 @@ impl Audit {
                 .map(|it| self.tools.profile(Some(it))),
         );
         let (own, theirs) = tokio::join!(self.tools.profile(None), theirs);
-        // The instance's own report says why it cannot be read.
-        let own = own.unwrap_or_default();
         let mut faults = Vec::new();
         let mut add = |kind: &FaultKind, why: &str| {
             let (kind, why) = (kind.clone(), Note::truncated(why));
             faults.push(Fault { kind, why });
         };
-        for lack in &own.lacks {
+        let own = own.unwrap_or_else(|why| {
+            if others.is_serving {
+                let why = format!("its rights and settings cannot be checked ({why})");
+                add(&FaultKind::Instance(self.service.clone()), &why);
+            }
+            Profile::default()
+        });
+        let of_others = theirs.iter().flatten().flat_map(|it| &it.lacks);
+        for lack in own.lacks.iter().chain(of_others) {
             add(
                 &FaultKind::Instance(self.service.clone()),
                 &self.with_advice(lack),

@@ -35,6 +35,14 @@ pub enum Error {
         /// The system's error.
         why: String,
     },
+    /// The socket for this node's other processes cannot be opened.
+    #[error("cannot listen at {}: {why}", path.display())]
+    Control {
+        /// The path of the socket.
+        path: std::path::PathBuf,
+        /// The system's error.
+        why: String,
+    },
     /// The driver of a service is missing, is not wanted, or has invalid settings.
     #[error("service {service}: {why}")]
     Driver {
@@ -66,6 +74,20 @@ pub enum Error {
 }
 
 impl Error {
+    /// The error for a failure of [`ControlSocket::bind`](crate::control::ControlSocket::bind).
+    #[must_use]
+    pub fn control(path: &std::path::Path, why: &std::io::Error) -> Self {
+        let why = if why.kind() == std::io::ErrorKind::WouldBlock {
+            "another process is listening there. Stop that one first".to_owned()
+        } else {
+            why.to_string()
+        };
+        Self::Control {
+            path: path.to_owned(),
+            why,
+        }
+    }
+
     pub(crate) fn system(why: impl std::fmt::Display) -> Self {
         Self::System(why.to_string())
     }

@@ -7,8 +7,8 @@ use std::ops::ControlFlow;
 use tenure_client::member::{
     self, InstanceSpec, JoinError, NodeSpec, Registrar, RegistrationProblem,
 };
-use tenure_client::{Client, Credentials, Error as ClientError, SessionStates};
-use tenure_core::{InstanceRole, Member, Millis, access::Principal};
+use tenure_client::{Client, Credentials, Error as ClientError, Options, SessionStates};
+use tenure_core::{Endpoint, Member, Millis, NodeId, access::Principal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -44,6 +44,53 @@ pub(crate) fn credentials(config: &AgentConfig) -> Result<Option<Credentials>, E
     Ok(Some(credentials))
 }
 
+pub(crate) fn client(
+    config: &AgentConfig,
+    credentials: Option<Credentials>,
+) -> Result<Client, Error> {
+    let mut options = Options::default()
+        .with_actor(format!("agent of {}", config.node))
+        .with_credentials(credentials);
+    if config.services.iter().all(|it| it.driver == "peer") {
+        options.keepalive = Options::KEEPALIVE_SLOW;
+    }
+    // The configuration may list only the servers that existed when the node joined.
+    let learnt = options
+        .credentials
+        .as_ref()
+        .map(|it| it.servers())
+        .unwrap_or_default();
+    let servers = config
+        .servers
+        .iter()
+        .chain(&learnt)
+        .map(Endpoint::to_string);
+    Client::new(servers, options).map_err(Error::Refused)
+}
+
+fn node_spec(config: &AgentConfig, id: Option<NodeId>) -> NodeSpec {
+    NodeSpec {
+        cluster: config.cluster.clone(),
+        name: config.node.clone(),
+        id,
+        zone: config.zone.clone(),
+        labels: config.labels.clone(),
+        weight: config.weight,
+    }
+}
+
+/// Gives the node the zone, labels and weight of the file. A join does that too, but only a reboot brings one.
+pub(crate) fn update_node(
+    config: &AgentConfig,
+    client: Client,
+    member: Member,
+) -> impl Future<Output = ()> + use<> {
+    let spec = node_spec(config, Some(member.node));
+    async move {
+        let _the_registrar_reports_it = member::update_node(&client, &spec).await;
+    }
+}
+
 /// Returns the agent's identity.
 ///
 /// If an earlier agent process has joined in this boot of the machine, the identity is on disk. Then no
@@ -65,14 +112,7 @@ pub(crate) async fn identity(
             joined_now: false,
         });
     }
-    let spec = NodeSpec {
-        cluster: config.cluster.clone(),
-        name: config.node.clone(),
-        id: known.as_ref().map(|known| known.id),
-        zone: config.zone.clone(),
-        labels: config.labels.clone(),
-        weight: config.weight,
-    };
+    let spec = node_spec(config, known.as_ref().map(|known| known.id));
     let joined = member::join(client, &spec).await;
     let joined = joined.map_err(|error| explain(config, error))?;
     let earlier = known.map_or(Millis(0), |known| known.lease);
@@ -121,18 +161,12 @@ fn explain(config: &AgentConfig, error: JoinError) -> Error {
     }
 }
 
-/// Starts the task that caches addresses. It covers the other instances of each store, and the proxies' primaries and
-/// replicas.
+/// Starts the task that caches the addresses of the other instances of each store.
 pub(crate) fn watch_stores(config: &AgentConfig, client: &Client, tasks: &mut JoinSet<()>) {
     let services = config.services.iter();
     let connecting = config.kinds.iter().filter(|kind| kind.connects_to_others);
     let stores = services.filter(|it| connecting.clone().any(|kind| kind.name == it.driver));
-    let mut names: BTreeSet<_> = stores.map(|it| it.name.clone()).collect();
-    let proxied = config
-        .proxies
-        .iter()
-        .filter(|it| it.role != InstanceRole::Peer);
-    names.extend(proxied.map(|it| it.service.clone()));
+    let names: BTreeSet<_> = stores.map(|it| it.name.clone()).collect();
     if !names.is_empty() {
         tasks.spawn(prefetch_addresses(client.clone(), names));
     }

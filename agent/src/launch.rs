@@ -1,6 +1,6 @@
 //! Starts an agent, and controls a running one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,8 @@ use crate::agent::{self, KeptAcrossReloads, Startup};
 use crate::config::{AgentConfig, EMBEDDED, OnStop, instance_at};
 use crate::driver::{self, Driver, OperatorTools};
 use crate::error::Error;
-use crate::proxy::Counters;
 use crate::state::Directory;
 use tenure_client::runner::Control;
-use tenure_client::store::WriteAccess;
 
 /// How long [`run`] waits for other nodes to take over the roles before the agent ends.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
@@ -79,15 +77,7 @@ impl Launch {
             self.drivers.remove(&service);
         }
         let drivers = self.drivers()?;
-        let counters = self.config.proxies.iter().map(Counters::new).collect();
-        self.start_with(
-            drivers,
-            Arc::new(KeptAcrossReloads {
-                counters,
-                ..KeptAcrossReloads::default()
-            }),
-        )
-        .await
+        self.start_with(drivers, Arc::default()).await
     }
 
     async fn start_with(
@@ -99,6 +89,7 @@ impl Launch {
         let (control, controls) = mpsc::channel(4);
         let (tell_left, left) = watch::channel(false);
         let (tell_member, member) = watch::channel(None);
+        let (tell_leaving, leaving) = watch::channel(BTreeSet::new());
         let (tell_end, ended) = watch::channel(None);
         let (tell_ready, ready) = oneshot::channel();
         let startup = Startup {
@@ -111,6 +102,7 @@ impl Launch {
             controls,
             left: tell_left,
             member: tell_member,
+            leaving: tell_leaving,
             ready: tell_ready,
         };
         if tenure_proto::net::is_simulated() {
@@ -127,6 +119,7 @@ impl Launch {
             control,
             left,
             member,
+            leaving,
             ended,
             checks: None,
             pledges: None,
@@ -146,26 +139,12 @@ impl Launch {
         }
     }
 
-    /// Gives this node's instance of a service back to the operator, as [`OperatorTools::release`] says. Starts no agent.
+    /// Keeps any agent from starting until the returned value is dropped.
     ///
     /// # Errors
-    /// [`Error`] if an agent runs in this directory, the service is not configured, or the store refuses. A retry is safe.
-    pub async fn release(self, service: &ServiceName) -> Result<Vec<String>, Error> {
-        let failed = |why: String| Error::Driver {
-            service: service.clone(),
-            why,
-        };
-        if !self.config.services.iter().any(|it| it.name == *service) {
-            let why = "the agent's configuration has no such service";
-            return Err(failed(why.to_owned()));
-        }
-        let _locked = Directory::open(self.config.state_dir())?;
-        let Some(mut tools) = self.tools()?.remove(service) else {
-            return Ok(Vec::new());
-        };
-        let access = WriteAccess::for_operator();
-        let released = tools.release(&access).await;
-        released.map_err(|why| failed(why.to_string()))
+    /// [`Error`] if an agent is running. A retry is safe.
+    pub fn lock_out(&self) -> Result<impl Send + use<>, Error> {
+        Ok(Directory::lock_out(self.config.state_dir())?)
     }
 
     /// The operator's tools for each service that has any. Making them connects to nothing and changes nothing.
@@ -277,6 +256,7 @@ pub struct Handle {
     control: mpsc::Sender<Control>,
     left: watch::Receiver<bool>,
     member: watch::Receiver<Option<Member>>,
+    leaving: watch::Receiver<BTreeSet<ServiceName>>,
     ended: watch::Receiver<Option<Result<(), Error>>>,
     checks: Option<SocketAddr>,
     pledges: Option<SocketAddr>,
@@ -320,16 +300,40 @@ impl Handle {
     /// Takes the new services and the drivers' settings of another configuration. Returns each key that differs, with
     /// whether it is in effect now. The others need a restart.
     ///
-    /// For that the agent starts anew within this process, as the same member. No role moves, and the proxies keep
-    /// their connections.
+    /// For that the agent starts anew within this process, as the same member. No role moves.
     ///
     /// # Errors
     /// [`Error`] if a driver cannot be made. The agent goes on as it was, and a retry is safe. It has ended only if
     /// even its old configuration no longer starts; [`Handle::ended`] tells.
     pub async fn reload(&mut self, new: AgentConfig) -> Result<Vec<(&'static str, bool)>, Error> {
         let (merged, changes) = self.config.reloaded(new);
+        self.restart_with(merged).await.map(|()| changes)
+    }
+
+    /// Stops managing a service, and leaves its instance as it is. Nobody fences that instance any more.
+    ///
+    /// # Errors
+    /// As for [`Handle::reload`].
+    pub async fn let_go(&mut self, service: &ServiceName) -> Result<(), Error> {
+        self.restart_with(self.config.clone().without(service))
+            .await
+    }
+
+    /// The services of this node that an operator has ordered to leave Tenure.
+    #[must_use]
+    pub fn leaving(&self) -> BTreeSet<ServiceName> {
+        self.leaving.borrow().clone()
+    }
+
+    /// The configuration that is in effect.
+    #[must_use]
+    pub fn config(&self) -> &AgentConfig {
+        &self.config
+    }
+
+    async fn restart_with(&mut self, merged: AgentConfig) -> Result<(), Error> {
         if merged == self.config {
-            return Ok(changes);
+            return Ok(());
         }
         let (mut next, mut before) = (Launch::new(merged), Launch::new(self.config.clone()));
         next.check_endpoints()?;
@@ -356,7 +360,7 @@ impl Handle {
                 return Err(why);
             }
         }
-        Ok(changes)
+        Ok(())
     }
 
     /// Hands over all primary roles of the node, and waits at most `within` until other nodes have them.

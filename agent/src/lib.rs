@@ -6,12 +6,14 @@
 //! needs no server.
 //!
 //! [`run`] runs the daemon. [`Launch`] starts an agent inside another program, which may provide its own
-//! driver. That program handles signals itself, with [`Handle::leave`] and [`Handle::stop`].
+//! driver. That program handles signals itself, with [`Handle::leave`] and [`Handle::stop`]. [`Proxies`] runs the
+//! node's proxies, normally in another process.
 
 mod agent;
 mod audit;
 mod checks;
 mod config;
+pub mod control;
 mod copies;
 pub mod driver;
 mod error;
@@ -26,4 +28,5 @@ mod state;
 pub use config::{AgentConfig, AgentConfigError, EMBEDDED, OnStop};
 pub use error::Error;
 pub use launch::{Handle, Launch, run};
+pub use proxy::{Proxies, ProxyReport, ProxyRequest};
 pub use state::StateError;

@@ -1,7 +1,6 @@
 //! Connects the runner to the servers, and adds the agent's own facts to each heartbeat.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use tenure_client::Sessions;
 use tenure_client::member::RegistrationProblem;
@@ -19,7 +18,7 @@ const UNREGISTERED_MAX: usize = 8;
 pub(crate) struct Servers {
     pub(crate) sessions: Sessions,
     pub(crate) configured: BTreeMap<ServiceName, crate::config::ConfiguredFacts>,
-    pub(crate) proxies: Vec<Arc<crate::proxy::Counters>>,
+    pub(crate) proxies: watch::Receiver<Vec<crate::ProxyReport>>,
     /// The address at which other agents ask for pledges.
     pub(crate) pledges: Option<Endpoint>,
     pub(crate) errors: Errors,
@@ -93,7 +92,7 @@ impl Link for Servers {
             });
         }
         beat.self_tests.faults.extend(self.faults());
-        beat.self_tests.proxies = self.proxies.iter().map(|it| it.status()).collect();
+        beat.self_tests.proxies = self.proxies.borrow().iter().map(|it| it.status()).collect();
         self.sessions.heartbeat(beat);
     }
 

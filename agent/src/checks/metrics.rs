@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
-use std::sync::atomic::Ordering::Relaxed;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
@@ -12,7 +11,7 @@ use tenure_core::ServiceName;
 use tenure_core::agent::WriteRight;
 
 use super::CheckContext;
-use crate::proxy::Counters;
+use crate::proxy::ProxyReport;
 use tenure_client::clock;
 use tenure_client::runner::{FENCE_CAUSES, RunnerState};
 
@@ -59,6 +58,10 @@ const REFUSED: Name = (
     "proxy_refused_total",
     "Connections that were refused because the proxy had reached connections_max.",
 );
+const MOVED: Name = (
+    "proxy_moved_total",
+    "Connections that the proxy kept open while it replaced the one to their instance.",
+);
 const CUT: Name = (
     "proxy_cut_total",
     "Connections that were reset because their instance lost its role or its health.",
@@ -91,7 +94,11 @@ pub(super) async fn scrape(context: &CheckContext) -> Option<String> {
         flag(true),
     );
     page.put(JOINED, &[], flag(joined.is_some()));
-    context.proxies.iter().for_each(|it| page.put_proxy(it));
+    context
+        .proxies
+        .borrow()
+        .iter()
+        .for_each(|it| page.put_proxy(it));
     if let Some(joined) = joined {
         for it in joined.session_states.now() {
             page.put(CONNECTED, &[("server", &it.api)], flag(it.server.is_some()));
@@ -124,18 +131,20 @@ impl Page {
         series.push((labels.collect(), Box::new(sample)));
     }
 
-    fn put_proxy(&mut self, proxy: &Counters) {
+    fn put_proxy(&mut self, proxy: &ProxyReport) {
         let of: [(_, &dyn Display); 2] = [("service", &proxy.service), ("listen", &proxy.listen)];
-        self.put(OPEN, &of, ConstGauge::new(proxy.connections.load(Relaxed)));
+        let proxy = &proxy.counters;
+        self.put(OPEN, &of, ConstGauge::new(proxy.connections));
         self.put(WAITS, &of, proxy.waits.clone());
         for (name, count) in [
-            (ACCEPTED, &proxy.accepted),
-            (REFUSED, &proxy.refused),
-            (CUT, &proxy.cut),
-            (TIMED_OUT, &proxy.timed_out),
-            (UNCONFIRMED, &proxy.unconfirmed),
+            (ACCEPTED, proxy.accepted),
+            (REFUSED, proxy.refused),
+            (MOVED, proxy.moved),
+            (CUT, proxy.cut),
+            (TIMED_OUT, proxy.timed_out),
+            (UNCONFIRMED, proxy.unconfirmed),
         ] {
-            self.put(name, &of, ConstCounter::new(count.load(Relaxed)));
+            self.put(name, &of, ConstCounter::new(count));
         }
     }
 

@@ -29,7 +29,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::config::Page;
-use crate::proxy::Counters;
+use crate::proxy::ProxyReport;
 use answer::{Answer, Check};
 use status::{Server, Status};
 use tenure_client::clock;
@@ -54,7 +54,7 @@ pub(crate) struct CheckContext {
     pub(crate) cluster: String,
     pub(crate) node: String,
     pub(crate) anonymous_may_see: Vec<Page>,
-    pub(crate) proxies: Vec<Arc<Counters>>,
+    pub(crate) proxies: tokio::sync::watch::Receiver<Vec<ProxyReport>>,
     /// Set when the node has joined.
     pub(crate) joined: OnceLock<Joined>,
 }
@@ -246,7 +246,7 @@ impl CheckContext {
             errors: Vec::new(),
             servers: Vec::new(),
             services: Default::default(),
-            proxies: &self.proxies,
+            proxies: self.proxies.borrow().clone(),
         };
         let Some(joined) = self.joined.get() else {
             let error = "the node has not joined the cluster yet";

@@ -1,7 +1,6 @@
 //! The answer to `GET /status`: the agent's own view.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::Serialize;
 use tenure_client::SessionState;
@@ -10,7 +9,7 @@ use tenure_core::{
     Attributes, Health, InstanceFacts, Member, Moment, Position, Presence, ServiceName,
 };
 
-use crate::proxy::Counters;
+use crate::proxy::ProxyReport;
 use tenure_client::runner::RunnerState;
 
 /// The agent's own view. Fields may be added, but never changed.
@@ -25,7 +24,7 @@ pub(super) struct Status<'a> {
     pub(super) errors: Vec<String>,
     pub(super) servers: Vec<Server>,
     pub(super) services: BTreeMap<ServiceName, Service>,
-    pub(super) proxies: &'a [Arc<Counters>],
+    pub(super) proxies: Vec<ProxyReport>,
 }
 
 /// A server, and the state of the session with it.

@@ -100,7 +100,7 @@ fn context(shared: Option<Arc<SharedState>>) -> Arc<CheckContext> {
         cluster: "prod-1".to_owned(),
         node: "db-1".to_owned(),
         anonymous_may_see: Vec::new(),
-        proxies: Vec::new(),
+        proxies: tokio::sync::watch::channel(Vec::new()).1,
         joined,
     })
 }

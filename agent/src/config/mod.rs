@@ -240,12 +240,6 @@ impl AgentConfig {
         &self,
         proxy: &ProxyConfig,
     ) -> Result<BTreeMap<&'static str, Barriers>, AgentConfigError> {
-        const LOGIN: [&str; 3] = ["username", "password", "password_file"];
-        let has_login = LOGIN.iter().any(|key| proxy.settings.contains_key(*key));
-        let is_taken_over = |key: &str| {
-            ["tls", "renamed", "replication_username"].contains(&key)
-                || (LOGIN.contains(&key) && !has_login)
-        };
         let own = self.services.iter().find(|it| it.name == proxy.service);
         let mut barriers = BTreeMap::new();
         for kind in &self.kinds {
@@ -253,8 +247,7 @@ impl AgentConfig {
                 continue;
             };
             let own = own.filter(|it| it.driver == kind.name);
-            let mut settings = own.map(|it| it.settings.clone()).unwrap_or_default();
-            settings.retain(|key, _| is_taken_over(key));
+            let mut settings = own.and(self.inherited_by(proxy)).unwrap_or_default();
             settings.extend(proxy.settings.clone());
             let made = make(settings).map_err(|why| AgentConfigError::Driver {
                 path: self.path.clone(),
@@ -264,6 +257,47 @@ impl AgentConfig {
             barriers.insert(kind.name, made?);
         }
         Ok(barriers)
+    }
+
+    /// The settings that a proxy takes from this node's instance. None if the node has no instance of its service.
+    pub(crate) fn inherited_by(&self, proxy: &ProxyConfig) -> Option<toml::Table> {
+        const LOGIN: [&str; 3] = ["username", "password", "password_file"];
+        let has_login = LOGIN.iter().any(|key| proxy.settings.contains_key(*key));
+        let own = self.services.iter().find(|it| it.name == proxy.service)?;
+        let mut settings = own.settings.clone();
+        settings.retain(|key, _| {
+            ["tls", "renamed", "replication_username"].contains(&key)
+                || (LOGIN.contains(&key) && !has_login)
+        });
+        Some(settings)
+    }
+
+    /// Whether the file has any proxy.
+    #[must_use]
+    pub fn has_proxies(&self) -> bool {
+        !self.proxies.is_empty()
+    }
+
+    /// A client with this node's credentials file. It connects to nothing yet.
+    ///
+    /// # Errors
+    /// The credentials file cannot be used. A retry is safe.
+    pub fn client(&self) -> Result<tenure_client::Client, crate::Error> {
+        crate::join::client(self, crate::join::credentials(self)?)
+    }
+
+    /// The directory in which the driver of a service keeps its state.
+    #[must_use]
+    pub fn directory_of(&self, service: &ServiceName) -> Option<PathBuf> {
+        let service = self.services.iter().find(|it| it.name == *service)?;
+        Some(instance_at(&self.state_dir, service).directory)
+    }
+
+    /// The same configuration without this node's instance of a service.
+    #[must_use]
+    pub fn without(mut self, service: &ServiceName) -> Self {
+        self.services.retain(|it| it.name != *service);
+        self
     }
 
     /// What this file says about each instance.

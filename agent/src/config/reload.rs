@@ -1,8 +1,7 @@
 //! What a running agent takes from a changed file.
 
-use super::{AgentConfig, ProxyConfig, ServiceConfig};
+use super::{AgentConfig, ServiceConfig};
 
-const OF_THE_NODE: &str = "zone, labels or weight (read only after a reboot of the machine; `tenure node set` changes them now)";
 const OF_A_SERVICE: &str = "a removed service, or its driver or endpoint";
 
 impl AgentConfig {
@@ -40,26 +39,27 @@ impl AgentConfig {
                 .collect(),
             servers,
             anonymous_may_see,
+            zone,
+            labels,
+            weight,
+            proxies,
             ..self.clone()
         };
-        let is_outdated = |it| self.settings_for(it) != merged.settings_for(it);
         let is_gone = |it| successor(it, &services).is_none();
-        let described = (&self.zone, &self.labels, self.weight);
         let anonymous_clients = self.anonymous_may_see != merged.anonymous_may_see;
         let live = [
             ("services", self.services != merged.services),
             ("servers", self.servers != merged.servers),
             ("anonymous_may_see", anonymous_clients),
+            ("zone", self.zone != merged.zone),
+            ("labels", self.labels != merged.labels),
+            ("weight", self.weight != merged.weight),
+            ("proxies", self.proxies != merged.proxies),
         ];
         let fixed = [
             (OF_A_SERVICE, self.services.iter().any(is_gone)),
-            (
-                "proxies",
-                self.proxies != proxies || self.proxies.iter().any(is_outdated),
-            ),
             ("cluster", self.cluster != cluster),
             ("node", self.node != node),
-            (OF_THE_NODE, described != (&zone, &labels, weight)),
             ("state_dir", self.state_dir != state_dir),
             ("credentials", self.credentials != credentials),
             ("listen", self.listen != listen),
@@ -69,17 +69,6 @@ impl AgentConfig {
         let live = live.into_iter().filter(|it| it.1).map(|it| (it.0, true));
         let fixed = fixed.into_iter().filter(|it| it.1).map(|it| (it.0, false));
         (merged, live.chain(fixed).collect())
-    }
-
-    /// The settings from which a proxy has read its login.
-    fn settings_for(&self, proxy: &ProxyConfig) -> Option<&toml::Table> {
-        Some(
-            &self
-                .services
-                .iter()
-                .find(|it| it.name == proxy.service)?
-                .settings,
-        )
     }
 }
 

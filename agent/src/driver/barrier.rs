@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use tenure_core::Endpoint;
 
-use super::{DriverFuture, SettingsError};
+use super::{DriverFuture, Opaque, Session, SettingsError};
 
 /// Proves that replicas have all that one primary has done so far.
 ///
-/// The first confirmed barrier binds this value to one epoch of one process. A restart ends that epoch, and so does a
-/// time as a replica.
+/// The first confirmed barrier binds this value to the data of one process. A restart ends that bond, and so does a time
+/// as another instance's replica.
 pub trait Barrier: Send {
     /// Sends one barrier, and returns within a bounded time. `Ok` proves two things. `acks` of the `instances` have
     /// everything that the primary had answered before this call. And they still followed it after this call began.
@@ -24,18 +24,79 @@ pub trait Barrier: Send {
 
     /// Returns when the primary's agent announces a pause, in which no barrier can be confirmed. The agent delays the
     /// pause for a bounded time, until the returned value is dropped. Never returns if the store has no such pause.
-    fn pause_announced(&mut self) -> DriverFuture<'_, Box<dyn Send>> {
+    fn pause_announced(&mut self) -> DriverFuture<'_, Box<dyn Announcement>> {
         Box::pin(std::future::pending())
+    }
+
+    /// Shows the primary's agent, from the next barrier on, which connections are the proxy's.
+    fn show_ports(&mut self, _ports: PortSet) {}
+
+    /// The function that makes a [`Session`] for each client.
+    fn sessions(&self) -> fn() -> Box<dyn Session> {
+        || Box::new(Opaque::default())
     }
 }
 
-/// Why a [`Barrier`] proves nothing.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A pause that waits for this proxy.
+pub trait Announcement: Send {
+    /// Says that this proxy forwards no more requests, and returns once no other proxy does. Until then another proxy's
+    /// write can still wake a blocked client of this one. It may never return.
+    fn all_have_stopped(&mut self) -> DriverFuture<'_, ()>;
+}
+
+/// Why a [`Barrier`] proves nothing. Each text says what is in the way.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unconfirmed {
-    /// A later barrier may succeed. The text says what is in the way.
-    NotYet(String),
-    /// The epoch has ended. What the primary answered in it may be lost, so no retry can help.
+    /// The instance acts as a primary, but too few replicas have caught up.
+    #[error("{0}")]
+    Lagging(String),
+    /// The instance does not answer, or is busy with a long command.
+    #[error("{0}")]
+    Silent(String),
+    /// The instance does not act as a primary now, or refuses the barrier.
+    #[error("{0}")]
+    Refused(String),
+    /// What the primary has answered may be lost, so no retry can help.
+    #[error("the primary was restarted or replaced")]
     Ended,
+}
+
+/// The source ports of a proxy's connections, as a Bloom filter with one hash function. It is small enough for the name of
+/// a connection. A port that it does not contain is certainly not the proxy's.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PortSet([u128; 2]);
+
+impl PortSet {
+    /// A prime, because Linux prefers even ports.
+    pub(crate) const BITS: u16 = 251;
+
+    /// Adds a port.
+    pub fn insert(&mut self, port: u16) {
+        let bit = usize::from(port % Self::BITS);
+        self.0[bit / 128] |= 1 << (bit % 128);
+    }
+
+    /// Whether the port may have been added.
+    #[must_use]
+    pub fn may_contain(self, port: u16) -> bool {
+        let mut with = self;
+        with.insert(port);
+        with == self
+    }
+
+    /// Reads the text that `to_string` makes.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (low, high) = text.split_once('.')?;
+        let half = |digits| u128::from_str_radix(digits, 16).ok();
+        Some(Self([half(low)?, half(high)?]))
+    }
+}
+
+impl std::fmt::Display for PortSet {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:x}.{:x}", self.0[0], self.0[1])
+    }
 }
 
 /// Makes a [`Barrier`] for the primary at an endpoint. It connects to nothing yet.

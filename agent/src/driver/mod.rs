@@ -23,16 +23,18 @@ pub mod net;
 mod peer;
 pub mod process;
 mod profile;
+mod session;
 pub mod settings;
 mod state_file;
 mod tools;
 
-pub use barrier::{Barrier, Barriers, MakeBarriers, Unconfirmed};
+pub use barrier::{Announcement, Barrier, Barriers, MakeBarriers, PortSet, Unconfirmed};
 pub use journal::{Journal, JournalIntents, Notes};
 pub use long_step::{LongStep, LongStepState, StepProgress};
 pub use profile::{ClockReading, Profile};
+pub use session::{Forward, Interruption, Opaque, Session, SessionActivity};
 pub use settings::SettingsError;
-pub use tools::{DESERTED, Inspection, InspectionFinding, OperatorTools};
+pub use tools::{DESERTED, Inspection, InspectionFinding, OperatorTools, Prepared};
 
 use std::future::Future;
 use std::path::PathBuf;

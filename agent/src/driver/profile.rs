@@ -24,7 +24,7 @@ pub struct Profile {
     pub salted_passwords: BTreeMap<String, String>,
     /// None if the store does not show its clock.
     pub clock: Option<ClockReading>,
-    /// Only of the node's own instance: what it lacks for a failover.
+    /// What the node's own instance lacks for a failover, or for a copy from this one.
     pub lacks: Vec<InspectionFinding>,
 }
 

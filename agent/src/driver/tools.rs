@@ -1,4 +1,4 @@
-//! What the commands of an operator need of a store: `tenure adopt`, `check`, `rehearse` and `release`. No agent has to run
+//! What the commands of an operator need of a store: `tenure adopt`, `check`, `rehearse` and `leave`. No agent has to run
 //! for them.
 
 use tenure_client::store::{StoreError, WriteAccess};
@@ -35,6 +35,21 @@ pub trait OperatorTools: Send + Sync {
         acks: u32,
     ) -> DriverFuture<'a, bool>;
 
+    /// Prepares the instance's files for the agent, without changing how the instance runs or starts.
+    ///
+    /// # Errors
+    /// Why that failed. A retry is safe.
+    fn prepare<'a>(
+        &'a mut self,
+        access: &'a WriteAccess,
+    ) -> DriverFuture<'a, Result<Prepared, StoreError>>;
+
+    /// Checks that [`Self::release`] could begin. It changes nothing, and may run beside an agent.
+    ///
+    /// # Errors
+    /// What is in the way. A retry is safe.
+    fn check_release(&mut self) -> DriverFuture<'_, Result<(), StoreError>>;
+
     /// Undoes the agent's settings, and leaves the instance in its present role. No agent runs meanwhile. Returns
     /// sentences on what was done, and on what is left for the operator.
     ///
@@ -46,6 +61,19 @@ pub trait OperatorTools: Send + Sync {
     ) -> DriverFuture<'a, Result<Vec<String>, StoreError>>;
 }
 
+/// What [`OperatorTools::prepare`] has done, and which rights an agent needs that runs as a user of its own.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Prepared {
+    /// A sentence on what has changed. None if everything was prepared already.
+    pub change: Option<String>,
+    /// A file of the store that the agent must be able to read.
+    pub reads: Option<std::path::PathBuf>,
+    /// A file that must belong to the agent.
+    pub owns: Option<std::path::PathBuf>,
+    /// The configuration of the helper that works on the store's data files for the agent.
+    pub helper: Option<toml::Table>,
+}
+
 /// What an instance says of itself, and what it lacks. Reading it changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Inspection {
@@ -55,6 +83,8 @@ pub struct Inspection {
     pub follows: Option<Endpoint>,
     /// The addresses of the attached replicas.
     pub replicas: Vec<String>,
+    /// Whether another program, such as Sentinel, would make failovers of its own.
+    pub has_rival: bool,
     /// What an operator must or should change.
     pub lacks: Vec<InspectionFinding>,
 }

@@ -1,130 +1,88 @@
-//! Accepts a proxy's connections, and forwards each to an instance.
+//! Accepts a proxy's connections, and decides when each one waits, moves to another instance, or ends.
 
+mod connect;
 mod probe;
+mod put_back;
 
 use std::collections::BTreeMap;
-use std::io;
+use std::future::poll_fn;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::task::{Poll, ready};
+use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use prometheus_client::metrics::histogram::Histogram;
-use serde::Serialize;
-use tenure_core::{Endpoint, InstanceRole, ServiceName, buckets};
-use tokio::net::TcpStream;
+use tenure_core::Endpoint;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::flow::{Flow, Release};
-use super::listener::{Listener, Socket, keep_alive, reset};
-use super::output_commit::{BEFORE_PAUSE, OutputCommit};
+use super::listener::{Listener, reset};
+use super::output_commit::{BarrierState, Condition, OutputCommit};
 use super::refusal::{RefusalDelay, is_refusal};
+use super::relay::{Downstream, Stop, Upstream};
+use super::report::Counters;
 use super::routes::Routes;
 use crate::config::ProxyConfig;
-use crate::driver::Barriers;
+use crate::driver::{Barriers, Forward, Interruption};
 
-/// The timeout for connecting to one instance. After it, the proxy tries the next instance.
-const CONNECT_WITHIN: Duration = Duration::from_millis(500);
 /// The pause after a failure. New routes end it early.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-
-const NO_BARRIER: &str = "the durable proxy cannot check that writes are replicated, because no agent has reported which kind of store \
-     the primary is. Start the primary's agent, or set durable = false, with which a failover can lose writes";
-
-/// Why a connection cannot be forwarded to an instance.
-#[derive(Debug, thiserror::Error)]
-enum ConnectError {
-    #[error(transparent)]
-    Unreachable(#[from] crate::driver::net::ConnectionError),
-    #[error("the instance lost its role or its health")]
-    Dropped,
-    #[error(
-        "a durable proxy needs the driver {0}, which this program lacks. Add the driver, or set durable = false, with \
-         which a failover can lose writes"
-    )]
-    NoDriver(String),
-}
-
-/// The counters of one proxy since the agent started. `/status` shows them.
-#[derive(Debug, Serialize)]
-pub(crate) struct Counters {
-    pub(crate) listen: String,
-    pub(crate) service: ServiceName,
-    pub(crate) role: InstanceRole,
-    /// The open connections, including those that wait.
-    pub(crate) connections: AtomicU64,
-    pub(crate) accepted: AtomicU64,
-    /// Connections beyond `connections_max`.
-    pub(crate) refused: AtomicU64,
-    /// Connections that were reset because their instance lost its role or its health.
-    pub(crate) cut: AtomicU64,
-    /// Connections that had to wait for an instance, and the sum of their waits in microseconds.
-    pub(crate) waited: AtomicU64,
-    pub(crate) waited_us: AtomicU64,
-    #[serde(skip)]
-    pub(crate) waits: Histogram,
-    /// Connections that timed out while they waited for an instance.
-    pub(crate) timed_out: AtomicU64,
-    /// Connections that were reset because no barrier covered an answer.
-    pub(crate) unconfirmed: AtomicU64,
-    #[serde(skip)]
-    tested: Mutex<probe::Tested>,
-}
-
-impl Counters {
-    pub(crate) fn new(config: &ProxyConfig) -> Arc<Self> {
-        Arc::new(Self {
-            listen: config.listen.clone(),
-            service: config.service.clone(),
-            role: config.role,
-            connections: 0.into(),
-            accepted: 0.into(),
-            refused: 0.into(),
-            cut: 0.into(),
-            waited: 0.into(),
-            waited_us: 0.into(),
-            waits: Histogram::new(buckets::outage().map(|it| it.as_secs_f64())),
-            timed_out: 0.into(),
-            unconfirmed: 0.into(),
-            tested: Mutex::default(),
-        })
-    }
-
-    fn note_wait(&self, took: Duration) {
-        self.waits.observe(took.as_secs_f64());
-        self.waited.fetch_add(1, Relaxed);
-        self.waited_us
-            .fetch_add(u64::try_from(took.as_micros()).unwrap_or(0), Relaxed);
-    }
-
-    /// Counts a failed connection. Logs ever fewer of them, so that a flood cannot fill the log.
-    fn note_failure(&self, counter: &AtomicU64, why: &str) {
-        let count = counter.fetch_add(1, Relaxed) + 1;
-        if count.is_power_of_two() {
-            tracing::warn!(listen = self.listen, service = %self.service, count, "the proxy reset a client's connection ({why})");
-        }
-    }
-}
+/// How long a draining proxy waits for replies that the instance has not sent. Job queues ask again every few seconds.
+const FINISHED_WITHIN: Duration = Duration::from_secs(6);
+/// How much longer it waits for the replicas to confirm the last replies.
+const DELIVERED_WITHIN: Duration = Duration::from_secs(30);
 
 /// One proxy.
 pub(super) struct Proxy {
     config: ProxyConfig,
     routes: watch::Receiver<Routes>,
-    counters: Arc<Counters>,
+    pub(super) counters: Mutex<Counters>,
+    tested: Mutex<probe::Tested>,
     refusal_delay: RefusalDelay,
     barriers: BTreeMap<&'static str, Barriers>,
     /// The output commit that new connections use, and its primary.
     output_commit: Mutex<Option<(Endpoint, Arc<OutputCommit>)>>,
+    /// Each connection has a receiver.
+    stage: watch::Sender<Stage>,
 }
 
-/// The instance's side of one connection.
-struct Upstream {
-    target: Endpoint,
-    stream: TcpStream,
-    output_commit: Option<Arc<OutputCommit>>,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Serving,
+    /// No new request is forwarded, and a connection ends once its client has all replies.
+    Draining,
+    /// The instances are told to give up the requests that are still blocked.
+    Closing,
+}
+
+/// What becomes of a client's connection when the one to its instance has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Next {
+    Reconnect,
+    Close,
+    Reset,
+    /// The client has gone.
+    Abandoned,
+}
+
+/// What a connection must obey until the routes, the output commit or the stage change.
+#[derive(Clone, Copy)]
+struct Orders {
+    /// Whether the instance has lost its role or its health, or the connection is not as durable as the policy says now.
+    is_dropped: bool,
+    condition: Condition,
+    stage: Stage,
+}
+
+impl Orders {
+    /// A request that waits in the proxy has certainly not run, whatever happens next.
+    fn forward(self) -> Forward {
+        if self.is_dropped || self.condition != Condition::default() || self.stage != Stage::Serving
+        {
+            return Forward::Unfinished;
+        }
+        Forward::All
+    }
 }
 
 impl Proxy {
@@ -132,237 +90,234 @@ impl Proxy {
         config: ProxyConfig,
         barriers: BTreeMap<&'static str, Barriers>,
         routes: watch::Receiver<Routes>,
-        counters: Arc<Counters>,
     ) -> Arc<Self> {
         Arc::new(Self {
             config,
             routes,
-            counters,
+            counters: Mutex::default(),
+            tested: Mutex::default(),
             refusal_delay: RefusalDelay::default(),
             barriers,
             output_commit: Mutex::new(None),
+            stage: watch::Sender::new(Stage::Serving),
         })
     }
 
     /// Accepts connections until its future is dropped.
     pub(super) async fn serve(self: Arc<Self>, listener: Listener) {
-        let counters = &self.counters;
         loop {
-            let Ok(mut client) = listener.accept().await else {
+            let Ok(socket) = listener.accept().await else {
                 sleep(AGAIN_AFTER).await;
                 continue;
             };
-            if counters.connections.load(Relaxed) >= self.config.connections_max {
-                counters.note_failure(&counters.refused, "connections_max is reached");
-                reset(client.as_fd());
+            let mut counters = self.counters.lock();
+            if counters.connections >= self.config.connections_max {
+                self.note_failure(&mut counters.refused, &"connections_max is reached");
+                reset(socket.as_fd());
                 continue;
             }
-            counters.connections.fetch_add(1, Relaxed);
-            let number = counters.accepted.fetch_add(1, Relaxed) as usize;
-            let proxy = self.clone();
+            let number = counters.accepted as usize;
+            counters.connections += 1;
+            counters.accepted += 1;
+            let (proxy, mut stage) = (self.clone(), self.stage.subscribe());
             tokio::spawn(async move {
-                if proxy.carry(&mut *client, number).await.is_none() {
-                    reset(client.as_fd());
+                let mut client = Downstream::new(socket);
+                let next = proxy.carry(&mut client, number, &mut stage).await;
+                let flushed = timeout(proxy.config.wait, poll_fn(|it| client.poll_flush(it))).await;
+                if next != Next::Close || flushed.is_err() {
+                    reset(client.socket.as_fd());
                 }
-                proxy.counters.connections.fetch_sub(1, Relaxed);
+                proxy.counters.lock().connections -= 1;
             });
         }
     }
 
-    /// Forwards one connection until it closes. None if the connection did not close cleanly.
-    async fn carry(&self, client: &mut dyn Socket, number: usize) -> Option<()> {
-        let (began, mut obstacle) = (Instant::now(), None);
-        let connected = timeout(self.config.wait, self.connect(number, &mut obstacle)).await;
-        if obstacle.is_some() {
-            self.counters.note_wait(began.elapsed());
+    /// Ends each connection once its client has all replies. Call this after the end of [`Self::serve`].
+    pub(super) async fn drain(&self) {
+        for (stage, within) in [
+            (Stage::Draining, FINISHED_WITHIN),
+            (Stage::Closing, DELIVERED_WITHIN),
+        ] {
+            self.stage.send_replace(stage);
+            let _late = timeout(within, self.stage.closed()).await;
         }
-        let Ok(Upstream {
-            target,
-            mut stream,
-            output_commit,
-        }) = connected
+    }
+
+    /// Counts a failed connection. Logs ever fewer of them, so that a flood cannot fill the log.
+    fn note_failure(&self, count: &mut u64, why: &dyn std::fmt::Display) {
+        *count += 1;
+        if count.is_power_of_two() {
+            tracing::warn!(listen = self.config.listen, service = %self.config.service, count, "the proxy reset a client's connection ({why})");
+        }
+    }
+
+    async fn carry(
+        &self,
+        client: &mut Downstream,
+        number: usize,
+        stage: &mut watch::Receiver<Stage>,
+    ) -> Next {
+        let Some(mut upstream) = Box::pin(self.wait_for_instance(client, number, stage)).await
         else {
-            let why = obstacle.as_deref().unwrap_or("no instance responds");
-            self.counters.note_failure(&self.counters.timed_out, why);
-            return None;
+            return Next::Reset;
         };
-        let ended = tokio::select! {
-            biased;
-            () = self.dropped(&target, output_commit.is_some()) => {
-                self.counters.cut.fetch_add(1, Relaxed);
-                None
-            }
-            copied = self.copy(client, &mut stream, output_commit.as_deref()) => copied.ok(),
-        };
-        if ended.is_none() {
-            reset(stream.as_fd());
+        if let Some(participant) = &upstream.participant {
+            client.session = (participant.commit.new_session)();
         }
-        ended
+        loop {
+            let next = self.relay(client, &mut upstream, stage).await;
+            match next {
+                Next::Close => return next,
+                Next::Abandoned => Box::pin(self.put_job_back(client, &mut upstream)).await,
+                Next::Reconnect | Next::Reset => {}
+            }
+            reset(upstream.stream.as_fd());
+            drop(upstream);
+            if next != Next::Reconnect {
+                return next;
+            }
+            match Box::pin(self.reconnect(client, number, stage)).await {
+                Some(new) => upstream = new,
+                None => return Next::Reset,
+            }
+        }
     }
 
-    /// Tries the targets until one accepts. `obstacle` says why the connection has to wait.
-    async fn connect(&self, number: usize, obstacle: &mut Option<String>) -> Upstream {
-        let (mut routes, mut tried) = (self.routes.clone(), 0);
-        loop {
-            if routes.has_changed().unwrap_or(false) {
-                tried = 0;
+    async fn reconnect(
+        &self,
+        client: &mut Downstream,
+        number: usize,
+        stage: &mut watch::Receiver<Stage>,
+    ) -> Option<Upstream> {
+        if let Some(backoff) = client.backoff() {
+            sleep(backoff).await;
+        }
+        let mut upstream = self.wait_for_instance(client, number, stage).await?;
+        let restored = timeout(
+            self.config.wait,
+            client.session.restore(&mut upstream.stream),
+        )
+        .await;
+        match restored.unwrap_or_else(|late| Err(late.into())) {
+            Ok(replies) if replies.is_empty() => {}
+            Ok(replies) => upstream.hold(replies),
+            Err(why) => {
+                let why = format!(
+                    "its session cannot be restored on {}: {why}",
+                    upstream.target
+                );
+                self.note_failure(&mut self.counters.lock().cut, &why);
+                return None;
             }
-            let (target, durability) = {
+        }
+        self.counters.lock().moved += 1;
+        Some(upstream)
+    }
+
+    /// Moves bytes until the connection to this instance ends.
+    async fn relay(
+        &self,
+        client: &mut Downstream,
+        upstream: &mut Upstream,
+        stage: &mut watch::Receiver<Stage>,
+    ) -> Next {
+        let mut routes = self.routes.clone();
+        loop {
+            let is_dropped = {
                 let routes = routes.borrow_and_update();
-                (
-                    routes.targets(number).nth(tried).cloned(),
-                    routes.durability.clone(),
-                )
+                let is_dropped = routes.drops(&upstream.target, upstream.participant.is_some());
+                upstream
+                    .participant
+                    .take_if(|_| routes.durability.is_none() && !is_dropped);
+                is_dropped
             };
-            let Some(target) = target else {
-                if routes.borrow().lacks_barrier {
-                    *obstacle = Some(NO_BARRIER.to_owned());
-                }
-                obstacle.get_or_insert_with(|| format!("no {} is available", self.config.role));
-                tokio::select! {
-                    Ok(()) = routes.changed() => {}
-                    () = sleep(AGAIN_AFTER) => {}
-                }
-                tried = 0;
-                continue;
+            let mut condition = upstream
+                .participant
+                .as_ref()
+                .map(|it| it.commit.condition());
+            let orders = Orders {
+                is_dropped,
+                condition: condition
+                    .as_ref()
+                    .map(|it| *it.borrow())
+                    .unwrap_or_default(),
+                stage: *stage.borrow_and_update(),
             };
-            let driver = durability.as_ref().map(|it| it.driver.as_str());
-            let connected = tokio::select! {
-                connected = self.connect_to(&target, driver, obstacle) => connected,
-                () = self.dropped(&target, driver.is_some()) => Err(ConnectError::Dropped),
-            };
-            match connected {
-                Ok(upstream) => return upstream,
-                Err(why) => *obstacle = Some(format!("{target}: {why}")),
+            if orders.stage == Stage::Closing {
+                upstream.shut_down();
             }
-            tried += 1;
+            let moving = poll_fn(|context| {
+                let stop = client.poll(context, upstream, orders.forward(), |it| {
+                    self.refusal_held_until(it)
+                });
+                self.decide(stop, orders, client, upstream)
+                    .map_or(Poll::Pending, Poll::Ready)
+            });
+            tokio::select! {
+                biased;
+                changed = routes.changed() => if changed.is_err() {
+                    return Next::Reset;
+                },
+                _ = stage.changed() => {}
+                Some(()) = async { condition.as_mut()?.changed().await.ok() } => {}
+                next = moving => return next,
+            }
         }
     }
 
-    /// A barrier before the connection and one after an answer are of one epoch. So the answer is of that epoch too.
-    async fn connect_to(
+    /// None while the connection goes on as it is.
+    fn decide(
         &self,
-        target: &Endpoint,
-        driver: Option<&str>,
-        obstacle: &mut Option<String>,
-    ) -> Result<Upstream, ConnectError> {
-        let output_commit = match driver {
-            Some(driver) => Some(self.passed_output_commit(target, driver, obstacle).await?),
-            None => None,
+        stop: Poll<Stop>,
+        orders: Orders,
+        client: &mut Downstream,
+        upstream: &Upstream,
+    ) -> Option<Next> {
+        let Condition {
+            is_switching,
+            barriers,
+        } = orders.condition;
+        let otherwise = match stop {
+            Poll::Ready(Stop::ClientGone) => return Some(Next::Abandoned),
+            Poll::Ready(Stop::Rewound) => return Some(Next::Reconnect),
+            Poll::Ready(Stop::InstanceClosed) => Next::Close,
+            Poll::Ready(Stop::InstanceBroke) => Next::Reset,
+            Poll::Pending if orders.is_dropped || barriers == BarrierState::Ended => Next::Reset,
+            Poll::Pending if barriers == BarrierState::GivenUp && client.is_held_up(upstream) => {
+                Next::Reset
+            }
+            Poll::Pending => {
+                return (orders.stage != Stage::Serving && client.is_answered(upstream))
+                    .then_some(Next::Close);
+            }
         };
-        let stream = crate::driver::net::connect(target, Instant::now() + CONNECT_WITHIN).await?;
-        let _works_without = keep_alive(stream.as_fd());
-        let target = target.clone();
-        Ok(Upstream {
-            target,
-            stream,
-            output_commit,
-        })
-    }
-
-    /// Waits until a barrier shows that the primary can confirm answers.
-    async fn passed_output_commit(
-        &self,
-        target: &Endpoint,
-        driver: &str,
-        obstacle: &mut Option<String>,
-    ) -> Result<Arc<OutputCommit>, ConnectError> {
-        let barriers = self
-            .barriers
-            .get(driver)
-            .ok_or_else(|| ConnectError::NoDriver(driver.to_owned()))?;
-        loop {
-            let output_commit = {
-                let mut latest = self.output_commit.lock();
-                latest.take_if(|(at, output_commit)| at != target || output_commit.is_closed());
-                let new = || Arc::new(OutputCommit::new(|| barriers(target), self.routes.clone()));
-                latest
-                    .get_or_insert_with(|| (target.clone(), new()))
-                    .1
-                    .clone()
-            };
-            let mut passing = std::pin::pin!(output_commit.pass());
-            loop {
-                match timeout(AGAIN_AFTER, &mut passing).await {
-                    Ok(Some(())) => return Ok(output_commit.clone()),
-                    Ok(None) => break,
-                    Err(_) => *obstacle = Some(format!("{target}: {}", output_commit.error())),
-                }
-            }
+        if is_switching && client.rewind(upstream, Interruption::Switchover) {
+            return Some(Next::Reconnect);
         }
+        let mut counters = self.counters.lock();
+        counters.cut += u64::from(orders.is_dropped);
+        if let Some(participant) = &upstream.participant
+            && !upstream.undelivered().is_empty()
+        {
+            let why = format!(
+                "a reply was withheld, because {}",
+                participant.commit.error()
+            );
+            self.note_failure(&mut counters.unconfirmed, &why);
+        }
+        Some(otherwise)
     }
 
-    /// Waits until connections to this instance must end. So must those that are not as durable as the policy says now.
+    /// Waits until connections to this instance must end.
     async fn dropped(&self, target: &Endpoint, is_durable: bool) {
         let mut routes = self.routes.clone();
-        let must_end =
-            |it: &Routes| !it.kept.contains(target) || it.durability.is_some() != is_durable;
-        // An error means that the agent ends.
-        let _ends = routes.wait_for(must_end).await;
-    }
-
-    async fn copy(
-        &self,
-        client: &mut dyn Socket,
-        instance: &mut TcpStream,
-        output_commit: Option<&OutputCommit>,
-    ) -> io::Result<()> {
-        let (mut answers, mut requests) = (Flow::default(), Flow::default());
-        let refusal_delay = |answer: &[u8]| {
-            let until = self.refusal_held_until(answer);
-            (until.is_some() || output_commit.is_some()).then(|| self.held(until, output_commit))
-        };
-        let stop = |_: &[u8]| {
-            let wait = || -> Release<'_> {
-                Box::pin(async {
-                    sleep(BEFORE_PAUSE).await;
-                    Ok(())
-                })
-            };
-            output_commit
-                .is_some_and(OutputCommit::expects_pause)
-                .then(wait)
-        };
-        // The instance has closed, but an idle client may never notice. It would keep its place among the connections.
-        let mut abandoned = std::pin::pin!(async { sleep(self.config.wait).await });
-        std::future::poll_fn(|context| {
-            let answered = answers.poll(context, instance, client, refusal_delay)?;
-            let asked = requests.poll(context, client, instance, stop)?;
-            ready!(answered);
-            match asked.is_ready() || abandoned.as_mut().poll(context).is_ready() {
-                true => Poll::Ready(Ok(())),
-                false => Poll::Pending,
-            }
-        })
-        .await
+        // An error means that the proxy ends.
+        let _ends = routes.wait_for(|it| it.drops(target, is_durable)).await;
     }
 
     fn refusal_held_until(&self, answer: &[u8]) -> Option<Instant> {
         (self.config.delay_refusals && is_refusal(answer)).then_some(())?;
         let epoch = self.routes.borrow().epoch?;
         self.refusal_delay.until(epoch, Instant::now())
-    }
-
-    fn held<'a>(
-        &'a self,
-        until: Option<Instant>,
-        output_commit: Option<&'a OutputCommit>,
-    ) -> Release<'a> {
-        Box::pin(async move {
-            if let Some(until) = until {
-                sleep_until(until).await;
-            }
-            let Some(output_commit) = output_commit else {
-                return Ok(());
-            };
-            let why = match timeout(self.config.wait, output_commit.pass()).await {
-                Ok(Some(())) => return Ok(()),
-                Ok(None) => "the primary was restarted or replaced".to_owned(),
-                Err(_) => output_commit.error(),
-            };
-            let why = format!("a reply was withheld, because {why}");
-            self.counters.note_failure(&self.counters.unconfirmed, &why);
-            Err(io::Error::other(why))
-        })
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_client::Client;
 use tenure_core::{BarrierKind, Digest, Filter, InstanceRole, NodeName, RecordKind, ServiceName};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::routes::{Durability, Routes, View};
 use crate::config::{AgentConfig, ProxyConfig};
@@ -14,12 +14,12 @@ use crate::config::{AgentConfig, ProxyConfig};
 /// How long new connections wait for a new primary to take writes. After that the proxy connects them anyway. The
 /// primary may answer reads, or only its agent may be down.
 const EARLY_FOR: Duration = Duration::from_secs(2);
-/// A starting agent uses the saved routes if no server answers within this time.
+/// A starting proxy uses the saved routes if no server answers within this time.
 const SAVED_AFTER: Duration = Duration::from_secs(1);
 /// The pause after the servers have refused the watch.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The version of the saved routes.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
 
 pub(super) struct Follower {
     service: ServiceName,
@@ -55,7 +55,22 @@ impl Follower {
     /// Runs until its future is dropped.
     pub(super) async fn run(self, client: Client) {
         let routes = self.publish.subscribe();
-        tokio::join!(self.follow(&client), self.keep_saved(routes));
+        let mut saved = timeout(SAVED_AFTER, self.load()).await.ok().flatten();
+        if let Some(last) = saved.take_if(|it| it.is_final) {
+            self.publish.send_replace(last);
+        }
+        tokio::join!(self.follow(&client), self.keep_saved(routes, saved));
+    }
+
+    async fn load(&self) -> Option<Routes> {
+        let bytes = tokio::fs::read(&self.file).await.ok()?;
+        let (version, groups, durability, is_final): (u32, _, _, _) =
+            serde_json::from_slice(&bytes).ok()?;
+        (version == VERSION).then(|| Routes {
+            durability,
+            is_final,
+            ..Routes::to(groups)
+        })
     }
 
     async fn follow(&self, client: &Client) {
@@ -64,6 +79,7 @@ impl Follower {
                 RecordKind::Service,
                 RecordKind::Assignment,
                 RecordKind::Instance,
+                RecordKind::Pause,
             ]
             .into(),
             services: [self.service.clone()].into(),
@@ -78,6 +94,7 @@ impl Follower {
             let news = tokio::select! {
                 records = mirror.next() => match records.map(|records| View { records, service }) {
                     Ok(view) if self.role != InstanceRole::Peer && view.is_recovering() => continue,
+                    Ok(view) if self.publish.borrow().is_final && !view.has_primary() => continue,
                     view => view.map(|view| self.routes(&view)),
                 },
                 () = sleep_until(early_until), if routes.is_early => Ok(Routes { is_early: false, ..routes.clone() }),
@@ -108,7 +125,7 @@ impl Follower {
                 }
                 (true, false) => {
                     tracing::warn!(%service, "the proxy is no longer durable, because the service's policy has \
-                        changed. It now passes replies on before the writes are replicated, so a failover can lose \
+                        changed or the service is leaving. It now passes replies on before the writes are replicated, so a failover can lose \
                         them")
                 }
                 (true, true) | (false, false) => {}
@@ -123,6 +140,9 @@ impl Follower {
 
     fn routes(&self, view: &View<'_>) -> Routes {
         let routes = view.routes(self.role, &self.node);
+        if view.is_leaving() {
+            return routes.after_leaving();
+        }
         let acks = view.replicas_needed();
         if !self.may_be_durable || acks == 0 {
             return routes;
@@ -154,22 +174,13 @@ impl Follower {
         }
     }
 
-    /// Saves the routes. Otherwise an agent that restarts while all servers are down would cut its clients off.
+    /// Saves the routes. Otherwise a proxy that restarts while all servers are down would cut its clients off.
     /// An outdated route is safe, because a former primary is fenced.
-    async fn keep_saved(&self, mut routes: watch::Receiver<Routes>) {
-        if tokio::time::timeout(SAVED_AFTER, routes.changed())
-            .await
-            .is_err()
-        {
-            let bytes = tokio::fs::read(&self.file).await.unwrap_or_default();
-            match serde_json::from_slice(&bytes) {
-                Ok((VERSION, groups, durability)) if !routes.borrow().has_changed() => {
-                    self.publish.send_replace(Routes {
-                        durability,
-                        ..Routes::to(groups)
-                    });
-                }
-                Ok(_) | Err(_) => {
+    async fn keep_saved(&self, mut routes: watch::Receiver<Routes>, saved: Option<Routes>) {
+        if timeout(SAVED_AFTER, routes.changed()).await.is_err() {
+            match saved {
+                Some(saved) => drop(self.publish.send_replace(saved)),
+                None => {
                     tracing::warn!(service = %self.service, "the proxy knows no instance yet, so clients have to wait \
                         until Tenure's servers send it routes. If this lasts, check that they are reachable")
                 }
@@ -178,7 +189,7 @@ impl Follower {
         loop {
             let (file, now) = (self.file.clone(), routes.borrow_and_update().clone());
             if let Ok(Err(why)) = tokio::task::spawn_blocking(move || save(&file, &now)).await {
-                tracing::warn!(%why, "cannot save the proxy's routes for the next start of the agent. Clients are not \
+                tracing::warn!(%why, "cannot save the proxy's routes for its next start. Clients are not \
                     affected now. Check the disk of its state_dir");
             }
             let _never_closed = routes.changed().await;
@@ -190,7 +201,8 @@ impl Follower {
 /// ignores a damaged file.
 fn save(file: &Path, routes: &Routes) -> std::io::Result<()> {
     tenure_host::durable::create_private_directory(file.parent().unwrap_or(file))?;
-    let bytes = serde_json::to_vec(&(VERSION, &routes.groups, &routes.durability))?;
+    let bytes =
+        serde_json::to_vec(&(VERSION, &routes.groups, &routes.durability, routes.is_final))?;
     tenure_host::durable::write(file, &bytes)
 }
 

@@ -1,112 +1,263 @@
 //! The local proxy: an address that always leads to a service's primary, or to its nearest replica or peer.
 //!
-//! Load on a proxy must never delay a heartbeat or a fence. So the proxies have their own threads and their own
-//! watches, and they leave file descriptors to the agent.
+//! The proxies of a node run in a process of their own, `tenure proxy`. So a restart of the agent breaks no connection, and
+//! load on a proxy delays no heartbeat or fence. That process follows the servers itself, and needs nothing from the agent.
 
 mod connection;
-mod flow;
 mod follow;
 mod listener;
 mod output_commit;
 mod refusal;
+mod relay;
+mod report;
 mod routes;
 #[cfg(test)]
 mod tests;
 
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
+use serde::{Deserialize, Serialize};
 use tenure_client::Client;
-use tokio::runtime::{Builder, Runtime};
+use tenure_core::{InstanceRole, ServiceName};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, ProxyConfig};
+use crate::control::{self, ControlSocket};
+use crate::driver::net::prefetch_addresses;
 use crate::error::Error;
-pub(crate) use connection::Counters;
 use connection::Proxy;
 use follow::Follower;
 use listener::Listener;
+pub use report::ProxyReport;
+pub(crate) use report::follow_reports;
 use routes::Routes;
 
-/// The file descriptors that the proxies leave to the rest of the agent.
-const RESERVED_FILES: u64 = 2_048;
-/// The proxies use half of the cores, up to this number.
-const THREADS_MAX: usize = 8;
+/// The control socket of the proxy process, in `state_dir`.
+const SOCKET: &str = "proxy.sock";
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// How often the process tries again to start a proxy, for example because its address did not exist yet.
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+/// The file descriptors that clients must leave for barriers and for the servers.
+const RESERVED_FILES: u64 = 256;
 
-/// The running proxies. Dropping this ends them and their connections.
-pub(crate) struct Proxies(Option<Runtime>);
+/// A request to the proxy process of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProxyRequest {
+    /// Changes nothing.
+    Report,
+    /// Makes it read `agent.toml` again.
+    Reload,
+    /// Makes it drain its connections and exit.
+    Stop,
+    /// Says that a service has left Tenure, so that its replicas confirm no barrier. The servers may be gone.
+    Released(ServiceName),
+}
 
-impl Drop for Proxies {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
+impl ProxyRequest {
+    /// Sends the request to the process with this `state_dir`. Returns the state of its proxies before the request.
+    ///
+    /// # Errors
+    /// As for [`control::call`]. A retry is safe.
+    pub async fn send(self, state_dir: &Path) -> io::Result<Vec<ProxyReport>> {
+        let (reports, _) = control::call(&state_dir.join(SOCKET), &self, ANSWER_WITHIN).await?;
+        Ok(reports)
     }
+}
+
+/// The proxies of one node, on the present tokio runtime. Dropping this resets their connections.
+pub struct Proxies {
+    config: AgentConfig,
+    client: Client,
+    control: ControlSocket<ProxyRequest>,
+    running: Vec<Running>,
+    /// The proxies that could not be started.
+    failed: Vec<ProxyReport>,
+    draining: JoinSet<()>,
+}
+
+struct Running {
+    config: ProxyConfig,
+    /// What the proxy has taken from the settings of the node's instance.
+    inherited: toml::Table,
+    proxy: Arc<Proxy>,
+    routes: watch::Sender<Routes>,
+    accepting: JoinSet<()>,
+    background: JoinSet<()>,
 }
 
 impl Proxies {
-    /// Opens the addresses. `counters` has one entry for each proxy. Starts no thread if there is no proxy.
-    pub(crate) fn start(
-        config: &AgentConfig,
-        counters: &[Arc<Counters>],
-        client: &Client,
-    ) -> Result<Self, Error> {
-        if config.proxies.is_empty() {
-            return Ok(Self(None));
-        }
-        let wanted = config.proxies.iter().map(|it| it.connections_max).sum();
-        let possible = make_room(wanted);
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let runtime = Builder::new_multi_thread()
-            .worker_threads((cores / 2).clamp(1, THREADS_MAX))
-            .thread_name("tenure-proxy")
-            .enable_all()
-            .build()
-            .map_err(Error::system)?;
-        let handle = runtime.handle().clone();
-        let proxies = Self(Some(runtime));
-        let _entered = handle.enter();
-        // The agent's connections end with its runtime, at each reload.
-        let client = client.with_own_connections().map_err(Error::Refused)?;
-        for (proxy, counters) in config.proxies.iter().zip(counters) {
-            let listener = Listener::bind(&proxy.listen).map_err(|why| Error::Proxy {
-                listen: proxy.listen.clone(),
-                why: why.to_string(),
-            })?;
-            let mut proxy = proxy.clone();
-            proxy.connections_max = (proxy.connections_max * possible).div_ceil(wanted);
-            let (publish, routes) = watch::channel(Routes::default());
-            handle.spawn(Follower::new(config, &proxy, publish).run(client.clone()));
-            let barriers = config.barriers(&proxy).map_err(|why| Error::Driver {
-                service: proxy.service.clone(),
-                why: why.to_string(),
-            })?;
-            let proxy = Proxy::new(proxy, barriers, routes, counters.clone());
-            handle.spawn(proxy.clone().keep_testing());
-            handle.spawn(proxy.serve(listener));
-        }
+    /// Starts the proxies of a configuration. One that cannot start is reported through the agent, and tried again.
+    ///
+    /// # Errors
+    /// [`Error`] if another process runs them, or the credentials file cannot be used. A retry is safe.
+    pub fn start(config: AgentConfig) -> Result<Self, Error> {
+        let path = config.state_dir.join(SOCKET);
+        let control = ControlSocket::bind(&path).map_err(|why| Error::control(&path, &why))?;
+        let mut proxies = Self {
+            client: config.client()?,
+            config: unpublished(config),
+            control,
+            running: Vec::new(),
+            failed: Vec::new(),
+            draining: JoinSet::new(),
+        };
+        proxies.start_missing();
         Ok(proxies)
+    }
+
+    /// Answers the agent until a request needs the caller, which must then reload or stop. You may drop the
+    /// future and call again.
+    pub async fn serve(&mut self) -> ProxyRequest {
+        let mut retry = tokio::time::interval(RETRY_EVERY);
+        loop {
+            let (request, mut caller) = tokio::select! {
+                next = self.control.next() => next,
+                _ = retry.tick() => {
+                    self.start_missing();
+                    continue;
+                }
+            };
+            let running = self.running.iter().map(|it| it.proxy.report());
+            let reports = Vec::from_iter(running.chain(self.failed.clone()));
+            caller.answer(&reports).await;
+            match request {
+                ProxyRequest::Report => {}
+                ProxyRequest::Released(service) => {
+                    for running in self
+                        .running
+                        .iter()
+                        .filter(|it| it.config.service == service)
+                    {
+                        running.routes.send_modify(|it| *it = it.after_leaving());
+                    }
+                }
+                ProxyRequest::Reload | ProxyRequest::Stop => return request,
+            }
+        }
+    }
+
+    /// Starts the new proxies of a configuration, and drains those that it removes or changes. The others notice nothing.
+    pub async fn reload(&mut self, config: AgentConfig) {
+        let config = unpublished(config);
+        // A service that has left takes its settings out of the file, but its proxy must go on.
+        let is_outdated = |it: &mut Running| {
+            !config.proxies.contains(&it.config)
+                || config
+                    .inherited_by(&it.config)
+                    .is_some_and(|now| now != it.inherited)
+        };
+        for outdated in Vec::from_iter(self.running.extract_if(.., is_outdated)) {
+            self.begin_to_drain(outdated).await;
+        }
+        self.config = config;
+        self.start_missing();
+    }
+
+    /// Accepts no more connections, and ends each open one when its client has all replies. That takes a few seconds if a
+    /// client is blocked, and half a minute more if the replicas stall.
+    pub async fn drain(mut self) {
+        for running in std::mem::take(&mut self.running) {
+            self.begin_to_drain(running).await;
+        }
+        // A successor may start meanwhile.
+        drop(self.control);
+        self.draining.join_all().await;
+    }
+
+    async fn begin_to_drain(&mut self, mut running: Running) {
+        running.accepting.shutdown().await;
+        self.draining.spawn(async move {
+            running.proxy.drain().await;
+            running.background.shutdown().await;
+        });
+    }
+
+    fn start_missing(&mut self) {
+        let before = std::mem::take(&mut self.failed);
+        for config in &self.config.proxies {
+            if self.running.iter().any(|it| it.config == *config) {
+                continue;
+            }
+            match self.start_one(config) {
+                Ok(running) => self.running.push(running),
+                Err(why) => {
+                    let error = Some(why.to_string());
+                    if before.iter().all(|it| it.error != error) {
+                        tracing::error!("{why}");
+                    }
+                    self.failed.push(ProxyReport {
+                        error,
+                        ..ProxyReport::new(config)
+                    });
+                }
+            }
+        }
+    }
+
+    fn start_one(&self, config: &ProxyConfig) -> Result<Running, Error> {
+        let listener = Listener::bind(&config.listen).map_err(|why| Error::Proxy {
+            listen: config.listen.clone(),
+            why: why.to_string(),
+        })?;
+        let barriers = self.config.barriers(config).map_err(|why| Error::Driver {
+            service: config.service.clone(),
+            why: why.to_string(),
+        })?;
+        let (publish, routes) = watch::channel(Routes::default());
+        let limited = ProxyConfig {
+            connections_max: self.connections_possible(config),
+            ..config.clone()
+        };
+        let proxy = Proxy::new(limited, barriers, routes);
+        let (mut accepting, mut background) = (JoinSet::new(), JoinSet::new());
+        background
+            .spawn(Follower::new(&self.config, config, publish.clone()).run(self.client.clone()));
+        background.spawn(proxy.clone().keep_testing());
+        if config.role != InstanceRole::Peer {
+            background.spawn(prefetch_addresses(
+                self.client.clone(),
+                [config.service.clone()].into(),
+            ));
+        }
+        accepting.spawn(proxy.clone().serve(listener));
+        Ok(Running {
+            config: config.clone(),
+            inherited: self.config.inherited_by(config).unwrap_or_default(),
+            proxy,
+            routes: publish,
+            accepting,
+            background,
+        })
+    }
+
+    /// A proxy's share of the connections that the limit of open files allows.
+    fn connections_possible(&self, config: &ProxyConfig) -> u64 {
+        let wanted: u64 = self
+            .config
+            .proxies
+            .iter()
+            .map(|it| it.connections_max)
+            .sum();
+        let needed = wanted * 2 + RESERVED_FILES;
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(needed);
+        let possible = wanted.min(files.saturating_sub(RESERVED_FILES).max(files / 4) / 2);
+        if possible < wanted {
+            tracing::warn!(
+                "the limit of open files allows the proxies only {possible} connections. Raise it to {needed} \
+                 (LimitNOFILE in systemd), and restart the proxy process"
+            );
+        }
+        (config.connections_max * possible).div_ceil(wanted)
     }
 }
 
-/// Raises the limit of open files. Returns how many of the wanted connections fit.
-fn make_room(wanted: u64) -> u64 {
-    let needed = wanted * 2 + RESERVED_FILES;
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current.is_some_and(|current| current < needed) {
-        let current = Some(needed.min(maximum.unwrap_or(needed)));
-        let _read_back_below = setrlimit(Resource::Nofile, Rlimit { current, maximum });
-    }
-    let files = needed.min(getrlimit(Resource::Nofile).current.unwrap_or(needed));
-    // A fence could stall while Linux enlarges the descriptor table. So enlarge the table once, now.
-    let highest = i32::try_from(files - 1).unwrap_or(0);
-    let _grown = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest);
-    let possible = wanted.min(files.saturating_sub(RESERVED_FILES).max(files / 4) / 2);
-    if possible < wanted {
-        tracing::warn!(
-            "the limit of open files allows the proxies only {possible} connections. Raise it to {needed} (LimitNOFILE \
-             in systemd), and restart the agent"
-        );
-    }
-    possible
+/// Only the agent uses `publish`, so a change of it must not restart a proxy.
+fn unpublished(mut config: AgentConfig) -> AgentConfig {
+    config.proxies.iter_mut().for_each(|it| it.publish = None);
+    config
 }

@@ -1,11 +1,12 @@
 //! Holds a primary's answers until its replicas have all that it had when it answered.
 //!
 //! This is output commit (Strom and Yemini, 1985), in batches as in Remus (Cully et al., 2008). One barrier is under way
-//! at a time. It releases every answer that the proxy had read before it was sent. So the proxy parses nothing, and
-//! reads are covered too: a deposed primary gets no barrier confirmed.
+//! at a time. It releases every answer that the proxy had read before it was sent. So the proxy need not understand the
+//! answers, and reads are covered too: a deposed primary gets no barrier confirmed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,126 +15,269 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::routes::Routes;
-use crate::driver::{Barrier, Unconfirmed};
+use crate::driver::health::Every;
+use crate::driver::{Barrier, PortSet, Session, Unconfirmed};
 
 /// The pause after a failed barrier doubles from the first to the second. A promotion takes about a millisecond.
 const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(100)];
+/// How long the proxy waits for its own last answers once a pause is announced. The agent waits a little longer.
+const STOPPED_WITHIN: Duration = Duration::from_millis(250);
+/// An announced pause begins sooner than this.
+const BEFORE_PAUSE: Duration = Duration::from_millis(500);
+const SHOW_PORTS_EVERY: Duration = Duration::from_secs(1);
+/// The primary's agent looks every few seconds, and must see short connections too.
+const PORTS_SHOWN_FOR: Duration = Duration::from_secs(15);
 
-/// How long requests wait once a pause is announced. The pause begins sooner than that.
-pub(super) const BEFORE_PAUSE: Duration = Duration::from_millis(250);
-
-/// The output commit of one epoch of one primary. It closes for good when that epoch ends.
+/// The output commit of one primary. It ends for good when that primary may have lost data.
 pub(super) struct OutputCommit {
     shared: Arc<Shared>,
-    /// The number of the latest confirmed barrier. The sender is gone once the output commit has closed.
-    confirmed: watch::Receiver<u64>,
-    sending: JoinHandle<()>,
+    pub(super) new_session: fn() -> Box<dyn Session>,
+    tasks: [JoinHandle<()>; 2],
 }
 
+/// The number of the first barrier that covers an answer.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ticket(u64);
+
+/// What the connections must know of their primary. It changes rarely.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Condition {
+    /// From the announcement of a switchover until that is cancelled.
+    pub(super) is_switching: bool,
+    pub(super) barriers: BarrierState,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum BarrierState {
+    #[default]
+    Working,
+    Failing,
+    /// The instance has not acted as a primary for the proxy's `wait`. The proxy may be cut off from the servers, and so
+    /// never hear of a successor.
+    GivenUp,
+    Ended,
+}
+
+#[derive(Default)]
 struct Shared {
-    /// The number of the next barrier to be sent.
-    next: AtomicU64,
+    state: Mutex<State>,
     wanted: Notify,
+    condition: watch::Sender<Condition>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The numbers of the latest barriers that were asked for, sent and confirmed.
+    wanted: u64,
+    sent: u64,
+    confirmed: u64,
+    waiting: Vec<Waker>,
     /// Why the latest barrier has failed.
-    error: Mutex<Option<String>>,
-    expects_pause: AtomicBool,
+    error: Option<Unconfirmed>,
     /// How many answers have waited here.
-    answers: AtomicU64,
+    answers: u64,
+    /// How many connections wait for an answer that comes at once.
+    busy: usize,
+    /// By the bit of a [`PortSet`].
+    ports: BTreeMap<u16, PortUse>,
+}
+
+#[derive(Default)]
+struct PortUse {
+    open: usize,
+    closed_at: Option<Instant>,
 }
 
 impl Shared {
-    async fn pass(&self, mut confirmed: watch::Receiver<u64>) -> Option<()> {
-        let needed = self.next.load(SeqCst);
-        self.wanted.notify_one();
-        confirmed.wait_for(|it| *it >= needed).await.ok().map(drop)
+    fn ticket(&self, state: &mut State) -> Ticket {
+        if state.wanted <= state.sent {
+            state.wanted = state.sent + 1;
+            self.wanted.notify_one();
+        }
+        Ticket(state.wanted)
+    }
+
+    fn poll_confirmed(&self, ticket: Ticket, context: &Context<'_>) -> Poll<()> {
+        let mut state = self.state.lock();
+        if state.confirmed >= ticket.0 {
+            return Poll::Ready(());
+        }
+        state.waiting.push(context.waker().clone());
+        Poll::Pending
+    }
+
+    /// Waits for a barrier that is sent after this call.
+    async fn pass(&self) {
+        let ticket = self.ticket(&mut self.state.lock());
+        std::future::poll_fn(|context| self.poll_confirmed(ticket, context)).await;
+    }
+
+    /// A large answer takes many barriers. Its next part is read only after a barrier, so one quiet barrier proves nothing.
+    async fn until_quiet(&self) {
+        let mut quiet = 0;
+        while quiet < 2 {
+            let before = self.state.lock().answers;
+            self.pass().await;
+            let state = self.state.lock();
+            let is_quiet = state.answers == before && state.busy == 0;
+            quiet = if is_quiet { quiet + 1 } else { 0 };
+        }
+    }
+
+    fn ports(&self) -> PortSet {
+        let mut ports = PortSet::default();
+        for (port, used) in &self.state.lock().ports {
+            if used.open > 0
+                || used
+                    .closed_at
+                    .is_some_and(|at| at.elapsed() < PORTS_SHOWN_FOR)
+            {
+                ports.insert(*port);
+            }
+        }
+        ports
+    }
+
+    /// A failure wakes those who wait too. Otherwise the wakers of clients that have gone would pile up.
+    fn note(&self, result: Result<(), Unconfirmed>, barriers: BarrierState) {
+        let waiting = {
+            let mut state = self.state.lock();
+            if result.is_ok() {
+                state.confirmed = state.sent;
+            }
+            state.error = result.err();
+            std::mem::take(&mut state.waiting)
+        };
+        self.condition
+            .send_if_modified(|it| std::mem::replace(&mut it.barriers, barriers) != barriers);
+        waiting.into_iter().for_each(Waker::wake);
     }
 }
 
 impl Drop for OutputCommit {
     fn drop(&mut self) {
-        self.sending.abort();
+        self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
 impl OutputCommit {
-    /// `routes` says how many replicas must confirm each barrier.
+    /// `routes` says how many replicas must confirm each barrier. `give_up_after` is the time until [`BarrierState::GivenUp`].
     pub(super) fn new(
         barrier: impl Fn() -> Box<dyn Barrier>,
         routes: watch::Receiver<Routes>,
+        give_up_after: Duration,
     ) -> Self {
-        let shared = Arc::new(Shared {
-            next: 1.into(),
-            wanted: Notify::new(),
-            error: Mutex::new(None),
-            expects_pause: false.into(),
-            answers: 0.into(),
-        });
-        let (publish, confirmed) = watch::channel(0);
-        let barriers = send_barriers(barrier(), routes, shared.clone(), publish);
-        let drains = drain_before_pauses(barrier(), shared.clone(), confirmed.clone());
-        let sending = tokio::spawn(async {
-            tokio::select! {
-                () = barriers => {}
-                () = drains => {}
-            }
-        });
+        let (shared, sender) = (Arc::<Shared>::default(), barrier());
         Self {
+            new_session: sender.sessions(),
+            tasks: [
+                tokio::spawn(send_barriers(sender, routes, shared.clone(), give_up_after)),
+                tokio::spawn(drain_before_pauses(barrier(), shared.clone())),
+            ],
             shared,
-            confirmed,
-            sending,
         }
     }
 
-    /// Waits for a barrier that is sent after this call. None if the output commit closes first.
+    /// Waits for a barrier that is sent after this call, and after any switchover. None if the output commit ends first.
     pub(super) async fn pass(&self) -> Option<()> {
-        self.shared.answers.fetch_add(1, SeqCst);
-        self.shared.pass(self.confirmed.clone()).await
+        let (mut ending, mut switching) = (self.condition(), self.condition());
+        let passing = async {
+            drop(switching.wait_for(|it| !it.is_switching).await);
+            self.shared.pass().await;
+        };
+        tokio::select! {
+            () = passing => Some(()),
+            _ = ending.wait_for(|it| it.barriers == BarrierState::Ended) => None,
+        }
     }
 
-    /// Whether requests must wait for [`BEFORE_PAUSE`].
-    pub(super) fn expects_pause(&self) -> bool {
-        self.shared.expects_pause.load(SeqCst)
-    }
-
-    pub(super) fn is_closed(&self) -> bool {
-        self.confirmed.has_changed().is_err()
+    pub(super) fn condition(&self) -> watch::Receiver<Condition> {
+        self.shared.condition.subscribe()
     }
 
     /// Why answers wait.
-    pub(super) fn error(&self) -> String {
-        let error = self.shared.error.lock().clone();
+    pub(super) fn error(&self) -> Unconfirmed {
+        let error = self.shared.state.lock().error.clone();
         error.unwrap_or_else(|| {
-            "the primary has not reported that the latest writes are replicated".to_owned()
+            Unconfirmed::Silent(
+                "the primary has not reported that the latest writes are replicated".to_owned(),
+            )
         })
+    }
+
+    /// Adds the connection with this source port.
+    pub(super) fn enter(self: Arc<Self>, port: u16) -> Participant {
+        let port = port % PortSet::BITS;
+        self.shared.state.lock().ports.entry(port).or_default().open += 1;
+        Participant {
+            commit: self,
+            port,
+            is_busy: false,
+        }
     }
 }
 
-/// The answer to a command that runs just before a pause would get no barrier, and its client a reset. So the proxy first
-/// stops the requests, and gets the last answers confirmed. No promise rests on this.
-async fn drain_before_pauses(
-    mut barrier: Box<dyn Barrier>,
-    shared: Arc<Shared>,
-    confirmed: watch::Receiver<u64>,
-) {
+/// One connection's part in an output commit.
+pub(super) struct Participant {
+    pub(super) commit: Arc<OutputCommit>,
+    port: u16,
+    is_busy: bool,
+}
+
+impl Participant {
+    /// Asks for a barrier for an answer that has been read.
+    pub(super) fn ticket(&self) -> Ticket {
+        let mut state = self.commit.shared.state.lock();
+        state.answers += 1;
+        self.commit.shared.ticket(&mut state)
+    }
+
+    pub(super) fn poll_confirmed(&self, ticket: Ticket, context: &Context<'_>) -> Poll<()> {
+        self.commit.shared.poll_confirmed(ticket, context)
+    }
+
+    /// A switchover waits while a connection is busy.
+    pub(super) fn set_busy(&mut self, is_busy: bool) {
+        if std::mem::replace(&mut self.is_busy, is_busy) != is_busy {
+            let mut state = self.commit.shared.state.lock();
+            state.busy = if is_busy {
+                state.busy + 1
+            } else {
+                state.busy - 1
+            };
+        }
+    }
+}
+
+impl Drop for Participant {
+    fn drop(&mut self) {
+        self.set_busy(false);
+        if let Some(used) = self.commit.shared.state.lock().ports.get_mut(&self.port) {
+            used.open -= 1;
+            used.closed_at = Some(Instant::now());
+        }
+    }
+}
+
+/// The answer to a command that runs just before a pause would get no barrier. So the proxy first stops the requests, and
+/// gets the last answers confirmed. Durability does not rest on this.
+async fn drain_before_pauses(mut barrier: Box<dyn Barrier>, shared: Arc<Shared>) {
     loop {
-        let delays_pause = barrier.pause_announced().await;
-        let until = Instant::now() + BEFORE_PAUSE;
-        shared.expects_pause.store(true, SeqCst);
-        // A large answer takes many barriers. Its next part is read only after a barrier, so one quiet barrier proves nothing.
+        let mut announcement = barrier.pause_announced().await;
+        let began = Instant::now();
+        shared.condition.send_modify(|it| it.is_switching = true);
+        let _others_need_not_wait = timeout_at(began + STOPPED_WITHIN, shared.until_quiet()).await;
         let drained = async {
-            let mut quiet = 0;
-            while quiet < 2 {
-                let before = shared.answers.load(SeqCst);
-                shared.pass(confirmed.clone()).await?;
-                let is_quiet = before == shared.answers.load(SeqCst);
-                quiet = if is_quiet { quiet + 1 } else { 0 };
-            }
-            Some(())
+            announcement.all_have_stopped().await;
+            shared.until_quiet().await;
         };
-        let _pause_comes_anyway = timeout_at(until, drained).await;
-        drop(delays_pause);
-        sleep_until(until).await;
-        shared.expects_pause.store(false, SeqCst);
+        let _pause_comes_anyway = timeout_at(began + BEFORE_PAUSE, drained).await;
+        drop(announcement);
+        sleep_until(began + BEFORE_PAUSE).await;
+        // A barrier that has waited in the pause may be confirmed after the fence. Only the next shows a cancellation.
+        shared.pass().await;
+        shared.pass().await;
+        shared.condition.send_modify(|it| it.is_switching = false);
     }
 }
 
@@ -141,28 +285,46 @@ async fn send_barriers(
     mut barrier: Box<dyn Barrier>,
     routes: watch::Receiver<Routes>,
     shared: Arc<Shared>,
-    confirmed: watch::Sender<u64>,
+    give_up_after: Duration,
 ) {
     let [least, most] = PAUSES;
+    let mut showing = Every::default();
     loop {
         shared.wanted.notified().await;
         // Without this, the first answer of a batch would get a barrier of its own.
         yield_now().await;
-        let mut pause = least;
-        let number = loop {
-            let Some(needed) = routes.borrow().durability.clone() else {
-                return;
+        let (mut pause, mut refused_since) = (least, None);
+        while shared.state.lock().is_due() {
+            if showing.is_due(SHOW_PORTS_EVERY) {
+                barrier.show_ports(shared.ports());
+            }
+            shared.state.lock().sent += 1;
+            let needed = routes.borrow().durability.clone();
+            let result = match needed {
+                Some(needed) => barrier.confirm(needed.acks, &needed.instances).await,
+                None => Err(Unconfirmed::Ended),
             };
-            let number = shared.next.fetch_add(1, SeqCst);
-            match barrier.confirm(needed.acks, &needed.instances).await {
-                Ok(()) => break number,
-                Err(Unconfirmed::Ended) => return,
-                Err(Unconfirmed::NotYet(why)) => *shared.error.lock() = Some(why),
+            refused_since = matches!(result, Err(Unconfirmed::Refused(_)))
+                .then(|| refused_since.unwrap_or_else(Instant::now));
+            match result {
+                Ok(()) => {
+                    shared.note(result, BarrierState::Working);
+                    break;
+                }
+                Err(Unconfirmed::Ended) => return shared.note(result, BarrierState::Ended),
+                Err(_) if refused_since.is_some_and(|it| it.elapsed() >= give_up_after) => {
+                    shared.note(result, BarrierState::GivenUp);
+                }
+                Err(_) => shared.note(result, BarrierState::Failing),
             }
             sleep(pause).await;
             pause = most.min(pause * 2);
-        };
-        *shared.error.lock() = None;
-        confirmed.send_replace(number);
+        }
+    }
+}
+
+impl State {
+    fn is_due(&self) -> bool {
+        self.confirmed < self.wanted
     }
 }

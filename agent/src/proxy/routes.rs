@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tenure_core::{
     Assignment, BarrierKind, Endpoint, Epoch, Era, Instance, InstanceRole, Key, Lifecycle,
-    LossPolicy, NodeName, NodeRecord, PinKind, Policy, Record, ServiceName,
+    LossPolicy, NodeName, NodeRecord, PinKind, Policy, Record, Scope, ServiceName,
 };
 
 /// Where a proxy's connections go.
@@ -25,6 +25,8 @@ pub(super) struct Routes {
     pub(super) durability: Option<Durability>,
     /// Whether the proxy has no targets because it does not know which barrier their answers need.
     pub(super) lacks_barrier: bool,
+    /// Whether the service is leaving Tenure, or has left. These routes then outlast its records.
+    pub(super) is_final: bool,
 }
 
 /// What an answer of the primary waits for.
@@ -46,6 +48,19 @@ impl Routes {
             groups,
             ..Self::default()
         }
+    }
+
+    /// Released replicas confirm no barrier, and applications must not lose their address with the service.
+    pub(super) fn after_leaving(&self) -> Self {
+        Self {
+            is_final: true,
+            ..Self::to(self.groups.clone())
+        }
+    }
+
+    /// Whether an open connection must end. So must one that is less durable than the policy says now.
+    pub(super) fn drops(&self, target: &Endpoint, is_durable: bool) -> bool {
+        !self.kept.contains(target) || (self.durability.is_some() && !is_durable)
     }
 
     /// The targets in the order in which the connection with this number tries them.
@@ -78,6 +93,17 @@ impl View<'_> {
         // A service that was added again after a restore is not marked as recovering.
         self.assignment()
             .is_none_or(|it| it.primary.is_none() && it.modified.era() > Era(0))
+    }
+
+    pub(super) fn has_primary(&self) -> bool {
+        self.assignment().is_some_and(|it| it.primary.is_some())
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        let pause = self
+            .records
+            .get(&Key::Pause(Scope::Service(self.service.clone())));
+        matches!(pause, Some(Record::Pause(pause)) if pause.leaving().is_some())
     }
 
     fn to_primary(&self) -> Option<Routes> {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tenure_core::{
@@ -24,7 +23,7 @@ const BOUND: Duration = Duration::from_secs(30);
 struct Rig {
     address: SocketAddr,
     routes: watch::Sender<Routes>,
-    counters: Arc<Counters>,
+    proxy: Arc<Proxy>,
     /// The barriers that are under way.
     barriers: mpsc::UnboundedReceiver<Confirm>,
 }
@@ -66,22 +65,15 @@ impl Rig {
         };
         let (sent, barriers) = mpsc::unbounded_channel();
         let by_hand: Barriers = Arc::new(move |_| Box::new(ByHand(sent.clone())));
+        let routes = watch::Sender::default();
         let rig = Self {
             barriers,
             address: tcp.local_addr().unwrap(),
-            routes: watch::Sender::default(),
-            counters: Counters::new(&config),
+            proxy: Proxy::new(config, [("by-hand", by_hand)].into(), routes.subscribe()),
+            routes,
         };
         rig.route(targets);
-        tokio::spawn(
-            Proxy::new(
-                config,
-                [("by-hand", by_hand)].into(),
-                rig.routes.subscribe(),
-                rig.counters.clone(),
-            )
-            .serve(listener),
-        );
+        tokio::spawn(rig.proxy.clone().serve(listener));
         rig
     }
 
@@ -160,14 +152,9 @@ async fn a_move_resets_old_connections_and_new_ones_wait() {
     assert_eq!(next(&mut third).await, Err(ErrorKind::ConnectionReset));
     rig.route(&[&Endpoint::new("127.0.0.1:1").unwrap(), &instance(2).await]);
     assert_eq!(next(&mut new).await, Ok(2));
-    let Counters {
-        cut,
-        refused,
-        connections,
-        ..
-    } = &*rig.counters;
+    let counters = rig.proxy.counters.lock();
     assert_eq!(
-        [cut, refused, connections].map(|it| it.load(Relaxed)),
+        [counters.cut, counters.refused, counters.connections],
         [1, 1, 2]
     );
 }
@@ -182,8 +169,6 @@ async fn a_barrier_releases_only_what_was_read_before_it_and_in_its_epoch() {
 
     let (mut early, mut late) = (rig.greeted_client().await, rig.greeted_client().await);
     early.write_u8(7).await.unwrap();
-    let failed = Unconfirmed::NotYet("no replica".to_owned());
-    rig.barrier().await.send(Err(failed)).unwrap();
     let under_way = rig.barrier().await;
     late.write_u8(8).await.unwrap();
     // The same path, begun later. So the proxy has read the late answer by the time that this one is back.
@@ -195,22 +180,48 @@ async fn a_barrier_releases_only_what_was_read_before_it_and_in_its_epoch() {
 
     rig.barrier().await.send(Err(Unconfirmed::Ended)).unwrap();
     assert_eq!(next(&mut late).await, Err(ErrorKind::ConnectionReset));
-    let _of_the_next_epoch = rig.greeted_client().await;
-    early.write_u8(9).await.unwrap();
     assert_eq!(next(&mut early).await, Err(ErrorKind::ConnectionReset));
-    assert_eq!(rig.counters.unconfirmed.load(Relaxed), 2);
+    assert_eq!(rig.proxy.counters.lock().unconfirmed, 1);
+    let _of_the_next_epoch = rig.greeted_client().await;
 }
 
 #[tokio::test]
-async fn the_wait_for_a_barrier_is_bounded() {
+async fn an_answer_waits_for_as_long_as_its_primary_keeps_its_role() {
+    let why = String::new;
+    for (error, outcome) in [
+        (Unconfirmed::Lagging(why()), Ok(7)),
+        (Unconfirmed::Silent(why()), Ok(7)),
+        (Unconfirmed::Refused(why()), Err(ErrorKind::ConnectionReset)),
+    ] {
+        let mut rig = Rig::start(BOUND, &[&instance(1).await]);
+        rig.make_durable();
+        let mut client = rig.greeted_client().await;
+        client.write_u8(7).await.unwrap();
+        for _ in 0..3 {
+            let barrier = rig.barrier().await;
+            tokio::time::pause();
+            tokio::time::advance(BOUND * 2).await;
+            tokio::time::resume();
+            barrier.send(Err(error.clone())).unwrap();
+        }
+        rig.barrier().await.send(Ok(())).unwrap();
+        assert_eq!(next(&mut client).await, outcome, "{error:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_draining_proxy_delivers_its_answers_first() {
     let mut rig = Rig::start(BOUND, &[&instance(1).await]);
     rig.make_durable();
-    let mut client = rig.greeted_client().await;
-    client.write_u8(7).await.unwrap();
-    let _never_answered = rig.barrier().await;
-    tokio::time::pause();
-    let reset = client.read_u8().await.map_err(|why| why.kind());
-    assert_eq!(reset, Err(ErrorKind::ConnectionReset));
+    let (mut idle, mut waiting) = (rig.greeted_client().await, rig.greeted_client().await);
+    waiting.write_u8(7).await.unwrap();
+    let barrier = rig.barrier().await;
+    tokio::join!(rig.proxy.drain(), async {
+        assert_eq!(next(&mut idle).await, Err(ErrorKind::UnexpectedEof));
+        barrier.send(Ok(())).unwrap();
+        assert_eq!(next(&mut waiting).await, Ok(7));
+        assert_eq!(next(&mut waiting).await, Err(ErrorKind::UnexpectedEof));
+    });
 }
 
 #[tokio::test]
@@ -220,7 +231,7 @@ async fn the_wait_for_an_instance_is_bounded() {
         next(&mut rig.client()).await,
         Err(ErrorKind::ConnectionReset)
     );
-    assert_eq!(rig.counters.timed_out.load(Relaxed), 1);
+    assert_eq!(rig.proxy.counters.lock().timed_out, 1);
 }
 
 #[tokio::test]
@@ -233,7 +244,7 @@ async fn a_client_that_ignores_the_close_of_its_instance_loses_its_place() {
     assert_eq!(next(&mut idle).await, Err(ErrorKind::UnexpectedEof));
     tokio::time::pause();
     tokio::time::sleep(BOUND * 2).await;
-    assert_eq!(rig.counters.connections.load(Relaxed), 0);
+    assert_eq!(rig.proxy.counters.lock().connections, 0);
 }
 
 #[tokio::test]

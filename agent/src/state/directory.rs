@@ -33,6 +33,19 @@ impl Directory {
             .mode(0o600)
             .open(&lock)
             .map_err(|why| StateError::disk("open", &lock, why))?;
+        Self::locked(path, file)
+    }
+
+    /// Takes the lock without changing anything, as root must in another user's directory. None if no agent has run.
+    pub(crate) fn lock_out(path: &Path) -> Result<Option<Self>, StateError> {
+        match tenure_host::pinned::open(&path.join("lock")) {
+            Ok(file) => Self::locked(path, file).map(Some),
+            Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(why) => Err(StateError::disk("lock", path, why)),
+        }
+    }
+
+    fn locked(path: &Path, file: fs::File) -> Result<Self, StateError> {
         match FileLock::acquire(file) {
             Ok(locked) => Ok(Self {
                 path: path.to_owned(),
@@ -41,7 +54,7 @@ impl Directory {
             Err(TryLockError::WouldBlock) => Err(StateError::InUse {
                 path: path.to_owned(),
             }),
-            Err(TryLockError::Error(why)) => Err(StateError::disk("lock", &lock, why)),
+            Err(TryLockError::Error(why)) => Err(StateError::disk("lock", path, why)),
         }
     }
 
@@ -75,7 +88,11 @@ impl Directory {
 /// [`StateError::Exposed`] if another user owns a file.
 fn restrict(path: &Path) -> Result<(), StateError> {
     let failed = |why| StateError::disk("restrict the permissions of", path, why);
-    let found = fs::symlink_metadata(path).map_err(failed)?;
+    let found = match fs::symlink_metadata(path) {
+        // The proxy process renames its files meanwhile.
+        Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(()),
+        found => found.map_err(failed)?,
+    };
     if found.is_symlink() {
         return Ok(());
     }

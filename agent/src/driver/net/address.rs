@@ -87,7 +87,7 @@ pub(crate) async fn connect(
 
 /// Finds out whether an instance's port is open, without the instance noticing. MySQL blocks a host whose connections end
 /// before the login (`max_connect_errors`). So this delays the last packet of the handshake, and sends a reset instead.
-pub(crate) async fn knock(endpoint: &Endpoint, until: Instant) -> Result<(), ConnectionError> {
+pub async fn knock(endpoint: &Endpoint, until: Instant) -> Result<(), ConnectionError> {
     let (place, began) = (Address::of(endpoint), Instant::now());
     let mut error = ConnectionError::Refused;
     for ip in place.addresses(until).await? {

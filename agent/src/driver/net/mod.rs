@@ -3,10 +3,13 @@
 mod address;
 mod dns;
 mod error;
+mod nodes;
 mod prefetch;
 
+pub(crate) use address::connect;
+pub use address::knock;
 pub use address::{Address, endpoint_of, host_and_port, unconnected};
-pub(crate) use address::{connect, knock};
 pub(super) use dns::by_address;
 pub use error::{ConnectionError, Denial};
+pub use nodes::{NodeListener, connect_to_node};
 pub(crate) use prefetch::prefetch_addresses;

@@ -1,20 +1,19 @@
 //! Tests the way that a client's request would take. The primary's own test write may succeed while a proxy serves nobody.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tenure_core::{Endpoint, Note, ProxyStatus};
+use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CONNECT_WITHIN, Counters, NO_BARRIER, Proxy};
+use super::Proxy;
+use super::connect::{CONNECT_WITHIN, Obstacle};
 use crate::driver::net::knock;
+use crate::proxy::report::{ProxyReport, REPORTED_AFTER};
 
 /// The pause between two tests, and the time for a barrier.
 const EVERY: Duration = Duration::from_millis(700);
-/// How long the tests must fail before that is reported. Clients wait through a shorter failure.
-const REPORTED_AFTER: Duration = Duration::from_millis(1_500);
 /// A proxy to the primary also tries the instances that could replace it, in every test of this many.
 const STANDBYS_EVERY: u64 = 4;
 
@@ -23,54 +22,42 @@ const STANDBYS_EVERY: u64 = 4;
 pub(super) struct Tested {
     confirmed_at: Option<Instant>,
     /// Since when all tests have failed, and why the latest one has.
-    failure: Option<(Instant, String)>,
+    failure: Option<(Instant, Obstacle)>,
     unreachable: Vec<Endpoint>,
 }
 
-impl Counters {
-    pub(crate) fn status(&self) -> ProxyStatus {
+impl Proxy {
+    pub(in crate::proxy) fn report(&self) -> ProxyReport {
         let tested = self.tested.lock();
         let failure = tested
             .failure
             .as_ref()
             .filter(|(since, _)| since.elapsed() >= REPORTED_AFTER);
-        ProxyStatus {
-            service: self.service.clone(),
-            role: self.role,
-            listen: Note::truncated(&self.listen),
-            confirmed: tested.confirmed_at.map(|at| at.elapsed().into()),
-            error: failure.map(|(_, why)| Note::truncated(why)),
+        ProxyReport {
+            counters: self.counters.lock().clone(),
+            confirmed_ms: tested.confirmed_at.map(|at| at.elapsed().into()),
+            error: failure.map(|(_, why)| why.to_string()),
             unreachable: tested.unreachable.clone(),
+            ..ProxyReport::new(&self.config)
         }
     }
-}
 
-impl Proxy {
     /// Runs until its future is dropped.
     pub(in crate::proxy) async fn keep_testing(self: Arc<Self>) {
         for round in 0..u64::MAX {
             sleep(EVERY).await;
-            // A barrier would hang in the pause of a switchover.
-            if self
-                .output_commit
-                .lock()
-                .as_ref()
-                .is_some_and(|(_, it)| it.expects_pause())
-            {
-                continue;
-            }
             let result = self.test().await;
             self.note(result);
             if round % STANDBYS_EVERY == 0 {
                 let standbys = self.routes.borrow().standbys.clone();
                 let closed = join_all(standbys.into_iter().map(if_closed)).await;
-                self.counters.tested.lock().unreachable = closed.into_iter().flatten().collect();
+                self.tested.lock().unreachable = closed.into_iter().flatten().collect();
             }
         }
     }
 
-    fn note(&self, result: Result<(), String>) {
-        let (mut tested, now) = (self.counters.tested.lock(), Instant::now());
+    fn note(&self, result: Result<(), Obstacle>) {
+        let (mut tested, now) = (self.tested.lock(), Instant::now());
         let since = tested.failure.take().map_or(now, |(since, _)| since);
         match result {
             Ok(()) => tested.confirmed_at = Some(now),
@@ -78,16 +65,13 @@ impl Proxy {
         }
     }
 
-    async fn test(&self) -> Result<(), String> {
+    async fn test(&self) -> Result<(), Obstacle> {
         let most = self.config.connections_max;
-        if self.counters.connections.load(Relaxed) >= most {
-            return Err(format!("connections_max ({most}) is reached"));
+        if self.counters.lock().connections >= most {
+            return Err(Obstacle::Full(most));
         }
         let routes = self.routes.borrow().clone();
-        let mut error = match routes.lacks_barrier {
-            true => NO_BARRIER.to_owned(),
-            false => format!("it knows of no {}", self.config.role),
-        };
+        let mut error = self.without_target(&routes);
         let driver = routes.durability.as_ref().map(|it| it.driver.as_str());
         for target in routes.groups.iter().flatten() {
             match self.test_target(target, driver).await {
@@ -98,9 +82,9 @@ impl Proxy {
         Err(error)
     }
 
-    async fn test_target(&self, target: &Endpoint, driver: Option<&str>) -> Result<(), String> {
+    async fn test_target(&self, target: &Endpoint, driver: Option<&str>) -> Result<(), Obstacle> {
         let knocked = knock(target, Instant::now() + CONNECT_WITHIN).await;
-        knocked.map_err(|why| format!("{target}: {why}"))?;
+        knocked.map_err(|why| Obstacle::Unreachable(target.clone(), why))?;
         let Some(driver) = driver else {
             return Ok(());
         };
@@ -111,8 +95,8 @@ impl Proxy {
         )
         .await;
         match passed {
-            Ok(passed) => passed.map(drop).map_err(|why| why.to_string()),
-            Err(_) => Err(obstacle.unwrap_or_else(|| format!("{target} does not respond"))),
+            Ok(passed) => passed.map(drop),
+            Err(_) => Err(obstacle.unwrap_or(Obstacle::Silence)),
         }
     }
 }

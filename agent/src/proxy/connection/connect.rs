@@ -1,0 +1,191 @@
+//! Finds an instance for a connection.
+
+use std::future::poll_fn;
+use std::os::fd::AsFd as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_core::{Endpoint, InstanceRole};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{AGAIN_AFTER, Proxy, Stage};
+use crate::driver::Unconfirmed;
+use crate::driver::net::{self, ConnectionError};
+use crate::proxy::listener::keep_alive;
+use crate::proxy::output_commit::{BarrierState, OutputCommit};
+use crate::proxy::relay::{Downstream, Upstream};
+use crate::proxy::routes::Routes;
+
+/// The timeout for connecting to one instance. After it, the proxy tries the next instance.
+pub(super) const CONNECT_WITHIN: Duration = Duration::from_millis(500);
+
+/// Why a connection cannot be forwarded to an instance.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Obstacle {
+    #[error("connections_max ({0}) is reached")]
+    Full(u64),
+    #[error("no {0} is available")]
+    NoInstance(InstanceRole),
+    #[error(
+        "the durable proxy cannot check that writes are replicated, because no agent has reported which kind of store \
+         the primary is. Start the primary's agent, or set durable = false, with which a failover can lose writes"
+    )]
+    NoBarrier,
+    #[error(
+        "a durable proxy needs the driver {0}, which this program lacks. Add the driver, or set durable = false, with \
+         which a failover can lose writes"
+    )]
+    NoDriver(String),
+    #[error("{0}: {1}")]
+    Unreachable(Endpoint, #[source] ConnectionError),
+    #[error("{0}: {1}")]
+    Unconfirmed(Endpoint, #[source] Unconfirmed),
+    #[error("{0} lost its role or its health")]
+    Dropped(Endpoint),
+    #[error("no instance responds")]
+    Silence,
+}
+
+impl Proxy {
+    /// None if the client has gone, the proxy is draining, or no instance has turned up in time.
+    pub(super) async fn wait_for_instance(
+        &self,
+        client: &mut Downstream,
+        number: usize,
+        stage: &mut watch::Receiver<Stage>,
+    ) -> Option<Upstream> {
+        let (began, mut obstacle) = (Instant::now(), None);
+        let upstream = tokio::select! {
+            upstream = self.connect(number, &mut obstacle) => Some(upstream),
+            () = self.until_wait_is_over() => None,
+            () = poll_fn(|it| client.poll_gone(it)) => return None,
+            _ = stage.wait_for(|it| *it != Stage::Serving) => return None,
+        };
+        let mut counters = self.counters.lock();
+        if obstacle.is_some() {
+            counters.waits.observe(began.elapsed());
+        }
+        if upstream.is_none() {
+            self.note_failure(
+                &mut counters.timed_out,
+                &obstacle.unwrap_or(Obstacle::Silence),
+            );
+        }
+        upstream
+    }
+
+    /// Returns after `wait`, unless the primary only waits for its replicas. A reset would not help its client then.
+    async fn until_wait_is_over(&self) {
+        loop {
+            sleep(self.config.wait).await;
+            let latest = self.output_commit.lock();
+            let is_lagging = latest.as_ref().is_some_and(|(primary, it)| {
+                matches!(it.error(), Unconfirmed::Lagging(_))
+                    && self.routes.borrow().kept.contains(primary)
+            });
+            if !is_lagging {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn without_target(&self, routes: &Routes) -> Obstacle {
+        if routes.lacks_barrier {
+            Obstacle::NoBarrier
+        } else {
+            Obstacle::NoInstance(self.config.role)
+        }
+    }
+
+    /// Tries the targets until one accepts. `obstacle` says why the connection has to wait.
+    async fn connect(&self, number: usize, obstacle: &mut Option<Obstacle>) -> Upstream {
+        let (mut routes, mut tried) = (self.routes.clone(), 0);
+        loop {
+            if routes.has_changed().unwrap_or(false) {
+                tried = 0;
+            }
+            let (target, durability) = {
+                let routes = routes.borrow_and_update();
+                (
+                    routes.targets(number).nth(tried).cloned(),
+                    routes.durability.clone(),
+                )
+            };
+            let Some(target) = target else {
+                if tried == 0 {
+                    *obstacle = Some(self.without_target(&routes.borrow()));
+                }
+                tokio::select! {
+                    Ok(()) = routes.changed() => {}
+                    () = sleep(AGAIN_AFTER) => {}
+                }
+                tried = 0;
+                continue;
+            };
+            let driver = durability.as_ref().map(|it| it.driver.as_str());
+            let connected = tokio::select! {
+                connected = self.connect_to(&target, driver, obstacle) => connected,
+                () = self.dropped(&target, driver.is_some()) => Err(Obstacle::Dropped(target.clone())),
+            };
+            match connected {
+                Ok(upstream) => return upstream,
+                Err(why) => *obstacle = Some(why),
+            }
+            tried += 1;
+        }
+    }
+
+    /// A barrier before the connection and one after an answer are of the same data. So the answer is of those data too.
+    async fn connect_to(
+        &self,
+        target: &Endpoint,
+        driver: Option<&str>,
+        obstacle: &mut Option<Obstacle>,
+    ) -> Result<Upstream, Obstacle> {
+        let output_commit = match driver {
+            Some(driver) => Some(self.passed_output_commit(target, driver, obstacle).await?),
+            None => None,
+        };
+        let stream = net::connect(target, Instant::now() + CONNECT_WITHIN).await;
+        let stream = stream.map_err(|why| Obstacle::Unreachable(target.clone(), why))?;
+        let _works_without = keep_alive(stream.as_fd());
+        let participant =
+            output_commit.map(|it| it.enter(stream.local_addr().map_or(0, |own| own.port())));
+        Ok(Upstream::new(target.clone(), stream, participant))
+    }
+
+    /// Waits until a barrier shows that the primary can confirm answers.
+    pub(super) async fn passed_output_commit(
+        &self,
+        target: &Endpoint,
+        driver: &str,
+        obstacle: &mut Option<Obstacle>,
+    ) -> Result<Arc<OutputCommit>, Obstacle> {
+        let barriers = self
+            .barriers
+            .get(driver)
+            .ok_or_else(|| Obstacle::NoDriver(driver.to_owned()))?;
+        let output_commit = {
+            let mut latest = self.output_commit.lock();
+            latest.take_if(|(at, it)| {
+                at != target || it.condition().borrow().barriers == BarrierState::Ended
+            });
+            let new =
+                || OutputCommit::new(|| barriers(target), self.routes.clone(), self.config.wait);
+            latest
+                .get_or_insert_with(|| (target.clone(), Arc::new(new())))
+                .1
+                .clone()
+        };
+        let unconfirmed = || Obstacle::Unconfirmed(target.clone(), output_commit.error());
+        let mut passing = std::pin::pin!(output_commit.pass());
+        loop {
+            match timeout(AGAIN_AFTER, &mut passing).await {
+                Ok(Some(())) => return Ok(output_commit.clone()),
+                Ok(None) => return Err(unconfirmed()),
+                Err(_) => *obstacle = Some(unconfirmed()),
+            }
+        }
+    }
+}

@@ -1,0 +1,336 @@
+//! Moves the bytes of one connection, and holds them back where it must. `connection.rs` decides what each [`Stop`] means.
+
+use std::cell::RefCell;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tenure_core::Endpoint;
+use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::listener::Socket;
+use super::output_commit::{Participant, Ticket};
+use crate::driver::{Forward, Interruption, Opaque, Session, SessionActivity};
+
+const BUFFER_BYTES: usize = 128 * 1024;
+/// A client that closes its side right after a request still wants the reply. One that has waited this long has given up.
+const GIVES_UP_AFTER: Duration = Duration::from_millis(250);
+/// How often one request is repeated after a refusal.
+const REPEATS_MAX: u8 = 6;
+/// Each repetition waits this much longer than the one before. Redis may refuse for a second after its replicas are back.
+const REPEAT_STEP: Duration = Duration::from_millis(100);
+
+thread_local! {
+    /// All connections of a thread share one buffer. It stays in the processor's cache, and an idle connection
+    /// needs none.
+    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES]);
+}
+
+/// Why no more bytes move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stop {
+    ClientGone,
+    InstanceClosed,
+    InstanceBroke,
+    /// The session was rewound, and needs another connection.
+    Rewound,
+}
+
+/// The client's side of a connection. It may outlive several [`Upstream`]s.
+pub(super) struct Downstream {
+    pub(super) socket: Box<dyn Socket>,
+    pub(super) session: Box<dyn Session>,
+    /// Requests that were read and not forwarded.
+    held: Vec<u8>,
+    /// Replies that may go, but that the client has not taken yet.
+    unsent: Vec<u8>,
+    asked_at: Instant,
+    /// Once the client has closed its side: the time from which it counts as gone.
+    closed: Option<Pin<Box<Sleep>>>,
+    repeats: u8,
+}
+
+/// The instance's side of a connection.
+pub(super) struct Upstream {
+    pub(super) target: Endpoint,
+    pub(super) stream: TcpStream,
+    /// None if answers pass at once.
+    pub(super) participant: Option<Participant>,
+    /// Requests that were forwarded, but that the instance has not taken yet.
+    unsent: Vec<u8>,
+    /// At most one chunk of replies. The relay reads no more until it is gone.
+    held: Option<(Vec<u8>, Hold)>,
+    is_shut_down: bool,
+}
+
+enum Hold {
+    Barrier(Ticket),
+    Delay(Pin<Box<Sleep>>),
+}
+
+impl Upstream {
+    pub(super) fn new(
+        target: Endpoint,
+        stream: TcpStream,
+        participant: Option<Participant>,
+    ) -> Self {
+        Self {
+            target,
+            stream,
+            participant,
+            unsent: Vec::new(),
+            held: None,
+            is_shut_down: false,
+        }
+    }
+
+    pub(super) fn undelivered(&self) -> &[u8] {
+        self.held.as_ref().map_or(&[], |(replies, _)| replies)
+    }
+
+    /// Takes replies that somebody else has read from the stream.
+    pub(super) fn hold(&mut self, replies: Vec<u8>) {
+        let hold = match &self.participant {
+            Some(participant) => Hold::Barrier(participant.ticket()),
+            None => Hold::Delay(Box::pin(sleep_until(Instant::now()))),
+        };
+        self.held = Some((replies, hold));
+    }
+
+    /// Tells the instance that no request will follow.
+    pub(super) fn shut_down(&mut self) {
+        if !std::mem::replace(&mut self.is_shut_down, true) {
+            let _a_read_shows_it =
+                rustix::net::shutdown(&self.stream, rustix::net::Shutdown::Write);
+        }
+    }
+
+    fn poll_released(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        match (&mut self.held, &self.participant) {
+            (Some((_, Hold::Barrier(ticket))), Some(participant)) => {
+                participant.poll_confirmed(*ticket, context)
+            }
+            (Some((_, Hold::Delay(delay))), _) => delay.as_mut().poll(context),
+            // The proxy is no longer durable.
+            (Some((_, Hold::Barrier(_))), None) | (None, _) => Poll::Ready(()),
+        }
+    }
+}
+
+impl Downstream {
+    pub(super) fn new(socket: Box<dyn Socket>) -> Self {
+        Self {
+            socket,
+            session: Box::new(Opaque::default()),
+            held: Vec::new(),
+            unsent: Vec::new(),
+            asked_at: Instant::now(),
+            closed: None,
+            repeats: 0,
+        }
+    }
+
+    /// Moves all bytes that may move. `delay` says until when a proxy that is not durable holds a chunk of replies.
+    pub(super) fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        upstream: &mut Upstream,
+        how: Forward,
+        delay: impl Fn(&[u8]) -> Option<Instant>,
+    ) -> Poll<Stop> {
+        // Requests come first, so that no job goes to a client whose close has already arrived.
+        if self.poll_requests(context, upstream, how).is_ready() {
+            return Poll::Ready(Stop::ClientGone);
+        }
+        let stop = self.poll_replies(context, upstream, delay);
+        if let Some(participant) = &mut upstream.participant {
+            participant.set_busy(self.session.activity() == SessionActivity::Busy);
+        }
+        stop
+    }
+
+    /// How long to wait before a refused request is repeated. None for the first repetition.
+    pub(super) fn backoff(&self) -> Option<Duration> {
+        (self.repeats > 1).then(|| REPEAT_STEP * u32::from(self.repeats - 1))
+    }
+
+    /// Whether the proxy itself keeps the client waiting.
+    pub(super) fn is_held_up(&self, upstream: &Upstream) -> bool {
+        !self.held.is_empty() || upstream.held.is_some()
+    }
+
+    /// Whether the client has the reply to all that was forwarded.
+    pub(super) fn is_answered(&self, upstream: &Upstream) -> bool {
+        self.session.activity() == SessionActivity::Idle
+            && upstream.held.is_none()
+            && self.unsent.is_empty()
+    }
+
+    /// Puts the unanswered requests in front of the held ones. False if the session cannot go on elsewhere.
+    pub(super) fn rewind(&mut self, upstream: &Upstream, cause: Interruption) -> bool {
+        let Some(requests) = self.session.rewind(upstream.undelivered(), cause) else {
+            return false;
+        };
+        self.held.splice(..0, requests);
+        true
+    }
+
+    /// Keeps the client's requests while there is no instance. Ready if the client has gone.
+    pub(super) fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if let Poll::Ready(Err(_)) = self.poll_flush(context) {
+            return Poll::Ready(());
+        }
+        loop {
+            if self.has_given_up(context) || ready!(self.poll_read(context)).is_err() {
+                return Poll::Ready(());
+            }
+        }
+    }
+
+    pub(super) fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        flush(context, &mut *self.socket, &mut self.unsent)
+    }
+
+    fn has_given_up(&mut self, context: &mut Context<'_>) -> bool {
+        self.closed.as_mut().is_some_and(|it| {
+            it.deadline() <= Instant::now() || it.as_mut().poll(context).is_ready()
+        })
+    }
+
+    /// A request that its client has given up must not run much later, and a job must not go to a closed connection.
+    fn is_gone(&mut self, context: &mut Context<'_>, upstream: &Upstream) -> bool {
+        self.closed.is_some()
+            && self.is_held_up(upstream)
+            && (self.session.activity() == SessionActivity::Blocked || self.has_given_up(context))
+    }
+
+    /// Reads one chunk of requests, or the client's close.
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.closed.is_some() || self.held.len() >= BUFFER_BYTES {
+            return Poll::Pending;
+        }
+        read(context, &mut *self.socket, |_, bytes| {
+            if bytes.is_empty() {
+                self.closed = Some(Box::pin(sleep_until(self.asked_at + GIVES_UP_AFTER)));
+            } else {
+                self.asked_at = Instant::now();
+                self.held.extend_from_slice(bytes);
+            }
+        })
+    }
+
+    /// Ready if the client has gone.
+    fn poll_requests(
+        &mut self,
+        context: &mut Context<'_>,
+        upstream: &mut Upstream,
+        how: Forward,
+    ) -> Poll<()> {
+        loop {
+            if self.is_gone(context, upstream) {
+                return Poll::Ready(());
+            }
+            if ready!(flush(context, &mut upstream.stream, &mut upstream.unsent)).is_err() {
+                // The instance's last replies may still be there to read.
+                return Poll::Pending;
+            }
+            let forwarded = if self.held.is_empty() {
+                0
+            } else {
+                self.session.forward(&self.held, how)
+            };
+            if forwarded > 0 {
+                let rest = self.held.split_off(forwarded);
+                upstream.unsent = std::mem::replace(&mut self.held, rest);
+                continue;
+            }
+            if self.closed.is_some() && self.held.is_empty() {
+                upstream.shut_down();
+            }
+            if ready!(self.poll_read(context)).is_err() {
+                return Poll::Ready(());
+            }
+        }
+    }
+
+    fn poll_replies(
+        &mut self,
+        context: &mut Context<'_>,
+        upstream: &mut Upstream,
+        delay: impl Fn(&[u8]) -> Option<Instant>,
+    ) -> Poll<Stop> {
+        loop {
+            if ready!(self.poll_flush(context)).is_err() {
+                return Poll::Ready(Stop::ClientGone);
+            }
+            ready!(upstream.poll_released(context));
+            if self.repeats < REPEATS_MAX
+                && self.session.is_refusal(upstream.undelivered())
+                && self.rewind(upstream, Interruption::Refusal)
+            {
+                self.repeats += 1;
+                return Poll::Ready(Stop::Rewound);
+            }
+            if let Some((replies, _)) = upstream.held.take() {
+                self.session.deliver(&replies);
+                (self.unsent, self.repeats) = (replies, 0);
+                continue;
+            }
+            let count = read(context, &mut upstream.stream, |context, bytes| {
+                let hold = match &upstream.participant {
+                    _ if bytes.is_empty() => return 0,
+                    Some(participant) => Some(Hold::Barrier(participant.ticket())),
+                    None => delay(bytes).map(|until| Hold::Delay(Box::pin(sleep_until(until)))),
+                };
+                match hold {
+                    Some(hold) => upstream.held = Some((bytes.to_vec(), hold)),
+                    None => self.deliver_at_once(context, bytes),
+                }
+                bytes.len()
+            });
+            match ready!(count) {
+                Ok(0) => return Poll::Ready(Stop::InstanceClosed),
+                Ok(_) => {}
+                Err(_) => return Poll::Ready(Stop::InstanceBroke),
+            }
+        }
+    }
+
+    /// Copies only what the client does not take. The next flush meets any error again.
+    fn deliver_at_once(&mut self, context: &mut Context<'_>, replies: &[u8]) {
+        self.session.deliver(replies);
+        let sent = match Pin::new(&mut self.socket).poll_write(context, replies) {
+            Poll::Ready(Ok(sent)) => sent,
+            Poll::Ready(Err(_)) | Poll::Pending => 0,
+        };
+        self.unsent.extend_from_slice(&replies[sent..]);
+    }
+}
+
+/// Reads one chunk, which is empty at the end of the stream.
+fn read<T>(
+    context: &mut Context<'_>,
+    mut from: &mut dyn Socket,
+    take: impl FnOnce(&mut Context<'_>, &[u8]) -> T,
+) -> Poll<io::Result<T>> {
+    BUFFER.with_borrow_mut(|buffer| {
+        let mut buffer = ReadBuf::new(buffer);
+        ready!(Pin::new(&mut from).poll_read(context, &mut buffer))?;
+        Poll::Ready(Ok(take(context, buffer.filled())))
+    })
+}
+
+fn flush(
+    context: &mut Context<'_>,
+    mut to: &mut dyn Socket,
+    unsent: &mut Vec<u8>,
+) -> Poll<io::Result<()>> {
+    while !unsent.is_empty() {
+        let sent = ready!(Pin::new(&mut to).poll_write(context, unsent))?;
+        *unsent = unsent.split_off(sent);
+    }
+    Poll::Ready(Ok(()))
+}
