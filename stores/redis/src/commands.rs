@@ -5,9 +5,11 @@
 //!
 //! 1. A [`Query`] changes neither data nor settings. Anybody may send one. Three of them look like writes, but concern only
 //!    the agent's own connections: [`name_connection`], [`discard_abandoned_steps`] and [`try_rights`].
-//! 2. A [`Change`] needs a `WriteAccess`, which only a step, the fence and `tenure agent --release` have.
+//! 2. A [`Change`] needs a `WriteAccess`, which only a step, the fence and `tenure service leave` have.
 //! 3. A [`Signal`] writes the agent's own key or channel, to see that writes are replicated. The probe's task and the
 //!    durable proxies send these without a step.
+//!
+//! A proxy also repeats commands for its clients, with their own logins (`proxy/session.rs`).
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -76,13 +78,27 @@ impl From<Query> for Signal {
 pub(crate) const STEPS_NAME: &str = "tenure-steps";
 /// The name of the probe's connection. Its `WAIT` must not make an orderly fence lift its pause.
 pub(crate) const PROBE_NAME: &str = "tenure-probe";
-/// The name of the barrier's connection. By it the primary's agent knows the machines of proxies.
+/// How the name of the barrier's connection begins. By it the primary's agent knows the proxies.
 pub(crate) const BARRIER_NAME: &str = "tenure-barrier";
 
-/// It begins like the probe's key, so a former primary's barriers do not count as writes of its own.
-const BARRIER_CHANNEL: &str = "tenure:probe:barrier";
-/// The channel on which the agent announces the pause of a switchover. A durable proxy unsubscribes once it is ready.
-const PAUSE_CHANNEL: &str = "tenure:probe:pause";
+/// What the agent asks of the durable proxies before the pause of a switchover.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum PauseStage {
+    /// Forward no more requests.
+    Stop,
+    /// Deliver the last replies.
+    Deliver,
+}
+
+impl PauseStage {
+    /// It begins like the probe's key, so a former primary's announcements do not count as writes of its own.
+    pub(crate) fn channel(self) -> &'static str {
+        match self {
+            Self::Stop => "tenure:probe:stop",
+            Self::Deliver => "tenure:probe:deliver",
+        }
+    }
+}
 
 /// Redis must not end the pause of a promotion or of a fence by itself: it would take writes without replicas, or beside
 /// its successor.
@@ -178,7 +194,7 @@ pub(crate) fn list_user_rules() -> Query {
     Query::of(&["ACL", "LIST"])
 }
 
-/// Asks whether Redis knows these commands, or `rename-command` has removed one. Needs the optional `+command|info`.
+/// Asks whether Redis knows these commands, and which of them write. Needs the optional `+command|info`.
 pub(crate) fn describe_commands(names: &[&str]) -> Query {
     Query::of(&[&["COMMAND", "INFO"], names].concat())
 }
@@ -245,12 +261,21 @@ pub(crate) fn wait_for_sync(replicas: u32, within: Duration) -> Query {
 
 /// Lets a durable proxy hear of the pause of a switchover. Needs `+subscribe`.
 pub(crate) fn subscribe_to_pauses() -> Query {
-    Query::of(&["SUBSCRIBE", PAUSE_CHANNEL])
+    Query::of(&[
+        "SUBSCRIBE",
+        PauseStage::Stop.channel(),
+        PauseStage::Deliver.channel(),
+    ])
 }
 
-/// Counts the durable proxies that are not ready for a pause. Needs `+pubsub|numsub`.
-pub(crate) fn count_pause_subscribers() -> Query {
-    Query::of(&["PUBSUB", "NUMSUB", PAUSE_CHANNEL])
+/// Says that a durable proxy has finished a stage. Needs `+unsubscribe`.
+pub(crate) fn leave_stage(stage: PauseStage) -> Query {
+    Query::of(&["UNSUBSCRIBE", stage.channel()])
+}
+
+/// Counts the durable proxies that have not finished a stage. Needs `+pubsub|numsub`.
+pub(crate) fn count_unfinished(stage: PauseStage) -> Query {
+    Query::of(&["PUBSUB", "NUMSUB", stage.channel()])
 }
 
 /// Counts the Sentinels that monitor the instance. Needs `+pubsub|numsub`.
@@ -322,21 +347,6 @@ pub(crate) fn set_replication_login(user: &str, password: &str) -> Change {
 /// Takes the login away, so that the replica cannot copy a restarted primary by itself. Needs `+config|set`.
 pub(crate) fn close_replication_login() -> Change {
     set_replication_login(CLOSED, CLOSED)
-}
-
-/// The place of the answer to `EXEC` in [`write_fence_into_file`], and that of `CONFIG REWRITE` within this answer.
-pub(crate) const REWRITE_TRANSACTION: usize = 4;
-pub(crate) const REWRITE_IN_TRANSACTION: usize = 1;
-
-/// Makes Redis write the fence into its own configuration file. `CONFIG REWRITE` saves the settings that Redis has at
-/// that moment. So this sets the fence, writes the file, and restores the `present` setting. All this is one transaction,
-/// so Redis refuses no client's write in between. Needs `+multi`, `+exec`, `+config|set` and `+config|rewrite`.
-pub(crate) fn write_fence_into_file(present: &str) -> Change {
-    Change::of(&["MULTI"])
-        .and(set_parameter("min-replicas-to-write", FENCED))
-        .and(Change::of(&["CONFIG", "REWRITE"]))
-        .and(set_parameter("min-replicas-to-write", present))
-        .and(Change::of(&["EXEC"]))
 }
 
 // Roles.
@@ -423,8 +433,8 @@ pub(crate) fn unpause() -> Change {
 }
 
 /// Tells the durable proxies that a pause is about to begin. Needs `+publish`.
-pub(crate) fn announce_pause() -> Change {
-    Change::of(&["PUBLISH", PAUSE_CHANNEL, "soon"])
+pub(crate) fn announce_pause(stage: PauseStage) -> Change {
+    Change::of(&["PUBLISH", stage.channel(), "soon"])
 }
 
 /// Closes the connection of a paused writer, or of a replica that is no member. Needs `+client|kill`.
@@ -481,9 +491,10 @@ pub(crate) fn delete_account(account: &str) -> Change {
 
 // A release.
 
-/// Removes the probe's key at a release. The agent's user need not have the right to `DEL`. Needs `+set`.
-pub(crate) fn expire_probe_key(service: &ServiceName) -> Change {
-    Change::of(&["SET", &probe_key(service), "", "PX", "1"])
+/// Removes the probe's key at a release. Needs `+set`, or the optional `+del` while Redis's memory is full.
+pub(crate) fn remove_probe_key(service: &ServiceName) -> Change {
+    let key = probe_key(service);
+    Change::of(&["SET", &key, "", "PX", "1"]).and(Change::of(&["DEL", &key]))
 }
 
 // Section 3: test writes and barriers.
@@ -493,15 +504,11 @@ pub(crate) fn set_probe_key(service: &ServiceName, value: &str) -> Signal {
     Signal::of(&["SET", &probe_key(service), value])
 }
 
-/// The barrier of a durable proxy: an empty message that moves the replication offset. Needs `+spublish`.
+/// The barrier of a durable proxy: an empty message that moves the replication offset. Every version of Redis can
+/// replicate it. Its channel has the empty name, which not even `PSUBSCRIBE *` matches; a subscriber behind the proxy
+/// would otherwise need a barrier for each barrier. Needs `+publish`, and the rule `&` for that channel.
 pub(crate) fn barrier() -> Signal {
-    Signal::of(&["SPUBLISH", BARRIER_CHANNEL, ""])
-}
-
-/// The barrier for Redis 6.2, which has nothing else. A subscriber of `*` hears it, and each such message needs another
-/// barrier. Needs `+publish`.
-pub(crate) fn barrier_before_7() -> Signal {
-    Signal::of(&["PUBLISH", BARRIER_CHANNEL, ""])
+    Signal::of(&["PUBLISH", "", ""])
 }
 
 #[cfg(test)]

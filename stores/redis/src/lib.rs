@@ -23,7 +23,7 @@
 //!   until its link is up. So replicas attach to a restarted primary only after the agents at both ends have
 //!   checked it (`facts/account.rs`, `plan/rejoin.rs`).
 //! * **Acknowledgements.** Barriers and test writes count a replica by its account alone (`read/acknowledgers.rs`).
-//! * **Configuration file.** The driver writes the fence into Redis's configuration file, unless
+//! * **Configuration file.** The driver keeps the fence in a file that Redis's configuration includes, unless
 //!   `on_restart = "leave"`. An instance that is started without its agent then takes no writes.
 //! * **Restart.** Each Redis process has a random run id. A new run id means that the instance was restarted
 //!   and may have lost acknowledged writes. The driver fences it before it reports anything about it. The
@@ -31,7 +31,6 @@
 //!   `facts/checkpoint.rs` says when a restart is proven to have lost nothing.
 //! * **Loss.** A replica also counts as restarted if its position goes back or leaves its history (`facts/received.rs`).
 
-mod barrier;
 mod commands;
 mod connection;
 mod facts;
@@ -40,6 +39,7 @@ mod garbage;
 #[cfg(test)]
 mod model;
 mod plan;
+mod proxy;
 mod read;
 mod run;
 mod settings;
@@ -47,7 +47,8 @@ mod settings;
 mod test_server;
 mod tools;
 
-use std::sync::{Arc, atomic::AtomicU32};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use tenure_agent::driver::history::RestartRecovery;
@@ -70,8 +71,8 @@ use facts::{Facts, FormerPrimary, Found, Pause};
 use plan::Step;
 use read::checkpoints::Checkpoints;
 use read::checks::Checks;
+use read::config_file::FileWatch;
 use read::old_clients::OldClients;
-use read::restart::RestartFence;
 use read::resync::Resync;
 use read::stream::StreamWatch;
 use run::probe::KeyWriter;
@@ -83,7 +84,7 @@ pub use tools::sentinels::{AskSentinelError, SentinelView, ask_sentinel};
 /// The driver `redis`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
 pub const KIND: DriverKind = DriverKind {
     name: "redis",
-    barriers: Some(barrier::barriers),
+    barriers: Some(proxy::barrier::barriers),
     needs_agent: false,
     connects_to_others: true,
     make,
@@ -106,6 +107,8 @@ struct Redis {
     members: Option<Members>,
     /// How many replicas the probe waits for. It runs in its own task.
     probe_acks: Arc<AtomicU32>,
+    /// How many writes the probe has sent.
+    test_writes: Arc<AtomicU64>,
     received: Received,
     /// The goal is an offset.
     recovery: RestartRecovery<u64>,
@@ -116,7 +119,7 @@ struct Redis {
     resync: Resync,
     stream: StreamWatch,
     checkpoints: Checkpoints,
-    restart: RestartFence,
+    config_file: FileWatch,
     /// At a former primary: the state for ending the clients' connections. None elsewhere.
     old_clients: Option<OldClients>,
     /// After a promotion: the fence of the primary before. It must be forgotten when this instance loses its role, because
@@ -159,7 +162,7 @@ impl Redis {
             &settings,
             probe_acks.clone(),
         );
-
+        let test_writes = writer.sent.clone();
         let mut supervisor = Supervisor::new(
             &instance,
             settings.endpoint.clone(),
@@ -174,6 +177,7 @@ impl Redis {
             supervisor,
             members: None,
             probe_acks,
+            test_writes,
             received: notes.received.clone(),
             recovery: RestartRecovery::after(notes.complete_run),
             saving: LongStep::new(Duration::from_secs(1), Duration::from_secs(60)),
@@ -182,7 +186,7 @@ impl Redis {
             resync: Resync::default(),
             stream: StreamWatch::default(),
             checkpoints: Checkpoints::default(),
-            restart: RestartFence::new(settings.on_restart),
+            config_file: FileWatch::default(),
             old_clients: None,
             deposing: LongStep::new(Duration::from_millis(250), Duration::from_secs(2)),
             paused: None,

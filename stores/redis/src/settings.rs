@@ -8,14 +8,14 @@ use serde::Deserialize;
 use tenure_agent::driver::settings::{
     OnDiverged, ProcessSettings, StoreLogin, Tls, TlsSettings, program, read_secret, typed, within,
 };
-use tenure_agent::driver::{InstanceAt, SettingsError};
+use tenure_agent::driver::{InstanceAt, SettingsError, disk};
 use tenure_core::{Endpoint, Period};
 
 /// What the agent does if a restart would make the instance take writes without a promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum OnRestart {
-    /// The agent writes the fence into the instance's configuration file.
+    /// The agent keeps the fence in a file that the instance's configuration includes.
     Fence,
     /// The agent leaves the configuration file alone.
     Leave,
@@ -63,6 +63,7 @@ struct RawSettings {
     on_restart: OnRestart,
     on_diverged: OnDiverged,
     save_dir: Option<PathBuf>,
+    saved_bytes_max: u64,
 }
 
 impl Default for RawSettings {
@@ -91,6 +92,7 @@ impl Default for RawSettings {
             on_restart: OnRestart::Fence,
             on_diverged: OnDiverged::SaveAndResync,
             save_dir: None,
+            saved_bytes_max: disk::SAVED_BYTES_MAX,
         }
     }
 }
@@ -124,6 +126,7 @@ pub(crate) struct Settings {
     pub(crate) on_restart: OnRestart,
     pub(crate) on_diverged: OnDiverged,
     pub(crate) save_dir: PathBuf,
+    pub(crate) saved_bytes_max: u64,
 }
 
 impl Settings {
@@ -171,6 +174,7 @@ impl Settings {
             min_replicas_max_lag: lag.as_secs(),
             on_restart: raw.on_restart,
             on_diverged: raw.on_diverged,
+            saved_bytes_max: raw.saved_bytes_max,
             save_dir: raw.save_dir.unwrap_or(instance.directory.join("tails")),
         })
     }

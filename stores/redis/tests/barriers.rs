@@ -1,4 +1,4 @@
-//! A barrier is confirmed only by replicas, at a primary that serves, and in one epoch.
+//! A barrier is confirmed only by replicas, at a primary that serves, and that has kept its data.
 
 use tenure_agent::driver::Unconfirmed;
 
@@ -10,24 +10,24 @@ use super::setup::{
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn only_the_epoch_of_the_first_barrier_confirms_more() {
+async fn only_a_primary_with_the_data_of_the_first_barrier_confirms_more() {
     let Group {
-        servers,
+        mut servers,
         mut drivers,
     } = Group::start(2, PLAIN).await;
     let make = tenure_redis::KIND.barriers.unwrap();
     let barriers = make(toml::Table::new()).unwrap();
     let [mut first, mut at_replica] = [0, 1].map(|at| barriers(&endpoint(&servers[at])));
     let all = &Vec::from_iter(servers.iter().map(endpoint));
-    let not_yet = |why: &str| Err(Unconfirmed::NotYet(why.to_owned()));
+    let refused = |why: &str| Err(Unconfirmed::Refused(why.to_owned()));
     assert_eq!(first.confirm(1, all).await, Ok(()));
     assert_eq!(
         at_replica.confirm(1, all).await,
-        not_yet("the instance is a replica")
+        refused("the instance is a replica")
     );
     let no_instance = first.confirm(1, &all[..1]).await;
     assert!(
-        matches!(&no_instance, Err(Unconfirmed::NotYet(why)) if why.starts_with("only 0 of 1 required replica acknowledged the write")),
+        matches!(&no_instance, Err(Unconfirmed::Lagging(why)) if why.starts_with("only 0 of 1 required replica acknowledged the write")),
         "{no_instance:?}"
     );
 
@@ -35,7 +35,9 @@ async fn only_the_epoch_of_the_first_barrier_confirms_more() {
     servers[1].freeze();
     assert_eq!(
         first.confirm(1, all).await,
-        not_yet("only 0 of 1 required replica acknowledged the write")
+        Err(Unconfirmed::Lagging(
+            "only 0 of 1 required replica acknowledged the write".to_owned()
+        ))
     );
     servers[1].thaw();
 
@@ -44,7 +46,7 @@ async fn only_the_epoch_of_the_first_barrier_confirms_more() {
     assert!(servers[0].client().ask(&["CLIENT", "UNPAUSE"]).is("OK"));
     assert_eq!(
         first.confirm(1, all).await,
-        not_yet("the instance is fenced")
+        refused("the instance is fenced")
     );
 
     position(drivers[0].carry_out(FENCE, None).await);
@@ -54,6 +56,13 @@ async fn only_the_epoch_of_the_first_barrier_confirms_more() {
         .await
         .unwrap();
     see_linked(&mut drivers[1]).await;
+    let changed = Unconfirmed::Lagging("the primary's replicas have changed".to_owned());
+    assert_eq!(first.confirm(1, all).await, Err(changed));
+    assert_eq!(first.confirm(1, all).await, Ok(()));
+
+    servers[0].kill();
+    servers[0].launch();
+    assert!(first.confirm(1, all).await.is_err(), "its connection broke");
     assert_eq!(first.confirm(1, all).await, Err(Unconfirmed::Ended));
 }
 
@@ -117,7 +126,7 @@ async fn an_outsider_that_shows_the_address_of_a_member_confirms_nothing() {
     for _ in 0..2 {
         let confirmed = barrier.confirm(1, &all).await;
         assert!(
-            matches!(confirmed, Err(Unconfirmed::NotYet(_))),
+            matches!(confirmed, Err(Unconfirmed::Lagging(_))),
             "{confirmed:?}"
         );
     }

@@ -305,7 +305,13 @@ async fn the_configuration_file_stays_unchanged_if_so_configured() {
     server.launch();
     let mut driver = driver(&server, &format!("{PLAIN}\non_restart = 'leave'"));
     promote(&mut driver, 1).await;
-    let unfenced = |seen: &Observation| seen.attributes.get("restart") == Some("unfenced");
-    see(&mut driver, "the file to be read", unfenced).await;
+    // A driver that manages the file has begun to edit it by its second observation.
+    for _ in 0..100 {
+        assert_eq!(
+            driver.observe().await.attributes.get("restart"),
+            Some("unknown")
+        );
+    }
+    assert!(!file.with_added_extension("tenure").exists());
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "save \"\"\n");
 }

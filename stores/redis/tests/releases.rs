@@ -58,6 +58,7 @@ async fn a_release_leaves_plain_replication_the_former_settings_and_clean_files(
         .await;
     }
     assert_ne!(file(&group.servers[1]), text);
+    group.drivers.clear();
     for server in &group.servers {
         // This ends the mark of the primary's agent, as its exit would.
         group.servers[0]
@@ -65,7 +66,6 @@ async fn a_release_leaves_plain_replication_the_former_settings_and_clean_files(
             .ask(&["CLIENT", "KILL", "TYPE", "normal"]);
         release(server).await.unwrap();
     }
-    group.drivers.clear();
     let follows = format!("{text}replicaof 127.0.0.1 {}\n", group.servers[0].port);
     assert_eq!([0, 1].map(|at| file(&group.servers[at])), [text, follows]);
     group.write("released", "yes");
@@ -91,7 +91,9 @@ async fn neither_a_fenced_instance_nor_the_replica_of_a_managed_primary_is_relea
     see(&mut group.drivers[0], "the agent's mark", is_marked).await;
     let refused = release(&group.servers[1]).await.unwrap_err();
     assert!(
-        refused.to_string().contains("release the primary first"),
+        refused
+            .to_string()
+            .contains("That instance must leave first"),
         "{refused}"
     );
     position(group.drivers[0].carry_out(FENCE, None).await);

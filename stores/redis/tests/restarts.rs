@@ -192,32 +192,30 @@ async fn the_agent_of_a_replica_repairs_a_link_without_the_agent_of_the_primary(
     }
 }
 
-/// The agent may run as another user than Redis, or not see its file. Then Redis writes the fence
-/// itself.
+/// Waits until the driver reports that Redis would start in this state.
+async fn would_start(driver: &mut Reconciler, state: &str) -> Observation {
+    let is_so = |seen: &Observation| seen.attributes.get("restart") == Some(state);
+    see(driver, state, is_so).await
+}
+
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn redis_writes_the_fence_where_the_agent_cannot() {
-    let mut server = with_file();
-    let file = server.path().join("redis.conf");
-    std::fs::remove_file(&file).unwrap();
-    let mut own = driver(&server, PLAIN);
-    promote(&mut own, 1).await;
-    let fenced = |seen: &Observation| seen.attributes.get("restart") == Some("fenced");
-    see(&mut own, "the fence", fenced).await;
-    let mut client = server.client();
-    assert!(client.ask(&["SET", "a", "1"]).is("OK"));
-    let text = std::fs::read_to_string(&file).unwrap();
-    assert!(text.contains("min-replicas-to-write 2147483647"), "{text}");
-    drop(own);
-    server.kill();
-    server.launch();
-    let reply = server.client().ask(&["SET", "a", "1"]);
-    assert!(
-        ["READONLY", "NOREPLICAS"]
-            .iter()
-            .any(|it| reply.error().starts_with(it)),
-        "{reply:?}"
-    );
+async fn redis_starts_fenced_even_after_an_operator_has_rewritten_its_file() {
+    for is_rewritten in [false, true] {
+        let mut server = with_file();
+        let mut own = driver(&server, PLAIN);
+        promote(&mut own, 1).await;
+        would_start(&mut own, "fenced").await;
+        assert!(server.client().ask(&["SET", "a", "1"]).is("OK"));
+        drop(own);
+        if is_rewritten {
+            assert!(server.client().ask(&["CONFIG", "REWRITE"]).is("OK"));
+        }
+        server.kill();
+        server.launch();
+        let reply = server.client().ask(&["SET", "a", "1"]);
+        assert!(reply.error().starts_with("READONLY"), "{reply:?}");
+    }
 }
 
 #[tokio::test]
@@ -237,39 +235,33 @@ async fn an_unwritable_configuration_file_is_reported() {
     let seen = see(&mut own, "the warning", warned).await;
     let said = seen.note.as_str();
     assert!(
-        said.contains("if Redis is restarted without its agent, it takes writes at once"),
+        said.contains("if Redis is restarted without its agent, it may take writes at once"),
         "{said}"
     );
-    assert!(said.contains("CONFIG REWRITE failed"), "{said}");
+    assert!(said.contains("redis.conf cannot be read"), "{said}");
     assert_eq!(seen.health, Health::Healthy, "it serves as it should");
     assert_eq!(seen.attributes.get("restart"), Some("unfenced"));
 }
 
-/// `CONFIG REWRITE` removes the fence. The next observation restores it.
+/// Puppet puts its template back at each run, and restarts Redis if the file was different.
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn the_fence_is_back_in_the_file_right_after_a_rewrite() {
+async fn the_configuration_gets_one_line_once_and_its_loss_is_reported() {
     let server = with_file();
     let file = server.path().join("redis.conf");
+    let read = || std::fs::read_to_string(&file).unwrap();
+    let template = read();
     let mut own = driver(&server, PLAIN);
     promote(&mut own, 1).await;
-    let fenced = || {
-        let text = std::fs::read_to_string(&file).unwrap();
-        let mut lines = text.lines().rev();
-        let last = lines.find(|line| line.starts_with("min-replicas-to-write"));
-        last == Some("min-replicas-to-write 2147483647")
-    };
-    for _ in 0..3 {
-        let began = Instant::now();
-        while !fenced() {
-            assert!(
-                began.elapsed() < Duration::from_secs(5),
-                "each observation must check the file"
-            );
-            own.observe().await;
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        assert!(server.client().ask(&["CONFIG", "REWRITE"]).is("OK"));
-        assert!(!fenced());
-    }
+    would_start(&mut own, "fenced").await;
+    let line = format!("include {}.tenure", file.display());
+    assert_eq!(read(), format!("{template}{line}\n"));
+
+    std::fs::write(&file, &template).unwrap();
+    let seen = would_start(&mut own, "unfenced").await;
+    assert!(seen.note.as_str().contains(&line), "{}", seen.note);
+    assert_eq!(read(), template);
+
+    std::fs::write(&file, format!("{template}{line}\n")).unwrap();
+    would_start(&mut own, "fenced").await;
 }

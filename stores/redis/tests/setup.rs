@@ -53,7 +53,7 @@ pub fn driver(server: &Server, settings: &str) -> Reconciler {
     made.expect("the settings are right").reconciler
 }
 
-/// Does what `tenure agent --release` does.
+/// Does what `tenure service leave` does on one node.
 pub async fn release(server: &Server) -> Result<Vec<String>, StoreError> {
     let make = tenure_redis::KIND.tools.unwrap();
     let mut tools = make(instance(server), PLAIN.parse().unwrap()).unwrap();

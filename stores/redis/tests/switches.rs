@@ -282,7 +282,7 @@ async fn an_orderly_fence_confirms_a_paused_barrier_and_refuses_no_paused_writer
     let confirmed = tokio::spawn(async move { barrier.confirm(1, &all).await });
     let are_paused = |_: &_| {
         let list = servers[0].client().ask(&["CLIENT", "LIST"]);
-        list.text().contains("cmd=spublish") && list.text().contains("cmd=incr")
+        list.text().contains("cmd=publish") && list.text().contains("cmd=incr")
     };
     see(&mut drivers[0], "both paused", are_paused).await;
     position(drivers[0].carry_out(ORDERLY, None).await);

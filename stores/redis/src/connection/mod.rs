@@ -2,6 +2,7 @@
 
 pub(crate) mod answer;
 pub(crate) mod connections;
+pub(crate) mod resp;
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use tenure_agent::driver::settings::{Tls, days_left};
 use tenure_client::store::WriteAccess;
 use tenure_core::Endpoint;
 use tokio::io::{
-    AsyncBufRead, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
+    AsyncBufRead, AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite,
+    AsyncWriteExt as _, BufReader,
 };
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -25,6 +27,9 @@ use tokio_rustls::rustls::{self, pki_types::ServerName};
 use crate::commands::{self, Change, Query, Signal, Words};
 use crate::settings::{Login, Renamed, Settings};
 use answer::{Answers, TOO_MANY};
+
+/// Far more than the answers to any signal.
+const RECEIVED_BYTES_MAX: usize = 4 << 20;
 
 /// A stream of bytes in both directions, with or without TLS.
 trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -101,6 +106,8 @@ impl Connector {
         let until = Instant::now() + self.within;
         let stream = self.place.connect(until).await?;
         Ok(RawConnection {
+            port: stream.local_addr().map_or(0, |it| it.port()),
+            received: Vec::new(),
             wire: BufReader::new(self.secured(stream, until).await?),
             renamed: self.renamed.clone(),
         })
@@ -266,14 +273,21 @@ impl Connector {
         self.send(&mut None, query.commands(), within).await
     }
 
-    /// Sends a barrier as [`Self::send`] does.
-    pub(crate) async fn signal(
-        &self,
-        warm: &mut Option<Connection>,
-        signal: &Signal,
-        within: Duration,
-    ) -> Result<Answers, ConnectionError> {
-        self.send(warm, signal.commands(), within).await
+    /// Opens a raw connection and logs in. After a refusal, the next attempt uses the files as they are then.
+    pub(crate) async fn open_raw_logged_in(&self) -> Result<RawConnection, ConnectionError> {
+        let opening = async {
+            let mut connection = self.open_raw().await?;
+            let answers = connection
+                .signal(&self.auth().unwrap_or_default().into())
+                .await?;
+            match answers.refusal(0) {
+                Some(refusal) => Err(ConnectionError::Denied(Denial::Login(refusal.to_string()))),
+                None => Ok(connection),
+            }
+        };
+        opening.await.inspect_err(|_| {
+            self.has_new_login();
+        })
     }
 
     /// Sends commands on the open connection in `warm`. Connects first if there is none, or if it turns out to be
@@ -375,9 +389,64 @@ impl Connection {
 pub(crate) struct RawConnection {
     wire: BufReader<Box<dyn Wire>>,
     renamed: Arc<Renamed>,
+    /// The source port.
+    pub(crate) port: u16,
+    received: Vec<u8>,
+}
+
+/// A signal that is encoded once and sent often.
+pub(crate) struct Packed {
+    bytes: Vec<u8>,
+    commands: usize,
 }
 
 impl RawConnection {
+    pub(crate) fn pack(&self, signal: &Signal) -> Packed {
+        Packed {
+            bytes: pipeline(signal.commands(), &self.renamed).get_packed_pipeline(),
+            commands: signal.commands().len(),
+        }
+    }
+
+    /// Sends a signal, and returns its answers as they arrived. It has no time limit.
+    pub(crate) async fn exchange(&mut self, signal: &Packed) -> io::Result<&[u8]> {
+        self.wire.write_all(&signal.bytes).await?;
+        self.wire.flush().await?;
+        self.receive(signal.commands).await
+    }
+
+    /// Waits for this many frames.
+    pub(crate) async fn receive(&mut self, mut frames: usize) -> io::Result<&[u8]> {
+        self.received.clear();
+        let mut scanner = resp::Scanner::default();
+        while frames > 0 {
+            let bytes = self.wire.fill_buf().await?;
+            if bytes.is_empty() || self.received.len() > RECEIVED_BYTES_MAX {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let count = scanner.advance(bytes).map_err(io::Error::other)?;
+            self.received.extend_from_slice(&bytes[..count]);
+            self.wire.consume(count);
+            frames -= usize::from(scanner.is_between_frames());
+        }
+        Ok(&self.received)
+    }
+
+    /// As [`Self::exchange`], with parsed answers.
+    pub(crate) async fn signal(&mut self, signal: &Signal) -> Result<Answers, ConnectionError> {
+        let broken = |why: &dyn std::fmt::Display| ConnectionError::Unreachable(why.to_string());
+        let mut bytes = self
+            .exchange(&self.pack(signal))
+            .await
+            .map_err(|why| broken(&why))?;
+        let values =
+            std::iter::from_fn(|| resp::take_frame(&mut bytes)).map(redis::parse_redis_value);
+        let values = values
+            .collect::<Result<_, _>>()
+            .map_err(|why| broken(&why))?;
+        Ok(Answers::new(signal.commands(), values))
+    }
+
     pub(crate) async fn query(&mut self, query: &Query) -> io::Result<()> {
         self.send(query.commands()).await
     }

@@ -143,11 +143,23 @@ impl HistoryPosition {
 pub(crate) struct Attached {
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// Whether the replica waits for the primary to save its data for a full resync.
-    pub(crate) waits: bool,
+    pub(crate) state: LinkState,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LinkState {
+    /// The replica waits for the primary to save its data for a full resync.
+    Waiting,
+    Loading,
+    /// `WAIT` counts only such replicas.
+    Online,
 }
 
 impl Attached {
+    pub(crate) fn waits(&self) -> bool {
+        self.state == LinkState::Waiting
+    }
+
     /// The address that the replica announces.
     pub(crate) fn address(&self) -> (String, u16) {
         (self.host.clone(), self.port)
@@ -257,10 +269,18 @@ impl Replication {
 fn attached(line: &str) -> Option<Attached> {
     let pairs = line.split(',').filter_map(|pair| pair.split_once('='));
     let fields = Fields(pairs.collect());
+    // A backup such as `redis-cli --rdb` names no port, and never acknowledges anything.
+    if fields.is("port", "0") && fields.is("offset", "0") {
+        return None;
+    }
     Some(Attached {
         host: fields.text("ip")?.to_owned(),
         port: fields.number("port")?.try_into().ok()?,
-        waits: fields.is("state", "wait_bgsave"),
+        state: match fields.text("state") {
+            Some("wait_bgsave") => LinkState::Waiting,
+            Some("online") => LinkState::Online,
+            Some(_) | None => LinkState::Loading,
+        },
     })
 }
 

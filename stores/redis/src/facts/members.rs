@@ -18,10 +18,15 @@ use super::info::Attached;
 pub(crate) type Members = BTreeSet<(String, u16)>;
 
 /// One connection, as `CLIENT LIST` shows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Client {
     pub(crate) id: u64,
     pub(crate) host: String,
+    /// 0 for a Unix socket.
+    pub(crate) port: u16,
+    /// The seconds since it was opened, and since its latest command.
+    pub(crate) age_s: u64,
+    pub(crate) idle_s: u64,
     pub(crate) user: String,
     pub(crate) name: String,
     /// Its latest command, in lower case.
@@ -148,10 +153,14 @@ fn is_permitted(attached: &Attached, members: &Members) -> bool {
 pub(crate) fn clients(list: &str) -> Vec<Client> {
     let client = |line: &str| {
         let field = |key: &str| line.split(' ').find_map(|pair| pair.strip_prefix(key));
-        let (host, _) = field("addr=")?.rsplit_once(':')?;
+        let seconds = |key| field(key).and_then(|it| it.parse().ok()).unwrap_or(0);
+        let (host, port) = field("addr=")?.rsplit_once(':')?;
         Some(Client {
             id: field("id=")?.parse().ok()?,
             host: host.trim_matches(['[', ']']).to_owned(),
+            port: port.parse().unwrap_or(0),
+            age_s: seconds("age="),
+            idle_s: seconds("idle="),
             user: field("user=").unwrap_or_default().to_owned(),
             name: field("name=").unwrap_or_default().to_owned(),
             command: field("cmd=").unwrap_or_default().to_owned(),
@@ -161,6 +170,13 @@ pub(crate) fn clients(list: &str) -> Vec<Client> {
     let mut found: Vec<Client> = list.lines().filter_map(client).collect();
     found.sort_by_key(|connection| connection.id);
     found
+}
+
+/// Reads the list of replicas, without backups such as `redis-cli --rdb`. An acknowledgement would be their latest command.
+pub(crate) fn replicas(list: &str) -> Vec<Client> {
+    let mut all = clients(list);
+    all.retain(|it| it.command != "sync" || !it.is_by_hand());
+    all
 }
 
 /// The connections of replicas that are not permitted.
@@ -200,7 +216,7 @@ mod tests {
         let one = |(host, port): &(&str, u16)| Attached {
             host: (*host).to_owned(),
             port: *port,
-            waits: false,
+            state: crate::facts::info::LinkState::Online,
         };
         all.iter().map(one).collect()
     }

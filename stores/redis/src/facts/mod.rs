@@ -79,12 +79,8 @@ impl Paused {
 pub(crate) enum Restart {
     /// It takes no writes until its agent promotes it.
     Fenced,
-    /// It takes writes at once. The text says why, and follows the name of the configuration file in a
-    /// sentence.
+    /// It may take writes at once. The text says why, and what to do.
     Unfenced(String),
-    /// The same, and `CONFIG REWRITE` would corrupt the file. It replaces a link, and repeats the users of an included
-    /// file, after which Redis does not start.
-    Fragile(String),
     /// The agent has not read the file yet.
     #[default]
     Unknown,
@@ -95,7 +91,7 @@ impl Restart {
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Fenced => "fenced",
-            Self::Unfenced(_) | Self::Fragile(_) => "unfenced",
+            Self::Unfenced(_) => "unfenced",
             Self::Unknown => "unknown",
         }
     }
@@ -105,10 +101,8 @@ impl Restart {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ConfigFile {
     pub(crate) restart: Restart,
-    /// Whether the file may lack the agent's lines, and the agent has not just failed to add them.
+    /// Whether the fence may be missing, and the agent has not just failed to add it.
     pub(crate) is_edit_due: bool,
-    /// Whether the agent cannot add them, and Redis has not written the fence into the present file.
-    pub(crate) is_rewrite_due: bool,
 }
 
 /// A higher `maxclients` that would leave connections for replicas and the agent.

@@ -91,6 +91,10 @@ pub(crate) struct Notes {
     pub(crate) backlog_size: Option<u64>,
     /// The operator's `repl-diskless-sync-delay`, while the agent has set it to 0.
     pub(crate) sync_delay: Option<String>,
+    /// Whether Redis's configuration has ever included the agent's file. The agent adds that line only once, because it
+    /// must not fight with a program that owns the configuration.
+    #[serde(default)]
+    pub(crate) was_included: bool,
 }
 
 impl Notes {
@@ -123,6 +127,7 @@ impl Notes {
             rejected_before: self.rejected_before,
             backlog_size: self.backlog_size,
             sync_delay: self.sync_delay.take(),
+            was_included: self.was_included,
             ..Self::default()
         };
     }

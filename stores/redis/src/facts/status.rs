@@ -62,7 +62,7 @@ impl Status {
 
     /// Whether this many replicas are attached.
     pub(crate) fn has_replicas(&self, count: u32) -> bool {
-        let attached = self.replication.attached.iter().filter(|it| !it.waits);
+        let attached = self.replication.attached.iter().filter(|it| !it.waits());
         attached.count() >= count as usize
     }
 

@@ -199,6 +199,9 @@ impl Instance {
         let connection = |replica: At| {
             let (host, port) = address(replica);
             Client {
+                port: 0,
+                age_s: 0,
+                idle_s: 0,
                 id: replica.node,
                 user: account_of(&host, port, &self.server.run),
                 host,

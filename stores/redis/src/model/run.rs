@@ -86,7 +86,6 @@ impl RedisModel {
             | Step::SkipSyncDelay
             | Step::RestoreSyncDelay(_)
             | Step::EditFile
-            | Step::RewriteFile
             | Step::DisconnectClients
             | Step::RaiseMaxClients(_)
             | Step::Start => unreachable!("no fact of the model calls for {step}"),

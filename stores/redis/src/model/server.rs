@@ -198,7 +198,7 @@ impl Server {
             Attached {
                 host,
                 port,
-                waits: false,
+                state: crate::facts::info::LinkState::Online,
             }
         };
         let oldest =

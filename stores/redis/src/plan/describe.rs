@@ -31,7 +31,6 @@ impl Display for Step {
             Self::AbortFailover => f.write_str("aborting a FAILOVER command"),
             Self::Set(name, _) => write!(f, "setting {name}"),
             Self::EditFile => f.write_str("adding the fence to the configuration file"),
-            Self::RewriteFile => f.write_str("making Redis rewrite its configuration file"),
             Self::DisconnectClients => f.write_str("disconnecting the former primary's clients"),
             Self::RaiseMaxClients(_) => f.write_str("raising maxclients"),
             Self::Relink(_) => f.write_str("helping replicas without an agent to reconnect"),

@@ -60,10 +60,8 @@ pub(crate) enum Step {
     RestoreSyncDelay(String),
     AbortFailover,
     Set(&'static str, String),
-    /// Adds the fence to the configuration file.
+    /// Writes the fence into the file that Redis's configuration includes.
     EditFile,
-    /// Makes Redis write the fence into that file.
-    RewriteFile,
     /// Ends the connections of a former primary's clients.
     DisconnectClients,
     RaiseMaxClients(MoreClients),

@@ -127,10 +127,6 @@ fn chores(facts: &Facts) -> Vec<Repair<Step>> {
     if chores.file.is_edit_due {
         repairs.push(Repair::new(unfenced, fence(Step::EditFile)));
     }
-    // A file from the time of an orderly fence would have no fence.
-    if chores.file.is_rewrite_due && facts.own.get("min-replicas-max-lag") != "0" {
-        repairs.push(Repair::new(unfenced, fence(Step::RewriteFile)));
-    }
     if let Some(more) = chores.more_clients {
         repairs.push(Repair::new(
             "few connections are free",

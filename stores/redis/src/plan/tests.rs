@@ -440,7 +440,7 @@ fn attached(facts: &mut Facts, host: &str, user: &str, users: &[&str]) {
         attached: vec![Attached {
             host: host.to_owned(),
             port: 1,
-            waits: false,
+            state: crate::facts::info::LinkState::Online,
         }],
         connections: clients(&format!("id=7 addr={host}:9 user={user}")),
         users: Some(
@@ -523,13 +523,11 @@ fn each_chore_is_a_step_of_its_kind() {
     }
     check_repairs(&[
         ("Fence EditFile", |it| it.chores.file.is_edit_due = true),
-        ("Fence RewriteFile", |it| it.chores.file.is_rewrite_due = true),
-        ("", |it| { it.chores.file.is_rewrite_due = true; set(it, "min-replicas-max-lag", "0"); paused(it, Pause::SwitchoverFence, 0); }),
         ("Fence DisconnectClients", |it| it.chores.has_old_clients = true),
         ("Routine RaiseMaxClients(MoreClients { from: 1, to: 2 })", |it| it.chores.more_clients = Some(MoreClients { from: 1, to: 2 })),
         (r#"Routine Relink({("one", 1)})"#, lacks_a_member),
         ("", |it| { lacks_a_member(it); set(it, "min-replicas-to-write", FENCED); }),
-        ("", |it| { lacks_a_member(it); it.own.replication.attached = vec![Attached { host: "one".to_owned(), port: 1, waits: false }]; }),
+        ("", |it| { lacks_a_member(it); it.own.replication.attached = vec![Attached { host: "one".to_owned(), port: 1, state: crate::facts::info::LinkState::Online }]; }),
         ("", |it| paused(it, Pause::WaitingForReplicas, 499)),
         ("Fence Unpause", |it| paused(it, Pause::WaitingForReplicas, 500)),
     ]);

@@ -6,8 +6,8 @@
 
 use crate::commands::{self, Query};
 use crate::facts::account::{PREFIX, replica_of};
-use crate::facts::info::Attached;
-use crate::facts::members::{Client, clients};
+use crate::facts::info::{Attached, LinkState};
+use crate::facts::members::{Client, replicas};
 
 /// What one waiting connection knows about the replicas of its primary.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +24,7 @@ pub(crate) struct Acknowledgers {
 struct Listed {
     connections: Vec<u64>,
     attached: usize,
+    are_online: bool,
 }
 
 impl Acknowledgers {
@@ -36,6 +37,14 @@ impl Acknowledgers {
 
     pub(crate) fn outsiders(&self) -> u32 {
         self.outsiders
+    }
+
+    /// How many replicas there were at the latest listing, if all were members and online.
+    pub(crate) fn online_members(&self) -> Option<usize> {
+        self.members
+            .as_ref()
+            .filter(|it| it.are_online)
+            .map(|it| it.attached)
     }
 
     /// How many replicas `WAIT` must wait for. An outsider that is faster than the members would otherwise end each wait.
@@ -64,7 +73,7 @@ impl Acknowledgers {
         attached: &[Attached],
         is_instance: impl Fn(&str) -> bool,
     ) -> Option<u32> {
-        let connections = clients(listing);
+        let connections = replicas(listing);
         if let Some(before) = self.members.take()
             && (before.connections.len(), before.attached) != (connections.len(), attached.len())
         {
@@ -85,6 +94,8 @@ impl Acknowledgers {
         self.members = (outsiders == 0 && members > 0).then(|| Listed {
             connections: connections.iter().map(|it| it.id).collect(),
             attached: attached.len(),
+            are_online: attached.len() == members
+                && attached.iter().all(|it| it.state == LinkState::Online),
         });
         Some(confirmed.saturating_sub(self.outsiders))
     }
@@ -107,7 +118,7 @@ mod tests {
         let replica = Attached {
             host: "10.0.0.2".to_owned(),
             port: 6379,
-            waits: false,
+            state: crate::facts::info::LinkState::Online,
         };
         known.members_among(confirmed, listing, &vec![replica; attached], |it| {
             it == "10.0.0.2:6379"

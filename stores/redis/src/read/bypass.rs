@@ -1,94 +1,266 @@
-//! Finds clients that use a primary past its durable proxies. A failover can lose their last writes.
+//! Finds applications that write to a primary past the durable proxies, and do not send `WAIT`. A failover can lose their
+//! last writes.
+//!
+//! Redis does not say who has written. So the agent samples the latest command of each connection. For connections that
+//! are too short for that, it compares Redis's counts of commands with what Tenure itself has sent.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
-use crate::commands::{self, BARRIER_NAME};
-use crate::connection::connections::Connections;
-use crate::facts::members::{Client, clients};
+use redis::Value;
+use tenure_agent::driver::PortSet;
 use tenure_agent::driver::health::Every;
 
-/// How often a primary's agent lists all clients, if a durable proxy is in use. Redis serves nobody meanwhile.
-const CLIENTS_EVERY: Duration = Duration::from_secs(5);
-/// The commands of agents, of monitoring, and of clients that wait for replicas themselves.
-const HARMLESS: &str =
-    "NULL acl auth client command config hello info latency memory ping role slowlog wait waitaof";
+use crate::commands::{self, BARRIER_NAME};
+use crate::connection::answer::text;
+use crate::connection::connections::Connections;
+use crate::facts::members::{Client, clients};
 
-/// The machines that were past the proxies at the two latest listings. One listing may miss a proxy that reconnects.
-#[derive(Debug, Default)]
-pub(crate) struct Bypass {
-    listing: Every,
-    before: BTreeSet<String>,
-    now: BTreeSet<String>,
+/// How often a primary's agent lists all clients. Redis serves nobody meanwhile.
+const CLIENTS_EVERY: Duration = Duration::from_secs(4);
+/// A proxy shows a new connection sooner than this.
+const SHOWN_AFTER_S: u64 = 3;
+/// A connection that is idle for this long has stopped writing.
+const QUIET_AFTER_S: u64 = 60;
+/// By how much two counts may differ because commands are under way.
+const UNDER_WAY: u64 = 2;
+/// Redis does not mark these as writes, because that depends on what they run.
+const MAY_WRITE: [&str; 4] = ["eval", "evalsha", "fcall", "exec"];
+/// The writes to go by if the agent may not ask Redis.
+const USUAL_WRITES: [&str; 12] = [
+    "set", "setex", "del", "incr", "incrby", "hset", "lpush", "rpush", "brpop", "sadd", "zadd",
+    "xadd",
+];
+
+/// The name of a barrier's connection.
+pub(crate) struct ProxyName {
+    /// If Redis sees another port, something in between translates all ports.
+    pub(crate) own_port: u16,
+    pub(crate) ports: PortSet,
 }
 
-impl Bypass {
-    pub(crate) async fn look(&mut self, connections: &mut Connections) {
-        if self.listing.is_due(CLIENTS_EVERY) {
-            let now = list(connections).await.unwrap_or_default();
-            self.before = std::mem::replace(&mut self.now, now);
-        }
+impl fmt::Display for ProxyName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{BARRIER_NAME}:{}:{}", self.own_port, self.ports)
     }
+}
 
-    /// The warning about clients of this primary that do not use a durable proxy.
-    pub(crate) fn warning(&self) -> Option<String> {
-        let named = Vec::from_iter(
-            self.before
-                .intersection(&self.now)
-                .take(3)
-                .map(String::as_str),
-        )
-        .join(", ");
-        (!named.is_empty()).then(|| {
-            format!("clients at {named} bypass the durable proxy, so a failover can lose their last writes. Connect them \
-                 through a proxy")
+impl ProxyName {
+    fn parse(name: &str) -> Option<Self> {
+        let (own_port, ports) = name
+            .strip_prefix(BARRIER_NAME)?
+            .strip_prefix(':')?
+            .split_once(':')?;
+        Some(Self {
+            own_port: own_port.parse().ok()?,
+            ports: PortSet::parse(ports)?,
         })
     }
 }
 
-async fn list(connections: &mut Connections) -> Option<BTreeSet<String>> {
-    let stats = connections
-        .query(&commands::info("commandstats"))
-        .await
-        .ok()?;
-    stats.text(0).ok()?.find("cmdstat_spublish:")?;
-    let list = connections.query(&commands::list_clients()).await.ok()?;
-    Some(past_the_proxies(&clients(&list.text(0).ok()?)))
+/// How often the primary has run commands of these kinds.
+#[derive(Debug, Clone, Copy, Default)]
+struct Counts {
+    writes: u64,
+    waits: u64,
+    /// Each barrier has one of these, and one wait.
+    messages: u64,
+    /// Each has one write and one wait.
+    test_writes: u64,
 }
 
-/// The machines whose clients use the primary past the durable proxies. Empty if no proxy is connected. Redis shows only
-/// a client's address, so this misses clients on the machine of a proxy or of the agent.
-fn past_the_proxies(clients: &[Client]) -> BTreeSet<String> {
-    if clients.iter().all(|it| it.name != BARRIER_NAME) {
-        return BTreeSet::new();
+/// What the samples of one process have shown.
+#[derive(Debug, Default)]
+pub(crate) struct Bypass {
+    listing: Every,
+    /// For each command that Redis has run, whether it writes.
+    is_write: BTreeMap<String, bool>,
+    counts: Option<Counts>,
+    /// The direct connections that were seen writing.
+    writers: BTreeSet<u64>,
+    /// The machines of those that were direct in two samples. One sample may miss a proxy that reconnects.
+    hosts: BTreeSet<String>,
+    /// In how many intervals in a row applications have written while no proxy had a client.
+    unexplained: u32,
+}
+
+impl Bypass {
+    /// `test_writes` is the number of the agent's own writes so far.
+    pub(crate) async fn look(
+        &mut self,
+        connections: &mut Connections,
+        test_writes: u64,
+    ) -> Option<()> {
+        self.listing.is_due(CLIENTS_EVERY).then_some(())?;
+        let query = commands::info("commandstats").and(commands::list_clients());
+        let answers = connections.query(&query).await.ok()?;
+        let stats = answers.text(0).ok()?;
+        let calls = BTreeMap::from_iter(stats.lines().filter_map(calls_in));
+        self.learn(connections, calls.keys().copied()).await?;
+        let of = |name| calls.get(name).copied().unwrap_or(0);
+        let writes = calls
+            .iter()
+            .filter(|(name, _)| self.is_write.get(**name) == Some(&true));
+        let counts = Counts {
+            writes: writes.map(|(_, calls)| calls).sum(),
+            waits: of("wait") + of("waitaof"),
+            messages: of("publish"),
+            test_writes,
+        };
+        self.note(counts, &clients(&answers.text(1).ok()?));
+        Some(())
     }
-    let ours = clients.iter().filter(|it| it.name.starts_with("tenure-"));
-    let ours = BTreeSet::from_iter(ours.map(|it| &it.host));
-    let is_harmless = |client: &Client| {
-        HARMLESS
-            .split(' ')
-            .any(|it| client.command.split('|').next() == Some(it))
-    };
-    let others = clients
-        .iter()
-        .filter(|it| !ours.contains(&it.host) && !is_harmless(it));
-    others.map(|it| it.host.clone()).collect()
+
+    async fn learn<'a>(
+        &mut self,
+        connections: &mut Connections,
+        names: impl Iterator<Item = &'a str>,
+    ) -> Option<()> {
+        let mut new = Vec::from_iter(names);
+        new.retain(|it| !self.is_write.contains_key(*it));
+        if new.is_empty() {
+            return Some(());
+        }
+        let answers = connections
+            .query(&commands::describe_commands(&new))
+            .await
+            .ok()?;
+        let described = answers
+            .get(0)
+            .ok()
+            .and_then(Value::as_sequence)
+            .unwrap_or_default();
+        for (at, name) in new.into_iter().enumerate() {
+            let flags = described
+                .get(at)
+                .and_then(|it| it.as_sequence()?.get(2)?.as_sequence());
+            let is_write = flags.map(|it| it.iter().filter_map(text).any(|flag| flag == "write"));
+            self.is_write.insert(
+                name.to_owned(),
+                is_write.unwrap_or(USUAL_WRITES.contains(&name)),
+            );
+        }
+        Some(())
+    }
+
+    fn note(&mut self, now: Counts, clients: &[Client]) {
+        let before = self.counts.replace(now).unwrap_or(now);
+        let grown = |count: fn(&Counts) -> u64| count(&now).saturating_sub(count(&before));
+        let own = grown(|it| it.test_writes);
+        let have_written = grown(|it| it.writes) > own + UNDER_WAY;
+        let have_waited = grown(|it| it.waits) > own + grown(|it| it.messages) + UNDER_WAY;
+
+        let proxies = Vec::from_iter(
+            clients
+                .iter()
+                .filter_map(|it| Some((it, ProxyName::parse(&it.name)?))),
+        );
+        let is_proxied = |client: &Client| {
+            proxies.iter().any(|(barrier, name)| {
+                barrier.host == client.host
+                    && (barrier.port != name.own_port || name.ports.may_contain(client.port))
+            })
+        };
+        let known = std::mem::take(&mut self.writers);
+        self.hosts.clear();
+        for client in clients {
+            let is_active = client.age_s >= SHOWN_AFTER_S && client.idle_s < QUIET_AFTER_S;
+            if !is_active || client.name.starts_with("tenure-") || is_proxied(client) {
+                continue;
+            }
+            // The sample may fall between a write and its `WAIT`.
+            let may_wait = client.command.starts_with("wait") || (have_waited && client.idle_s < 2);
+            let writes = self.is_write.get(&client.command) == Some(&true)
+                || (have_written && MAY_WRITE.contains(&client.command.as_str()));
+            if !may_wait && (writes || known.contains(&client.id)) {
+                self.writers.insert(client.id);
+                self.hosts
+                    .extend(known.contains(&client.id).then(|| client.host.clone()));
+            }
+        }
+        let are_proxies_idle = proxies
+            .iter()
+            .all(|(_, name)| name.ports == PortSet::default());
+        let is_unexplained = have_written && !have_waited && are_proxies_idle;
+        self.unexplained = if is_unexplained {
+            self.unexplained.saturating_add(1)
+        } else {
+            0
+        };
+    }
+
+    /// The warning about applications whose writes are not covered.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let place = match Vec::from_iter(self.hosts.iter().take(3).map(String::as_str)).as_slice() {
+            [] if self.unexplained < 2 => return None,
+            [] => String::new(),
+            hosts => format!(" at {}", hosts.join(", ")),
+        };
+        Some(format!(
+            "applications{place} write directly to Redis without WAIT, so loss=never does not cover them, and a failover \
+             can lose their last writes. Connect them to the durable proxy, whose address `tenure adopt` prints"
+        ))
+    }
+}
+
+/// Reads a line of `INFO commandstats`.
+fn calls_in(line: &str) -> Option<(&str, u64)> {
+    let (name, rest) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
+    Some((name, rest.split(',').next()?.parse().ok()?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The warning after three samples, between which applications have sent so many writes and waits.
+    fn warning(list: &str, writes: u64, waits: u64) -> Option<String> {
+        let mut bypass = Bypass {
+            is_write: [("set".to_owned(), true)].into(),
+            ..Bypass::default()
+        };
+        for round in 1..=3 {
+            let (test_writes, messages) = (16 * round, 6 * round);
+            let counts = Counts {
+                writes: test_writes + writes * round,
+                waits: test_writes + messages + waits * round,
+                messages,
+                test_writes,
+            };
+            bypass.note(counts, &clients(list));
+        }
+        Some(bypass.warning()?.split(" write").next()?.to_owned())
+    }
+
     #[test]
-    fn only_clients_on_machines_without_a_proxy_are_named() {
-        let list = "id=1 addr=10.0.0.1:1 name=tenure-agent cmd=role\nid=2 addr=10.0.0.1:2 name= cmd=set\n\
-            id=3 addr=10.0.0.2:1 name= cmd=acl|users\nid=4 addr=10.0.0.3:1 name= cmd=wait\n\
-            id=5 addr=10.0.0.4:1 name= cmd=lpush\nid=6 addr=10.0.0.5:1 name= cmd=set\n";
-        assert_eq!(past_the_proxies(&clients(list)), [].into());
-        let list = format!("{list}id=7 addr=10.0.0.5:2 name={BARRIER_NAME} cmd=info\n");
-        assert_eq!(
-            past_the_proxies(&clients(&list)),
-            ["10.0.0.4".to_owned()].into()
-        );
+    fn only_direct_writers_without_wait_are_named() {
+        let mut ports = PortSet::default();
+        ports.insert(40_002);
+        let proxy =
+            |own_port| format!("id=1 addr=a:40000 name={}\n", ProxyName { own_port, ports });
+        let client = |address: &str, command: &str| {
+            format!("id=2 addr={address} age=9 idle=0 cmd={command}\n")
+        };
+        #[rustfmt::skip]
+        let cases = [
+            (String::new(), 0, 0, None),
+            (String::new(), 50, 0, Some("applications")),
+            (String::new(), 50, 5, None),
+            (client("b:7", "set"), 50, 0, Some("applications at b")),
+            (client("b:7", "set"), 50, 50, None),
+            (proxy(40_000) + &client("a:40002", "set"), 50, 0, None),
+            (proxy(40_000) + &client("a:40004", "set"), 50, 0, Some("applications at a")),
+            (proxy(40_000) + &client("b:40002", "evalsha"), 50, 0, Some("applications at b")),
+            (proxy(40_000) + &client("b:7", "get"), 50, 0, None),
+            (proxy(50_000) + &client("a:40004", "set"), 50, 0, None),
+        ];
+        for (list, writes, waits, named) in cases {
+            assert_eq!(
+                warning(&list, writes, waits).as_deref(),
+                named,
+                "{list} {writes} {waits}"
+            );
+        }
     }
 }

@@ -1,293 +1,232 @@
-//! Reads Redis's configuration file, to see whether it has the fence. Without it, an instance that is started without
-//! its agent takes writes.
+//! Checks that Redis would start fenced. Otherwise an instance that is started without its agent takes writes.
 //!
-//! `CONFIG REWRITE` or an operator can remove the agent's lines again. So each observation of the instance checks whether
-//! the file has changed.
+//! The fence is in a file of the agent's own, beside Redis's configuration, which must include it. That configuration
+//! belongs to the operator, so the agent checks every second that the line is still there.
 
-use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tenure_agent::driver::process::pid::LocalProcess;
+use tenure_agent::driver::health::Every;
+use tenure_host::pinned;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::facts::{ConfigFile, FENCED, NOWHERE, Restart};
-use crate::settings::OnRestart;
 
-/// How long the agent waits before it tries again to change the file.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How long the agent waits before it tries again to write its file.
+const AGAIN_AFTER: Duration = Duration::from_secs(5);
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// The parameter that refuses every write when it is [`FENCED`].
-const FENCE: &str = "min-replicas-to-write";
 
-/// Why the agent's lines are not in the file, or cannot be taken out. The text follows the file's name in a sentence.
+/// Why Redis may start without the fence.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FileError {
-    #[error("does not exist")]
+    #[error("Redis has no configuration file. Start it with one")]
     Missing,
-    #[error("cannot be read, because the agent does not see the Redis process")]
-    ProcessUnseen,
-    #[error("cannot be read ({0})")]
-    Unreadable(#[source] io::Error),
-    #[error("is larger than {FILE_BYTES_MAX} bytes")]
-    TooLarge,
-    #[error("cannot be changed ({0})")]
-    Unchangeable(#[source] io::Error),
-    #[error("is not edited under on_restart = \"leave\"")]
-    LeftAlone,
-    #[error("needs masterauth but is world-readable (run chmod o-r on it)")]
-    WorldReadable,
+    #[error(
+        "the agent does not see Redis's files. Put the fence into its configuration yourself, and set \
+         on_restart = \"leave\" (see docs/guides/redis.md)"
+    )]
+    Elsewhere,
+    #[error("{} cannot be read ({}). Run `tenure adopt` as root, which gives the agent the rights", .0.display(), .1)]
+    Unreadable(PathBuf, #[source] io::Error),
+    #[error("{} cannot be changed ({})", .0.display(), .1)]
+    Unchangeable(PathBuf, #[source] io::Error),
+    #[error("{} lacks the fence, which the agent is about to write", .0.display())]
+    Empty(PathBuf),
+    #[error("{} does not end with the line `{}`. Put it there, and into any template (see docs/guides/redis.md)", .0.file.display(), .0.include_line())]
+    NotIncluded(Place),
 }
 
-/// What differs when a file has changed. The times are in seconds and nanoseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FileStamp {
-    inode: u64,
-    length: u64,
-    modified: (i64, i64),
-    changed: (i64, i64),
-}
-
-impl FileStamp {
-    pub(crate) fn of(path: &Path) -> Option<Self> {
-        let about = std::fs::metadata(path).ok()?;
-        Some(Self {
-            inode: about.ino(),
-            length: about.len(),
-            modified: (about.mtime(), about.mtime_nsec()),
-            changed: (about.ctime(), about.ctime_nsec()),
-        })
-    }
-}
-
-/// The result of reading the file.
+/// Where Redis's configuration is.
 #[derive(Debug, Clone)]
-pub(crate) struct FileCheck {
-    pub(crate) restart: Restart,
-    pub(crate) is_edit_due: bool,
-    stamp: Option<FileStamp>,
-    at: Instant,
+pub(crate) struct Place {
+    /// As Redis names it.
+    pub(crate) file: PathBuf,
+    /// None if Redis does not run on this machine.
+    pub(crate) process: Option<i32>,
 }
 
-impl FileCheck {
-    pub(crate) fn now(restart: Restart, stamp: Option<FileStamp>) -> Self {
-        Self {
-            restart,
-            is_edit_due: false,
-            stamp,
-            at: Instant::now(),
-        }
+impl Place {
+    /// The agent's own file. Its name must not end in `.conf`, or an `include` of a pattern would read it too early.
+    pub(crate) fn fence_file(&self) -> PathBuf {
+        self.file.with_added_extension("tenure")
     }
 
-    pub(crate) fn failed(why: &FileError, stamp: Option<FileStamp>) -> Self {
-        Self::now(Restart::Unfenced(why.to_string()), stamp)
+    pub(crate) fn include_line(&self) -> String {
+        format!("include {}", quoted(&self.fence_file().to_string_lossy()))
     }
+
+    /// The bytes of Redis's configuration. Its comments may be in any encoding.
+    pub(crate) fn read(&self) -> Result<Vec<u8>, FileError> {
+        let inner = self
+            .file
+            .strip_prefix("/")
+            .map_err(|_| FileError::Missing)?;
+        let process = self.process.ok_or(FileError::Elsewhere)?;
+        // In a container the same path is another file.
+        let identity = |path: &Path| {
+            path.parent()?
+                .metadata()
+                .ok()
+                .map(|it| (it.dev(), it.ino()))
+        };
+        let its_own = identity(&Path::new(&format!("/proc/{process}/root")).join(inner));
+        if its_own.is_some() && its_own != identity(&self.file) {
+            return Err(FileError::Elsewhere);
+        }
+        read(&self.file).map_err(|why| FileError::Unreadable(self.file.clone(), why))
+    }
+
+    pub(crate) fn is_include(&self, line: &str) -> bool {
+        directive(line)
+            .is_some_and(|(key, value)| key == "include" && Path::new(value) == self.fence_file())
+    }
+
+    /// Whether the configuration includes the agent's file, and nothing after that line undoes it.
+    ///
+    /// `CONFIG REWRITE` appends the present settings. A primary then still starts as a replica of nowhere, and a replica
+    /// with a login that no primary accepts.
+    pub(crate) fn is_included_in(&self, configuration: &[u8]) -> bool {
+        let text = String::from_utf8_lossy(configuration);
+        let mut later = Vec::new();
+        for line in text.lines().rev() {
+            if self.is_include(line) {
+                let sets = |name| later.iter().any(|(key, _)| key == name);
+                let is_locked_out =
+                    || last_value(&text, "masteruser").is_some_and(|it| it.starts_with("tenure-"));
+                let is_writable = || last_value(&text, "replica-read-only") == Some("no");
+                return !(sets("include")
+                    || (sets("replicaof") && !is_locked_out())
+                    || (sets("replica-read-only") && is_writable()));
+            }
+            later.extend(directive(line));
+        }
+        false
+    }
+
+    pub(crate) fn has_fence(&self) -> bool {
+        read(&self.fence_file()).is_ok_and(|it| it == fence().as_bytes())
+    }
+
+    pub(crate) fn check(&self) -> Result<(), FileError> {
+        let configuration = self.read()?;
+        if !self.has_fence() {
+            return Err(FileError::Empty(self.fence_file()));
+        }
+        if !self.is_included_in(&configuration) {
+            return Err(FileError::NotIncluded(self.clone()));
+        }
+        Ok(())
+    }
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    pinned::open(path)?
+        .take(FILE_BYTES_MAX + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(bytes)
+}
+
+/// The text of the agent's file while it manages the instance.
+pub(crate) fn fence() -> String {
+    let (host, port) = NOWHERE;
+    format!(
+        "# Tenure's agent owns this file. After a start, Redis takes no writes until the agent allows them.\n\
+         replicaof {host} {port}\nreplica-read-only yes\nmin-replicas-max-lag 10\nmin-replicas-to-write {FENCED}\n"
+    )
+}
+
+/// The parameter of a line under its present name, and its value without quotes. None for a comment.
+pub(crate) fn directive(line: &str) -> Option<(String, &str)> {
+    let line = Some(line.trim()).filter(|it| !it.starts_with('#'))?;
+    let (key, value) = line.split_once(char::is_whitespace)?;
+    let key = key
+        .to_ascii_lowercase()
+        .replace("slave", "replica")
+        .replace("primary", "master");
+    Some((key, value.trim().trim_matches(['"', '\''])))
+}
+
+pub(crate) fn last_value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    let (_, value) = text
+        .lines()
+        .rev()
+        .filter_map(directive)
+        .find(|(key, _)| key == name)?;
+    Some(value)
+}
+
+/// A value as one word of the file.
+pub(crate) fn quoted(value: &str) -> String {
+    if !value.is_empty()
+        && value
+            .bytes()
+            .all(|it| it.is_ascii_alphanumeric() || b"/._-".contains(&it))
+    {
+        return value.to_owned();
+    }
+    // Redis names both the file and the value. The line must be harmless even if a shell reads it.
+    let escaped = value.as_bytes().escape_ascii().to_string();
+    format!(
+        "\"{}\"",
+        escaped.replace('$', "\\x24").replace('`', "\\x60")
+    )
+}
+
+/// The warning about an instance that may take writes as soon as it is started without its agent.
+pub(crate) fn warning(restart: &Restart) -> Option<String> {
+    let Restart::Unfenced(why) = restart else {
+        return None;
+    };
+    Some(format!(
+        "if Redis is restarted without its agent, it may take writes at once, because {why}"
+    ))
 }
 
 /// The latest result, and the check that is running. A check runs in the background, so that a slow disk
 /// never delays the agent.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct FileWatch {
-    on_restart: OnRestart,
-    known: FileCheck,
-    looking: Option<JoinHandle<FileCheck>>,
+    known: Restart,
+    looks: Every,
+    looking: Option<JoinHandle<Result<(), FileError>>>,
+    edited_at: Option<Instant>,
 }
 
 impl FileWatch {
-    pub(crate) fn new(on_restart: OnRestart) -> Self {
-        // An edit reads the file first. So the first one need not wait for a check.
-        let known = FileCheck {
-            is_edit_due: on_restart == OnRestart::Fence,
-            ..FileCheck::now(Restart::Unknown, None)
-        };
-        Self {
-            on_restart,
-            known,
-            looking: None,
+    /// Returns the latest result, and starts another check when that is due. Must be called within a tokio runtime.
+    pub(crate) async fn look(&mut self, place: Place) -> ConfigFile {
+        if let Some(looking) = self.looking.take_if(|it| it.is_finished()) {
+            match looking.await {
+                Ok(Ok(())) => (self.known, self.edited_at) = (Restart::Fenced, None),
+                // The failed edit says more.
+                Ok(Err(FileError::Empty(_))) if matches!(self.known, Restart::Unfenced(_)) => {}
+                Ok(Err(why)) => self.known = Restart::Unfenced(why.to_string()),
+                Err(_) => self.known = Restart::Unknown,
+            }
         }
-    }
-
-    /// Returns the latest result, and starts another check of the file that the process was started with.
-    /// Must be called within a tokio runtime.
-    pub(crate) async fn look(&mut self, process: Option<&LocalProcess>, file: &str) -> ConfigFile {
-        if let Some(looking) = self.looking.take_if(|looking| looking.is_finished()) {
-            self.known = looking
-                .await
-                .unwrap_or(FileCheck::now(Restart::Unknown, None));
-        }
-        if self.looking.is_none() {
-            let path = path(process, file);
-            let on_restart = self.on_restart;
-            let known = self.known.clone();
-            self.looking = Some(tokio::task::spawn_blocking(move || match path {
-                Ok(path) => look_at(&path, on_restart, Some(known)),
-                Err(why) => FileCheck::failed(&why, None),
-            }));
+        let is_edit_due = self.looking.is_none()
+            && self.known != Restart::Fenced
+            && self.edited_at.is_none_or(|at| at.elapsed() >= AGAIN_AFTER);
+        if !is_edit_due && self.looking.is_none() && self.looks.is_due(LOOK_EVERY) {
+            self.looking = Some(tokio::task::spawn_blocking(move || place.check()));
         }
         ConfigFile {
-            restart: self.known.restart.clone(),
-            is_edit_due: self.known.is_edit_due,
-            is_rewrite_due: false,
+            restart: self.known.clone(),
+            is_edit_due,
         }
     }
 
     /// Takes the result of an edit that has begun as that of the next check.
-    pub(crate) fn await_edit(&mut self, edit: JoinHandle<FileCheck>) {
-        self.known.is_edit_due = false;
+    pub(crate) fn await_edit(&mut self, edit: JoinHandle<Result<(), FileError>>) {
+        self.edited_at = Some(Instant::now());
         self.looking = Some(edit);
-    }
-
-    /// Whether the agent has read the file since `at`. Only a read after Redis's own write shows whether an operator
-    /// has replaced the file.
-    pub(crate) fn was_read_since(&self, at: Instant) -> bool {
-        self.known.stamp.is_some() && self.known.at >= at
-    }
-}
-
-/// The path to the file through the process's own root directory, because Redis may run in a container.
-pub(crate) fn path(process: Option<&LocalProcess>, file: &str) -> Result<PathBuf, FileError> {
-    if file.is_empty() {
-        return Err(FileError::Missing);
-    }
-    let process = process.ok_or(FileError::ProcessUnseen)?;
-    let inner = Path::new(file).strip_prefix("/").unwrap_or(Path::new(file));
-    Ok(PathBuf::from(format!("/proc/{}/root", process.id)).join(inner))
-}
-
-pub(crate) fn look_at(path: &Path, on_restart: OnRestart, known: Option<FileCheck>) -> FileCheck {
-    let stamp = FileStamp::of(path);
-    let known = known.filter(|it| it.stamp.is_some() && it.stamp == stamp);
-    if let Some(known) = &known
-        && (known.restart == Restart::Fenced || known.at.elapsed() < AGAIN_AFTER)
-    {
-        return known.clone();
-    }
-    let content = match Content::read(path) {
-        Ok(content) => content,
-        Err(why) => return FileCheck::failed(&why, stamp),
-    };
-    if content.missing_lines().is_empty() {
-        return FileCheck::now(Restart::Fenced, stamp);
-    }
-    if on_restart == OnRestart::Leave {
-        return FileCheck::now(content.unedited(&FileError::LeftAlone), stamp);
-    }
-    // Until the edit has been tried, the result of the previous attempt on the same file stands.
-    let restart = if refuses_writes(&content.text) {
-        Restart::Fenced
-    } else {
-        known.map_or(Restart::Unknown, |it| it.restart)
-    };
-    FileCheck {
-        is_edit_due: true,
-        ..FileCheck::now(restart, stamp)
-    }
-}
-
-/// What the file contains.
-pub(crate) struct Content {
-    /// Comments may be in any encoding, so the file may not be valid UTF-8.
-    pub(crate) bytes: Vec<u8>,
-    text: String,
-    is_link: bool,
-}
-
-impl Content {
-    pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
-        let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-            .map_err(FileError::Unreadable)?;
-        if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(FileError::TooLarge);
-        }
-        Ok(Self {
-            text: String::from_utf8_lossy(&bytes).into_owned(),
-            bytes,
-            is_link: path.is_symlink(),
-        })
-    }
-
-    pub(crate) fn missing_lines(&self) -> Vec<String> {
-        wanted().filter(|line| !says(&self.text, line)).collect()
-    }
-
-    /// How the instance will start if the missing lines stay missing, for the reason `why`.
-    pub(crate) fn unedited(&self, why: &FileError) -> Restart {
-        // The fence alone is enough. Redis itself may have written it.
-        if refuses_writes(&self.text) {
-            return Restart::Fenced;
-        }
-        let includes = |line| words(line).first().is_some_and(|it| it == "include");
-        if self.is_link || self.text.lines().any(includes) {
-            return Restart::Fragile(why.to_string());
-        }
-        Restart::Unfenced(why.to_string())
-    }
-}
-
-/// The lines that the file needs.
-pub(crate) fn wanted() -> impl Iterator<Item = String> {
-    [
-        format!("replicaof {} {}", NOWHERE.0, NOWHERE.1),
-        "replica-read-only yes".to_owned(),
-        "min-replicas-max-lag 10".to_owned(),
-        format!("{FENCE} {FENCED}"),
-    ]
-    .into_iter()
-}
-
-/// Whether `wanted` is the last line that sets its parameter. A later `include` makes this false, because the agent
-/// does not read included files.
-fn says(text: &str, wanted: &str) -> bool {
-    let wanted = words(wanted);
-    let key = wanted.first().map(String::as_str).unwrap_or_default();
-    last_word(text, key) == Some(wanted)
-}
-
-pub(crate) fn refuses_writes(text: &str) -> bool {
-    // `CONFIG REWRITE` leaves out a parameter that has its default. The default lag is 10 seconds.
-    let lag = last_word(text, "min-replicas-max-lag");
-    let checked = lag.is_none_or(|lag| lag.get(1).is_some_and(|lag| lag != "0"));
-    checked && says(text, &format!("{FENCE} {FENCED}"))
-}
-
-fn words(line: &str) -> Vec<String> {
-    line.split_whitespace()
-        .map(str::to_ascii_lowercase)
-        .collect()
-}
-
-/// The last line that sets this parameter or includes another file.
-pub(crate) fn last_word(text: &str, key: &str) -> Option<Vec<String>> {
-    text.lines().rev().map(words).find(|line| {
-        let found = line.first().map(|key| key.replace("slave", "replica"));
-        found.is_some_and(|found| found == key || found == "include")
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_fence_that_redis_wrote_itself_is_enough() {
-        for (text, enough) in [
-            ("min-replicas-to-write 2147483647\n", true),
-            (
-                "min-replicas-to-write 2147483647\nmin-replicas-max-lag 0\n",
-                false,
-            ),
-            (
-                "min-replicas-to-write 2147483647\nmin-replicas-to-write 1\n",
-                false,
-            ),
-            ("port 6379\n", false),
-        ] {
-            assert_eq!(refuses_writes(text), enough, "{text:?}");
-        }
     }
 }

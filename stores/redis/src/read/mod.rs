@@ -1,14 +1,13 @@
 //! Reads an instance, its primary and its configuration file, and makes the facts and the report. Nothing here writes.
 
 pub(crate) mod acknowledgers;
-mod bypass;
+pub(crate) mod bypass;
 pub(crate) mod checkpoints;
 pub(crate) mod checks;
 pub(crate) mod config_file;
 mod exit;
 pub(crate) mod old_clients;
 pub(crate) mod report;
-pub(crate) mod restart;
 pub(crate) mod resync;
 pub(crate) mod status;
 pub(crate) mod stream;
@@ -16,6 +15,7 @@ pub(crate) mod stream;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_agent::driver::net::host_and_port;
@@ -33,10 +33,13 @@ use crate::connection::answer::{AnswerError, another_run};
 use crate::facts::account::{PREFIX, account_of};
 use crate::facts::checkpoint::Inheritance;
 use crate::facts::info::{Attached, Persistence, Process, keys};
-use crate::facts::members::{Attachments, Members, clients};
+use crate::facts::members::{Attachments, Members, replicas};
 use crate::facts::notes::{CHANGED, Former, Notes};
 use crate::facts::status::Status;
-use crate::facts::{CLOSED, Chores, FENCED, Facts, Found, Pause, Paused, PlanSettings, Primary};
+use crate::facts::{
+    CLOSED, Chores, FENCED, Facts, Found, Pause, Paused, PlanSettings, Primary, Restart,
+};
+use crate::settings::OnRestart;
 use checks::Checks;
 use old_clients::OldClients;
 
@@ -261,7 +264,7 @@ impl Redis {
         }
         let answers = self.connections.query_after_steps(&query).await?;
         let users = has_accounts.then(|| answers.texts(2).map_err(AnswerError::about_accounts));
-        let connections = clients(&answers.text(1)?);
+        let connections = replicas(&answers.text(1)?);
         let newest = connections.last().map_or(0, |it| it.id);
         self.journal
             .note(|notes| notes.adopted_up_to = notes.adopted_up_to.or(Some(newest)));
@@ -365,8 +368,15 @@ impl Redis {
 
     /// Makes the checks that are due. They keep their results for the report.
     async fn check(&mut self, facts: &Facts) {
-        if facts.takes_writes() && facts.is_managed {
-            self.checks.bypass.look(&mut self.connections).await;
+        let promises_no_loss = facts.notes.as_primary().is_some_and(|(_, acks)| acks > 0);
+        if facts.takes_writes() && promises_no_loss {
+            let test_writes = self.test_writes.load(Ordering::Relaxed);
+            self.checks
+                .bypass
+                .look(&mut self.connections, test_writes)
+                .await;
+        } else {
+            self.checks.bypass = bypass::Bypass::default();
         }
         self.checks.name_slow_command(&mut self.connections).await;
         self.checks
@@ -399,17 +409,23 @@ impl Redis {
         }
         if facts.is_managed {
             self.connections.warm_up().await;
-            let process = self.supervisor.process();
-            let file = &facts.own.process.file;
-            chores.file = self
-                .restart
-                .look(&mut self.connections, process, file)
-                .await;
+            if self.settings.on_restart == OnRestart::Fence {
+                chores.file = self.config_file.look(self.config_place(facts)).await;
+                let is_included = chores.file.restart == Restart::Fenced;
+                self.journal.note(|notes| notes.was_included |= is_included);
+            }
             chores.more_clients = self.checks.look_at_clients(&mut self.connections).await;
             chores.bytes_per_second = self.stream.measure(&facts.own);
             chores.is_link_dead = self.stream.is_link_dead(facts, &mut self.connections).await;
         }
         chores
+    }
+
+    pub(crate) fn config_place(&self, facts: &Facts) -> config_file::Place {
+        config_file::Place {
+            file: facts.own.process.file.clone().into(),
+            process: self.checks.process.flatten(),
+        }
     }
 
     /// An earlier agent may have ended during an endless pause. The settings show which one.
@@ -446,7 +462,7 @@ impl Redis {
         self.checks = Checks::of(process.id.filter(is_local));
         // The agent may run as another user, and can then know the process only by its age.
         self.checkpoints.process = process.id.filter(is_local).and_then(LocalProcess::open);
-        self.restart.forget();
+        self.config_file = config_file::FileWatch::default();
 
         self.supervisor.watch(found);
     }

@@ -94,8 +94,8 @@ impl Redis {
             let restart = &facts.chores.file.restart;
             attributes.insert("restart".to_owned(), restart.name().to_owned());
             remarks.extend(self.stream.warning(&facts.own));
-            remarks.extend(self.restart.warning(restart, &facts.own.process.file));
-            reported.warning = remarks.last().map(|it| Note::truncated(it));
+            remarks.extend(super::config_file::warning(restart));
+            reported.warning = (!remarks.is_empty()).then(|| Note::truncated(&remarks.join("; ")));
         }
         add_bars(facts, &mut reported, &mut remarks);
         let mut seen = self.health(facts, remarks);

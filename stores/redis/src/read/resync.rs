@@ -100,7 +100,7 @@ impl Resync {
         if primary
             .attached
             .iter()
-            .any(|it| it.waits && it.address() == *own)
+            .any(|it| it.waits() && it.address() == *own)
         {
             self.wait.goes_on(Instant::now());
         }

@@ -1,270 +1,273 @@
-//! Writes the fence into Redis's configuration file, and takes it out again at a release.
-//!
-//! The last line on a parameter wins, so the agent adds the missing lines at the end.
+//! Writes the agent's own file. Redis's configuration changes only twice: it gets the line that includes that file, and at
+//! a release it loses the line and gets the instance's present role.
 
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
-use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
-use std::path::Path;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 
-use redis::Value;
-use tenure_agent::driver::process::pid::LocalProcess;
 use tenure_client::store::WriteAccess;
+use tenure_host::pinned::Pinned;
 use tokio::task::JoinHandle;
 
-use crate::commands::{self, REWRITE_IN_TRANSACTION, REWRITE_TRANSACTION};
-use crate::connection::answer::{shown, text};
-use crate::connection::connections::Connections;
-use crate::facts::Restart;
 use crate::facts::account::PREFIX;
 use crate::facts::notes::CHANGED;
-use crate::read::config_file::{Content, FileCheck, FileError, FileStamp, last_word, path, wanted};
-use crate::read::restart::RewriteError;
+use crate::read::config_file::{FileError, Place, directive, fence, last_value, quoted};
 
-const HEADING: &str = "# By the agent of Tenure: without its agent, this instance takes no writes.";
+/// The file stays after a release, because Redis does not start if a template still includes it.
+const UNMANAGED: &str = "# Tenure does not manage this Redis now. Delete this file only if no configuration includes it.\n";
+/// Any configuration of Redis has one of these, or says so in its name.
+const USUAL: [&str; 7] = [
+    "port",
+    "bind",
+    "dir",
+    "dbfilename",
+    "save",
+    "appendonly",
+    "requirepass",
+];
 
-/// Adds the missing lines in the background, so that a slow disk never delays the agent.
+/// What to do if Redis's configuration does not include the agent's file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum IncludeLine {
+    Add,
+    Leave,
+}
+
+/// Writes the fence in the background, so that a slow disk never delays the agent.
 pub(super) fn begin_edit(
-    process: Option<&LocalProcess>,
-    file: &str,
+    place: Place,
+    line: IncludeLine,
     access: &WriteAccess,
-) -> JoinHandle<FileCheck> {
-    let path = path(process, file);
+) -> JoinHandle<Result<(), FileError>> {
     let access = access.clone();
-    tokio::task::spawn_blocking(move || match path {
-        Ok(path) => add_missing_lines(&path, &access),
-        Err(why) => FileCheck::failed(&why, None),
+    tokio::task::spawn_blocking(move || {
+        let configuration = read_own_kind(&place)?;
+        if !place.has_fence() {
+            write_own(&place, &fence(), &access)?;
+        }
+        if line == IncludeLine::Add {
+            let _the_check_names_the_line = include(&place, &configuration, &access);
+        }
+        place.check()
     })
 }
 
-fn add_missing_lines(path: &Path, access: &WriteAccess) -> FileCheck {
-    let stamp = FileStamp::of(path);
-    let content = match Content::read(path) {
-        Ok(content) => content,
-        Err(why) => return FileCheck::failed(&why, stamp),
+/// Makes the configuration include the agent's file, which has no fence before the agent manages the instance. Returns
+/// whether anything has changed.
+pub(crate) fn prepare(place: &Place, access: &WriteAccess) -> Result<bool, FileError> {
+    let configuration = read_own_kind(place)?;
+    let is_new = place.fence_file().symlink_metadata().is_err();
+    if is_new {
+        write_own(place, UNMANAGED, access)?;
+    }
+    Ok(include(place, &configuration, access)? || is_new)
+}
+
+/// Redis names the file. A hostile one must not make root change the configuration of another program.
+fn read_own_kind(place: &Place) -> Result<Vec<u8>, FileError> {
+    let configuration = place.read()?;
+    let text = String::from_utf8_lossy(&configuration);
+    let name = place.file.file_name().unwrap_or_default().to_string_lossy();
+    let has_usual_line = text
+        .lines()
+        .filter_map(|it| it.split_whitespace().next())
+        .any(|it| USUAL.contains(&it));
+    let has_usual_name =
+        name.ends_with(".conf") && (name.contains("redis") || name.contains("valkey"));
+    if (has_usual_line || has_usual_name) && !text.starts_with("#!") {
+        return Ok(configuration);
+    }
+    let why = io::Error::other("it does not look like a configuration of Redis");
+    Err(FileError::Unchangeable(place.file.clone(), why))
+}
+
+fn include(place: &Place, old: &[u8], access: &WriteAccess) -> Result<bool, FileError> {
+    if place.is_included_in(old) {
+        return Ok(false);
+    }
+    let mut new = without(old, |line| place.is_include(line));
+    append(&mut new, &place.include_line());
+    replace(place, old, &new, access).map(|()| true)
+}
+
+/// Writes in place, because the packaged agent may write this one file, and not its directory.
+fn write_own(place: &Place, text: &str, _: &WriteAccess) -> Result<(), FileError> {
+    let write = || {
+        let pinned = Pinned::resolve(&place.fence_file())?;
+        let mut file = pinned.open(File::options().write(true).create(true).truncate(true))?;
+        // Redis does not start if it cannot read the file.
+        if file.metadata()?.mode() & 0o044 != 0o044 {
+            file.set_permissions(Permissions::from_mode(0o644))?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
     };
-    let missing = content.missing_lines();
-    if missing.is_empty() {
-        return FileCheck::now(Restart::Fenced, stamp);
-    }
-    let block = format!("\n{HEADING}\n{}\n", missing.join("\n"));
-    match replace(
-        path,
-        &content.bytes,
-        &[&content.bytes, block.as_bytes()].concat(),
-        access,
-    ) {
-        // An operator may have replaced the file during the append. Without a stamp, the next check reads it again.
-        Ok(()) => FileCheck::now(Restart::Fenced, None),
-        Err(error) => FileCheck::now(content.unedited(&FileError::Unchangeable(error)), stamp),
-    }
+    write().map_err(|why| FileError::Unchangeable(place.fence_file(), why))
 }
 
-/// Makes Redis write the fence into the file, for when the agent cannot.
-pub(super) async fn rewrite(
-    connections: &mut Connections,
-    access: &WriteAccess,
-) -> Result<(), RewriteError> {
-    // Read this setting again: an earlier step may have repaired it since the facts were read.
-    let setting = commands::get_parameter("min-replicas-to-write");
-    let acks = connections
-        .query_after_steps(&setting)
-        .await?
-        .parameter(0)?;
-    let answers = connections
-        .execute(&commands::write_fence_into_file(&acks), access)
-        .await?;
-    let done = answers.get(REWRITE_TRANSACTION)?;
-    match done
-        .as_sequence()
-        .and_then(|all| all.get(REWRITE_IN_TRANSACTION))
-    {
-        Some(Value::ServerError(error)) => Err(RewriteError::Refused(error.into())),
-        Some(answer) if text(answer).as_deref() == Some("OK") => Ok(()),
-        other => Err(RewriteError::Unexpected(shown(other))),
-    }
+/// The role and the settings with which a released instance must start.
+pub(crate) struct Released<'a> {
+    pub(crate) primary: Option<(&'a str, u16)>,
+    pub(crate) settings: &'a BTreeMap<&'static str, String>,
 }
 
-/// Takes the agent's lines out of the file, and makes it name this primary and these settings.
+/// Takes the agent's file out of the configuration. Returns whether any other line had to change.
 pub(crate) fn clean(
-    process: Option<&LocalProcess>,
-    file: &str,
-    primary: Option<(&str, u16)>,
-    settings: &BTreeMap<&str, String>,
+    place: &Place,
+    released: Option<&Released<'_>>,
     access: &WriteAccess,
-) -> Result<(), FileError> {
-    let path = path(process, file)?;
-    let old = std::fs::read(&path).map_err(FileError::Unreadable)?;
-    let new = cleaned(&old, primary, settings);
-    let has_secret = |text: &[u8]| last_word(&String::from_utf8_lossy(text), "masterauth");
-    let is_public = std::fs::metadata(&path).is_ok_and(|it| it.mode() & 0o004 != 0);
-    if is_public && has_secret(&new).is_some_and(|it| Some(it) != has_secret(&old)) {
-        return Err(FileError::WorldReadable);
+) -> Result<bool, FileError> {
+    let old = read_own_kind(place)?;
+    let plain = without(&old, |line| place.is_include(line));
+    let new = released.map_or(plain.clone(), |it| with_role(&plain, it));
+    if new != old {
+        replace(place, &old, &new, access)?;
     }
-    if new == old {
-        return Ok(());
+    if place.has_fence() {
+        write_own(place, UNMANAGED, access)?;
     }
-    replace(&path, &old, &new, access).map_err(FileError::Unchangeable)
+    // The agent's user may be deleted next, and another could get its number.
+    let _only_root_can = Pinned::entry(&place.fence_file())
+        .and_then(|it| std::os::unix::fs::lchown(it.path(), Some(0), None));
+    Ok(new != plain)
 }
 
-fn cleaned(old: &[u8], primary: Option<(&str, u16)>, settings: &BTreeMap<&str, String>) -> Vec<u8> {
-    let mut wanted: BTreeMap<&str, Option<String>> = BTreeMap::new();
-    wanted.insert(
-        "replicaof",
-        primary.map(|(host, port)| format!("{host} {port}")),
-    );
-    wanted.extend(
-        settings
-            .iter()
-            .map(|(name, value)| (*name, (!value.is_empty()).then(|| quoted(value)))),
-    );
-    let mut kept = Vec::<&[u8]>::new();
-    let mut found = Vec::new();
-    let mut in_block = false;
-    for line in old.split_inclusive(|byte| *byte == b'\n') {
-        let text = String::from_utf8_lossy(line);
-        let (key, value) = text
-            .trim()
-            .split_once(char::is_whitespace)
-            .unwrap_or_default();
-        let key = key.to_ascii_lowercase().replace("slave", "replica");
-        in_block =
-            text.trim() == HEADING || (in_block && self::wanted().any(|it| it == text.trim()));
-        if text.trim() == HEADING {
-            kept.pop_if(|it| it.trim_ascii().is_empty());
-        }
-        let bare = |it: &str| it.trim().trim_matches(['"', '\'']).to_owned();
-        // `CONFIG REWRITE` moves the agent's values out of its block, and saves the replicas' accounts.
-        let is_right = wanted
-            .get(key.as_str())
-            .is_none_or(|it| it.as_deref().map(bare) == Some(bare(value)));
-        if !in_block && is_right && !(key == "user" && value.starts_with(PREFIX)) {
-            kept.push(line);
-            found.push(key);
-        }
-    }
-    let mut new = kept.concat();
-    let is_default = |name: &str| {
-        settings
-            .get(name)
-            .is_some_and(|value| CHANGED.contains(&(name, value)))
-    };
-    for (name, value) in wanted
-        .iter()
-        .filter(|(name, _)| !found.iter().any(|it| it == *name) && !is_default(name))
-    {
-        let gap = if new.is_empty() || new.ends_with(b"\n") {
-            ""
-        } else {
-            "\n"
-        };
-        new.extend(
-            value
+fn with_role(old: &[u8], released: &Released<'_>) -> Vec<u8> {
+    // An operator's `CONFIG REWRITE` saves the agent's settings, and the replicas' accounts.
+    let mut new = without(old, |line| {
+        directive(line).is_some_and(|(key, value)| key == "user" && value.starts_with(PREFIX))
+    });
+    let mut set = |name: &str, wanted: Option<String>, default: &str| {
+        let text = String::from_utf8_lossy(&new).into_owned();
+        let bare = wanted.as_deref().map_or(default, |it| it.trim_matches('"'));
+        if last_value(&text, name).unwrap_or(default) != bare {
+            new = without(&new, |line| {
+                directive(line).is_some_and(|(key, _)| key == name)
+            });
+            wanted
                 .iter()
-                .flat_map(|value| format!("{gap}{name} {value}\n").into_bytes()),
-        );
+                .for_each(|value| append(&mut new, &format!("{name} {value}")));
+        }
+    };
+    set(
+        "replicaof",
+        released
+            .primary
+            .map(|(host, port)| format!("{} {port}", quoted(host))),
+        "",
+    );
+    for (name, default) in CHANGED {
+        let value = released.settings.get(name).filter(|it| *it != default);
+        set(name, value.map(|it| quoted(it)), default);
     }
     new
 }
 
-/// A value as one word of the file.
-fn quoted(value: &str) -> String {
-    if value.bytes().all(|it| it.is_ascii_alphanumeric()) {
-        return value.to_owned();
-    }
-    format!("\"{}\"", value.as_bytes().escape_ascii())
+fn without(text: &[u8], is_unwanted: impl Fn(&str) -> bool) -> Vec<u8> {
+    let lines = text.split_inclusive(|byte| *byte == b'\n');
+    lines
+        .filter(|it| !is_unwanted(&String::from_utf8_lossy(it)))
+        .flatten()
+        .copied()
+        .collect()
+}
+
+fn append(text: &mut Vec<u8>, line: &str) {
+    let gap = if text.is_empty() || text.ends_with(b"\n") {
+        ""
+    } else {
+        "\n"
+    };
+    text.extend(format!("{gap}{line}\n").bytes());
 }
 
 /// Replaces the file as a whole. An append to a full disk would leave half a line, and Redis would not start again.
-fn replace(path: &Path, old: &[u8], content: &[u8], _: &WriteAccess) -> io::Result<()> {
-    let about = std::fs::symlink_metadata(path)?;
-    if !about.is_file() {
-        return Err(io::Error::other("it is a symbolic link"));
-    }
-    // The right to write the directory must not replace the right to write the file.
-    OpenOptions::new().append(true).open(path)?;
-    let new = path.with_added_extension("tenure-new");
-    let _missing = std::fs::remove_file(&new);
+fn replace(place: &Place, old: &[u8], content: &[u8], _: &WriteAccess) -> Result<(), FileError> {
+    let failed = |why| FileError::Unchangeable(place.file.clone(), why);
+    let pinned = Pinned::resolve(&place.file).map_err(failed)?;
+    let new = pinned.path().with_added_extension("tenure-new");
+    let _missing = fs::remove_file(&new);
     let replace = || {
-        let mut file = OpenOptions::new()
+        // The right to write the directory must not replace the right to write the file.
+        let mut present = pinned.open(File::options().read(true).append(true))?;
+        let about = present.metadata()?;
+        let (before, after) = (
+            String::from_utf8_lossy(old),
+            String::from_utf8_lossy(content),
+        );
+        if about.mode() & 0o004 != 0
+            && last_value(&after, "masterauth").is_some_and(|it| !before.contains(it))
+        {
+            return Err(io::Error::other(
+                "it needs masterauth but is world-readable; run chmod o-r on it",
+            ));
+        }
+        let mut file = File::options()
             .write(true)
             .create_new(true)
             .mode(0o600)
             .open(&new)?;
         fchown(&file, Some(about.uid()), Some(about.gid()))?;
         file.set_permissions(about.permissions())?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        if std::fs::read(path)? != old {
+        let mut now = Vec::new();
+        present.read_to_end(&mut now)?;
+        if now != old {
             return Err(io::Error::other("another program has just changed it"));
         }
-        tenure_host::durable::rename(&file, &new, path)
+        file.write_all(content)?;
+        tenure_host::durable::rename(&file, &new, &pinned.path())
     };
-    replace().inspect_err(|_| drop(std::fs::remove_file(&new)))
+    replace()
+        .inspect_err(|_| drop(fs::remove_file(&new)))
+        .map_err(failed)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::read::config_file::{look_at, refuses_writes};
-    use crate::settings::OnRestart;
 
-    fn left_alone(path: &Path) -> Restart {
-        look_at(path, OnRestart::Leave, None).restart
-    }
+    const OWN: &[u8] =
+        b"port 6379\n# f\xfcr die G\xe4ste\nSlaveOf 10.0.0.1 6379\nmasterauth 'a b'\n";
 
-    #[test]
-    fn missing_lines_are_appended_once_in_a_file_of_any_encoding() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("redis.conf");
-        let own =
-            b"port 6379\n# f\xfcr die G\xe4ste\nreplicaof 10.0.0.1 6379\nMin-Slaves-To-Write 1";
-        std::fs::write(&path, own).unwrap();
-        assert!(matches!(left_alone(&path), Restart::Unfenced(why) if why.contains("on_restart")));
-        assert!(look_at(&path, OnRestart::Fence, None).is_edit_due);
-        assert_eq!(std::fs::read(&path).unwrap(), own);
-        assert_eq!(
-            add_missing_lines(&path, &WriteAccess::for_operator()).restart,
-            Restart::Fenced
-        );
-        let text = std::fs::read(&path).unwrap();
-        assert!(text.starts_with(own), "{text:?}");
-        assert!(String::from_utf8_lossy(&text).contains("\nreplicaof 127.0.0.1 1\n"));
-        assert!(!look_at(&path, OnRestart::Fence, None).is_edit_due);
-        assert_eq!(
-            add_missing_lines(&path, &WriteAccess::for_operator()).restart,
-            Restart::Fenced
-        );
-        assert_eq!(std::fs::read(&path).unwrap(), text);
-        let included = [&text[..], b"include other.conf\n"].concat();
-        std::fs::write(&path, included).unwrap();
-        let is_fragile = |path| matches!(left_alone(path), Restart::Fragile(_));
-        assert!(is_fragile(&path));
-        let link = directory.path().join("link");
-        std::os::unix::fs::symlink(&path, &link).unwrap();
-        std::fs::write(&path, own).unwrap();
-        assert!(is_fragile(&link));
-        let missing =
-            add_missing_lines(&directory.path().join("none"), &WriteAccess::for_operator()).restart;
-        assert!(matches!(missing, Restart::Unfenced(why) if why.starts_with("cannot be read")));
-    }
+    #[tokio::test]
+    async fn the_configuration_gets_one_line_and_loses_it_again() {
+        let (directory, access) = (tempfile::tempdir().unwrap(), &WriteAccess::for_operator());
+        let place = Place {
+            file: directory.path().join("redis.conf"),
+            process: Some(std::process::id().cast_signed()),
+        };
+        let edit = async |line| begin_edit(place.clone(), line, access).await.unwrap();
+        fs::write(directory.path().join("real"), OWN).unwrap();
+        std::os::unix::fs::symlink("real", &place.file).unwrap();
 
-    #[test]
-    fn a_file_that_changed_is_read_again() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("redis.conf");
-        std::fs::write(&path, "port 6379\n").unwrap();
-        add_missing_lines(&path, &WriteAccess::for_operator());
-        let first = look_at(&path, OnRestart::Fence, None);
-        assert_eq!(first.restart, Restart::Fenced);
-        std::fs::write(&path, "port 6379\nmin-replicas-to-write 1\n").unwrap();
-        assert!(look_at(&path, OnRestart::Fence, Some(first)).is_edit_due);
-        assert_eq!(
-            add_missing_lines(&path, &WriteAccess::for_operator()).restart,
-            Restart::Fenced
-        );
-        let text = std::fs::read_to_string(&path).unwrap();
-        assert!(refuses_writes(&text), "{text}");
+        assert!(prepare(&place, access).unwrap() && !prepare(&place, access).unwrap());
+        assert!(!place.has_fence() && place.file.is_symlink());
+        let included = [OWN, place.include_line().as_bytes(), b"\n"].concat();
+        assert_eq!(place.read().unwrap(), included);
+        edit(IncludeLine::Leave).await.unwrap();
+
+        for changed in [
+            OWN.to_vec(),
+            [&included, OWN].concat(),
+            [&included, &b"include other"[..]].concat(),
+        ] {
+            fs::write(&place.file, &changed).unwrap();
+            assert!(matches!(
+                edit(IncludeLine::Leave).await,
+                Err(FileError::NotIncluded(_))
+            ));
+            assert_eq!(place.read().unwrap(), changed);
+        }
+
+        fs::write(&place.file, included).unwrap();
+        let settings = &[("masterauth", "a b".to_owned())].into();
+        let released = Released {
+            primary: Some(("10.0.0.1", 6379)),
+            settings,
+        };
+        assert!(!clean(&place, Some(&released), access).unwrap());
+        assert_eq!(place.read().unwrap(), OWN);
+        assert!(!place.has_fence());
     }
 }

@@ -18,7 +18,7 @@ use crate::settings::Settings;
 /// The pause before the agent retries a fence.
 const FENCE_AGAIN_AFTER: Duration = Duration::from_millis(5);
 /// The commands with which a durable proxy or a client waits for replicas.
-const AWAITS_REPLICAS: [&str; 4] = ["spublish", "publish", "wait", "waitaof"];
+const AWAITS_REPLICAS: [&str; 3] = ["publish", "wait", "waitaof"];
 /// How many paused writers a fence closes one by one. Redis walks all its clients for each.
 const CLOSED_MAX: usize = 1_000;
 

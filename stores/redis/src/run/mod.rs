@@ -15,11 +15,11 @@ pub(crate) mod tail;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::history::RejoinResult;
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::process::KillOrder;
 use tenure_agent::driver::settings::OnDiverged;
+use tenure_agent::driver::{LongStepState, disk};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::store::FenceKind;
 use tenure_core::{Endpoint, Epoch, Position};
@@ -37,6 +37,7 @@ use crate::facts::{CLOSED, Facts, FormerPrimary, Found, MoreClients, Pause};
 use crate::plan::Step;
 use crate::read::checkpoints::Opening;
 use crate::read::report::COMPARING;
+use config_file::IncludeLine;
 use tail::TailSpec;
 
 /// How long one step waits for a comparison, or until the tail is saved.
@@ -140,17 +141,13 @@ impl Redis {
                 self.journal.note(|notes| notes.sync_delay = None);
             }
             Step::EditFile => {
-                let process = self.supervisor.process();
-                let edit =
-                    config_file::begin_edit(process.as_ref(), &facts.own.process.file, access);
-                self.restart.disk.await_edit(edit);
-            }
-            Step::RewriteFile => {
-                // The report has a failure, together with the reason why the agent cannot edit the file.
-                let result = config_file::rewrite(&mut self.connections, access).await;
-                self.restart
-                    .note_rewrite(&mut self.connections, result)
-                    .await;
+                let line = if facts.notes.was_included {
+                    IncludeLine::Leave
+                } else {
+                    IncludeLine::Add
+                };
+                let edit = config_file::begin_edit(self.config_place(facts), line, access);
+                self.config_file.await_edit(edit);
             }
             Step::DisconnectClients => self.disconnect_clients(access).await?,
             Step::RaiseMaxClients(more) => self.raise_max_clients(*more, access).await,
@@ -430,11 +427,21 @@ impl Redis {
             history: own.track.history.clone(),
         };
         let connector = self.connections.connector.clone();
-        let work = |progress, access| async move {
+        let (service, bytes_max) = (self.instance.service.clone(), self.settings.saved_bytes_max);
+        let work = |progress, access: WriteAccess| async move {
             if has_nothing {
                 return Ok(SaveOutcome::Saved(Tail::nothing()));
             }
-            tail::read(connector, wanted, progress, access).await
+            let outcome = tail::read(connector, wanted, progress, access.clone()).await?;
+            if let SaveOutcome::Saved(Tail {
+                path: Some(path), ..
+            }) = outcome.clone()
+            {
+                tokio::task::spawn_blocking(move || {
+                    disk::prune_saved(&path, &service, bytes_max, &access)
+                });
+            }
+            Ok(outcome)
         };
         // The step's precondition says that there is room now.
         if matches!(

@@ -1,7 +1,7 @@
 //! The probe's write to Redis: a key of its own.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use redis::Value;
@@ -28,6 +28,8 @@ pub(crate) struct KeyWriter {
     acknowledgers: Acknowledgers,
     /// How many replicas must confirm a write. The driver sets it at each promotion.
     acks: Arc<AtomicU32>,
+    /// How many writes were sent.
+    pub(crate) sent: Arc<AtomicU64>,
 }
 
 impl KeyWriter {
@@ -43,6 +45,7 @@ impl KeyWriter {
             number: 0,
             acknowledgers: Acknowledgers::new(settings.replication.username.clone()),
             acks,
+            sent: Arc::default(),
         }
     }
 
@@ -117,6 +120,7 @@ impl ProbeWriter for KeyWriter {
             .unwrap_or_default();
         self.number = Millis::from(now).0.max(self.number.saturating_add(1));
         let write = commands::set_probe_key(&self.service, &format!("{epoch}:{}", self.number));
+        self.sent.fetch_add(1, Relaxed);
         match conn.signal(&write, Duration::MAX).await {
             Ok(answers) => (classify(answers.refusal(0)), Some(conn)),
             Err(error) => {

@@ -116,8 +116,10 @@ impl<'a> Counter<'a> {
             String::from_utf8_lossy(head).trim_end().to_owned()
         };
         let word = head(0).to_ascii_uppercase();
-        let is_probe = ["SET", "PUBLISH", "SPUBLISH"].contains(&word.as_str());
-        let own = is_probe && self.arguments <= 3 && head(1).starts_with(self.own_keys);
+        let is_probe =
+            ["SET", "PUBLISH"].contains(&word.as_str()) && head(1).starts_with(self.own_keys);
+        let is_barrier = word == "PUBLISH" && head(1).is_empty();
+        let own = (is_probe || is_barrier) && self.arguments <= 3;
         let frame = ["PING", "REPLCONF", "SELECT", "MULTI", "EXEC"].contains(&word.as_str());
         if own || frame {
             self.counted.others += 1;

@@ -15,12 +15,12 @@ use crate::read::checks::missing_right;
 use crate::read::report::MEMORY_FULL;
 
 /// The rights of the agent's user, as in `docs/guides/redis.md`. Redis 6.2 does not know those in [`SINCE_7`].
-const RIGHTS: &str = "+info +role +exists +config|get +config|set +replicaof +client|pause \
+const RIGHTS: &str = "+info +role +exists +get +config|get +config|set +replicaof +client|pause \
     +client|unpause +client|list +client|kill +client|setname +script|kill +psync +set +wait +acl|users +acl|setuser \
-    +acl|deluser +publish +subscribe +pubsub|numsub +multi +exec +config|rewrite";
-const SINCE_7: &str = "+spublish +function|kill";
+    +acl|deluser +publish +subscribe +unsubscribe +pubsub|numsub +multi +exec";
+const SINCE_7: &str = "+function|kill";
 /// Redis refuses a pattern for a user that has all keys or channels. So each is a statement of its own.
-const PATTERNS: [&str; 2] = ["~tenure:probe:*", "&tenure:probe:*"];
+const PATTERNS: [&str; 2] = ["~tenure:probe:*", "&tenure:probe:* &"];
 const OLDEST: (u32, u32) = (6, 2);
 /// Longer than the agent waits. A busy moment is no reason to call a store unreachable.
 pub(crate) const WITHIN: Duration = Duration::from_secs(2);
@@ -66,7 +66,8 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     if is_own && !info.is_empty() {
         lacks.extend(of_file(&process.file));
     }
-    if is_watched(connector).await {
+    let has_rival = is_watched(connector).await;
+    if has_rival {
         lacks.push(InspectionFinding::warning(
             "a Sentinel monitors this instance, and its failovers would conflict with Tenure's. Stop the Sentinels \
              before Tenure gets its first primary (see docs/guides/sentinel.md)",
@@ -81,6 +82,7 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     Inspection {
         version: Some(process.version),
         follows,
+        has_rival,
         replicas: attached
             .map(|it| format!("{}:{}", it.host, it.port))
             .collect(),
@@ -178,22 +180,10 @@ fn unreadable(error: ConnectionError) -> InspectionFinding {
 
 /// Whether a fence can be kept over a restart.
 fn of_file(file: &str) -> Option<InspectionFinding> {
-    if file.is_empty() {
-        return Some(InspectionFinding::warning(
+    file.is_empty().then(|| InspectionFinding::warning(
             "Redis runs without a configuration file, so after a restart it takes writes until its agent fences it. \
              Start it with a configuration file",
-        ));
-    }
-    let text = std::fs::read_to_string(file).unwrap_or_default();
-    let includes = text
-        .lines()
-        .any(|it| it.trim_start().to_lowercase().starts_with("include "));
-    (includes || std::path::Path::new(file).is_symlink()).then(|| {
-        InspectionFinding::warning(format!(
-            "{file} is a symbolic link or uses `include`, and CONFIG REWRITE would flatten it. Allow the agent to \
-             edit the file (see docs/guides/install.md)"
         ))
-    })
 }
 
 /// Redis does not replicate its users. Only instances of one version print the same rights alike.

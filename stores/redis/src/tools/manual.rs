@@ -11,7 +11,7 @@ const SETTINGS: [(&str, Treatment, &str); 18] = [
     ("replica-announce-ip", Repaired, "The primary's agent knows a replica by its endpoint."),
     ("replica-announce-port", Repaired, "The agent needs it for the same reason as `replica-announce-ip`."),
     ("masteruser", Repaired, "A replica's login at its primary works only once, so that no replica copies a restarted primary by itself."),
-    ("replicaof", Repaired, "The agent sets it at run time, and also writes a `replicaof` line into `redis.conf`, so that Redis always starts as a read-only replica."),
+    ("replicaof", Repaired, "The agent sets it at run time, and also keeps a `replicaof` line in the file that `redis.conf` includes, so that Redis always starts as a read-only replica."),
     ("replica-ignore-maxmemory", Repaired, "A replica must not evict what it has acknowledged."),
     ("maxclients", Repaired, "The agent raises it slightly when few connections are free, and warns about that."),
     ("repl-backlog-size", Repaired, "The agent raises the default to hold 5 s of writes, between 32 MiB and 256 MiB, but to at most an eighth of the free memory. If you have set the size or `maxmemory`, it only warns when the backlog holds less than a second."),

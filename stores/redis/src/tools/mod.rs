@@ -10,17 +10,20 @@ use std::sync::Arc;
 
 use tenure_agent::driver::health::ProbeWriter as _;
 use tenure_agent::driver::{
-    DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Profile, SettingsError,
-    net::ConnectionError,
+    DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile, SettingsError,
+    net::ConnectionError, process::pid::has_run_for,
 };
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
 
 use crate::connection::Connector;
 use crate::connection::connections::Connections;
+use crate::facts::info::Process;
 use crate::facts::notes::Notes;
+use crate::read::config_file::Place;
+use crate::run::config_file;
 use crate::run::probe::KeyWriter;
-use crate::settings::Settings;
+use crate::settings::{OnRestart, Settings};
 use release::Release;
 
 struct Tools {
@@ -74,23 +77,60 @@ impl OperatorTools for Tools {
         Box::pin(writer.write_once(epoch))
     }
 
+    fn prepare<'a>(
+        &'a mut self,
+        access: &'a WriteAccess,
+    ) -> DriverFuture<'a, Result<Prepared, StoreError>> {
+        Box::pin(async move {
+            if self.settings.on_restart == OnRestart::Leave {
+                return Ok(Prepared::default());
+            }
+            let place = config_place(&self.releasing().status().await?.process);
+            let has_changed = config_file::prepare(&place, access)
+                .map_err(|why| StoreError::Blocked(why.to_string()))?;
+            Ok(Prepared {
+                change: has_changed.then(|| {
+                    format!(
+                        "Added the line `{}` to the end of {}. If Puppet, Ansible or the like writes that file, add \
+                         the line to its template.",
+                        place.include_line(),
+                        place.file.display()
+                    )
+                }),
+                owns: Some(place.fence_file()),
+                reads: Some(place.file),
+                helper: None,
+            })
+        })
+    }
+
+    fn check_release(&mut self) -> DriverFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move { self.releasing().check().await.map(drop) })
+    }
+
     fn release<'a>(
         &'a mut self,
         access: &'a WriteAccess,
     ) -> DriverFuture<'a, Result<Vec<String>, StoreError>> {
-        Box::pin(async move {
-            let (journal, _) = Journal::<Notes>::open(&self.instance);
-            let release = Release {
-                instance: &self.instance,
-                settings: &self.settings,
-                former: &journal.notes().former,
-                connections: Connections::new(
-                    Connector::new(&self.settings),
-                    self.settings.answer_within,
-                ),
-                access,
-            };
-            release.run().await
-        })
+        Box::pin(self.releasing().run(access))
+    }
+}
+
+impl Tools {
+    fn releasing(&self) -> Release<'_> {
+        let (journal, _) = Journal::<Notes>::open(&self.instance);
+        Release {
+            instance: &self.instance,
+            settings: &self.settings,
+            notes: journal.notes().clone(),
+            connections: Connections::new(Connector::new(&self.settings), inspect::WITHIN),
+        }
+    }
+}
+
+fn config_place(process: &Process) -> Place {
+    Place {
+        file: process.file.clone().into(),
+        process: process.id.filter(|id| has_run_for(*id, process.uptime_s)),
     }
 }

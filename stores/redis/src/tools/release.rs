@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use redis::Value;
 use tenure_agent::driver::health::MARK;
 use tenure_agent::driver::net::{endpoint_of, host_and_port};
-use tenure_agent::driver::process::pid::LocalProcess;
 use tenure_agent::driver::{DESERTED, InstanceAt};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
@@ -13,14 +13,15 @@ use tokio::time::{Instant, sleep};
 
 use crate::commands::{self, Change};
 use crate::connection::connections::Connections;
-use crate::facts::account::account_of;
+use crate::facts::account::{PREFIX, account_of};
 use crate::facts::info::Process;
 use crate::facts::members::clients;
-use crate::facts::notes::{CHANGED, Former};
+use crate::facts::notes::{CHANGED, Notes};
 use crate::facts::status::Status;
+use crate::read::config_file::FileError;
 use crate::read::status;
-use crate::run::config_file;
-use crate::settings::Settings;
+use crate::run::config_file::{self, Released};
+use crate::settings::{OnRestart, Settings};
 
 /// Redis tries to connect once a second.
 const LINKED_WITHIN: Duration = Duration::from_secs(5);
@@ -30,15 +31,42 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub(crate) struct Release<'a> {
     pub(crate) instance: &'a InstanceAt,
     pub(crate) settings: &'a Settings,
-    pub(crate) former: &'a Former,
+    pub(crate) notes: Notes,
     pub(crate) connections: Connections,
-    pub(crate) access: &'a WriteAccess,
+}
+
+/// The role in which an instance is given back.
+pub(crate) enum FinalRole {
+    /// The agent has never changed the instance.
+    Untouched,
+    Primary,
+    /// With its account at the primary.
+    Replica {
+        primary: Endpoint,
+        account: String,
+    },
 }
 
 impl Release<'_> {
-    /// Returns sentences on what was done, and on what is left for the operator.
-    pub(crate) async fn run(mut self) -> Result<Vec<String>, StoreError> {
-        let own = status::parse(&self.connections.query_after_steps(&status::query()).await?)?;
+    pub(crate) async fn status(&self) -> Result<Status, StoreError> {
+        let answers = self
+            .connections
+            .connector
+            .query_once(&status::query(), self.connections.within)
+            .await;
+        Ok(status::parse(&answers.map_err(|why| {
+            why.about(&self.settings.endpoint, "INFO")
+        })?)?)
+    }
+
+    pub(crate) async fn check(&mut self) -> Result<(Status, FinalRole), StoreError> {
+        let own = self.status().await?;
+        let is_untouched = self.notes.role.is_none()
+            && !own.is_fenced()
+            && !self.is_managed(&self.settings.endpoint).await?;
+        if is_untouched {
+            return Ok((own, FinalRole::Untouched));
+        }
         let upstream = own.replication.upstream.as_ref();
         let primary = upstream
             .filter(|_| own.follows())
@@ -53,38 +81,109 @@ impl Release<'_> {
         if primary.is_none() && !own.has_replicas(needed) {
             return Err(StoreError::Blocked(DESERTED.to_owned()));
         }
-        let account = match &primary {
-            Some(primary) => Some(self.account_at(primary).await?),
-            None => None,
+        let Some(primary) = primary else {
+            return Ok((own, FinalRole::Primary));
         };
-        let (settings, mut said) = self.former_settings();
-        let mut restore = Change::default();
+        if self.is_managed(&primary).await? {
+            return Err(StoreError::Blocked(format!(
+                "Tenure still manages the primary {primary}, whose agent would detach this replica. That instance \
+                 must leave first"
+            )));
+        }
+        let server = self
+            .connections
+            .query_primary(&primary, &commands::info("server"))
+            .await?
+            .text(0)?;
+        let (host, port) = host_and_port(&self.instance.endpoint);
+        let account = account_of(&host, port, &Process::read(&server).run);
+        Ok((own, FinalRole::Replica { primary, account }))
+    }
+
+    /// The release of a primary ends with the removal of the test write.
+    async fn is_managed(&mut self, instance: &Endpoint) -> Result<bool, StoreError> {
+        let asking = commands::has_probe_key(&self.instance.service).and(commands::list_clients());
+        let answers = self.connections.query_primary(instance, &asking).await?;
+        Ok(*answers.get(0)? != Value::Int(0)
+            || clients(&answers.text(1)?).iter().any(|it| it.name == MARK))
+    }
+
+    /// Returns sentences on what was done, and on what is left for the operator.
+    pub(crate) async fn run(mut self, access: &WriteAccess) -> Result<Vec<String>, StoreError> {
+        let (own, role) = self.check().await?;
+        if matches!(role, FinalRole::Untouched) {
+            return Ok(Vec::from_iter(self.clean_file(&own, None, access)?));
+        }
+        let (settings, mut said) = self.former_settings().await;
+        // The file comes first, because only that step can fail for lack of rights.
+        let primary = own
+            .replication
+            .upstream
+            .as_ref()
+            .map(|it| (it.host.as_str(), it.port));
+        said.extend(self.clean_file(
+            &own,
+            Some(&Released {
+                primary,
+                settings: &settings,
+            }),
+            access,
+        )?);
+        let mut restore = self.removal_of_unused_accounts().await?;
         for (name, value) in &settings {
             restore.push(commands::set_parameter(name, value));
         }
         self.connections
-            .execute(&restore, self.access)
+            .execute(&restore, access)
             .await?
             .all_done()?;
-        match primary.as_ref().zip(account) {
-            Some((primary, account)) => self.relink(primary, &account).await?,
-            None => {
-                let expire = commands::expire_probe_key(&self.instance.service);
-                let _stays_otherwise = self.connections.execute(&expire, self.access).await;
-            }
+        if let FinalRole::Replica { primary, account } = role {
+            self.relink(&primary, &account, access).await?;
+            said.push(format!("this instance keeps replicating from {primary}"));
+        } else {
+            let answers = self
+                .connections
+                .execute(&commands::remove_probe_key(&self.instance.service), access)
+                .await?;
+            answers.get(0).or(answers.get(1))?;
+            said.push("this instance stays the primary".to_owned());
         }
-        said.push(self.clean_file(&own, &settings).await?);
-        said.push(
-            primary.map_or("this instance stays the primary".to_owned(), |it| {
-                format!("this instance keeps replicating from {it}")
-            }),
-        );
         Ok(said)
     }
 
+    /// Each replica deletes its own account, once it has another login.
+    async fn removal_of_unused_accounts(&mut self) -> Result<Change, StoreError> {
+        let mut change = Change::default();
+        if self.settings.replication.username.is_some() {
+            return Ok(change);
+        }
+        let answers = self
+            .connections
+            .query_after_steps(&commands::list_users().and(commands::list_replicas()))
+            .await?;
+        let replicas = clients(&answers.text(1)?);
+        for user in answers.texts::<Vec<_>>(0)? {
+            if user.starts_with(PREFIX) && replicas.iter().all(|it| it.user != user) {
+                change.push(commands::delete_account(&user));
+            }
+        }
+        Ok(change)
+    }
+
+    /// Whether Redis still accepts a login for replication. The operator may have changed its password since.
+    async fn accepts(&self, user: &str, password: &str) -> bool {
+        let auth = commands::auth(Some(user).filter(|it| !it.is_empty()), password);
+        let answers = self
+            .connections
+            .connector
+            .query_once(&auth, self.connections.within)
+            .await;
+        !password.is_empty() && answers.is_ok_and(|it| it.all_done().is_ok())
+    }
+
     /// The settings to restore, and what the operator must know about them.
-    fn former_settings(&self) -> (BTreeMap<&'static str, String>, Vec<String>) {
-        let former = &self.former.0;
+    async fn former_settings(&self) -> (BTreeMap<&'static str, String>, Vec<String>) {
+        let former = &self.notes.former.0;
         let mut said = Vec::new();
         if former.is_empty() {
             said.push(
@@ -102,43 +201,33 @@ impl Release<'_> {
             .into_iter()
             .find(|it| it.username.is_some())
             .unwrap_or(logins[1]);
-        if let Some(secret) = login.secret().filter(|_| settings["masterauth"].is_empty()) {
+        let works = self
+            .accepts(&settings["masteruser"], &settings["masterauth"])
+            .await;
+        if let Some(secret) = login.secret().filter(|_| !works) {
             settings.insert("masteruser", login.username.clone().unwrap_or_default());
             settings.insert("masterauth", secret);
-            said.push("Redis had no login for replication, so it now uses the agent's, which needs the permissions +psync \
+            said.push("Redis had no working login for replication, so it now uses the agent's, which needs the permissions +psync \
                  +replconf +ping".to_owned());
         }
         (settings, said)
     }
 
-    /// This replica's account at a primary that no agent manages any more.
-    async fn account_at(&mut self, primary: &Endpoint) -> Result<String, StoreError> {
-        let asking = commands::info("server").and(commands::list_clients());
-        let answers = self.connections.query_primary(primary, &asking).await?;
-        if clients(&answers.text(1)?).iter().any(|it| it.name == MARK) {
-            return Err(StoreError::Blocked(format!(
-                "the agent of the primary {primary} is still running, and would detach this replica. Stop that agent \
-                 and release the primary first"
-            )));
-        }
-        let (host, port) = host_and_port(&self.instance.endpoint);
-        Ok(account_of(
-            &host,
-            port,
-            &Process::read(&answers.text(0)?).run,
-        ))
-    }
-
     /// Only a new link proves that the former login works.
-    async fn relink(&mut self, primary: &Endpoint, account: &str) -> Result<(), StoreError> {
+    async fn relink(
+        &mut self,
+        primary: &Endpoint,
+        account: &str,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         if self.settings.replication.username.is_none() {
             self.connections
-                .execute_at_primary(primary, &commands::delete_account(account), self.access)
+                .execute_at_primary(primary, &commands::delete_account(account), access)
                 .await?
                 .all_done()?;
         }
         self.connections
-            .execute(&commands::disconnect_primary(), self.access)
+            .execute(&commands::disconnect_primary(), access)
             .await?
             .all_done()?;
         let until = Instant::now() + LINKED_WITHIN;
@@ -159,35 +248,27 @@ impl Release<'_> {
         )))
     }
 
-    async fn clean_file(
-        &mut self,
+    fn clean_file(
+        &self,
         own: &Status,
-        settings: &BTreeMap<&str, String>,
-    ) -> Result<String, StoreError> {
-        let file = &own.process.file;
-        if file.is_empty() {
-            return Ok(
-                "Redis has no configuration file, so it loses its role at a restart. Start it with a configuration \
-                 file that sets the role".to_owned(),
-            );
-        }
-        let process = own
-            .process
-            .id
-            .and_then(|id| LocalProcess::find(id, self.connections.connector.port()));
-        let primary = own
-            .replication
-            .upstream
-            .as_ref()
-            .map(|it| (it.host.as_str(), it.port));
-        match config_file::clean(process.as_ref(), file, primary, settings, self.access) {
-            Ok(()) => Ok(format!(
-                "{file} now has the instance's role, and the agent's lines are removed"
-            )),
-            Err(why) => Err(StoreError::Blocked(format!(
-                "Redis runs with its former settings again, but {file} {why}. Try again as a user who may change the \
-                 file, or run CONFIG REWRITE"
+        released: Option<&Released<'_>>,
+        access: &WriteAccess,
+    ) -> Result<Option<String>, StoreError> {
+        let (place, file) = (super::config_place(&own.process), &own.process.file);
+        let cleaned = match self.settings.on_restart {
+            OnRestart::Fence => config_file::clean(&place, released, access),
+            OnRestart::Leave => Err(FileError::Elsewhere),
+        };
+        match cleaned {
+            Ok(false) => Ok(None),
+            Ok(true) => Ok(Some(format!(
+                "{file} now has the instance's present role and login. Make the same change in any template of that file"
             ))),
+            Err(FileError::Missing | FileError::Elsewhere) => Ok(released.map(|_| {
+                "Tenure has not changed how Redis starts. Give its configuration the present role, and remove any fence \
+                 from it".to_owned()
+            })),
+            Err(why) => Err(StoreError::Blocked(why.to_string())),
         }
     }
 }

@@ -136,7 +136,6 @@ fn kind_of(step: &Step) -> Option<String> {
     let is_left_out = matches!(
         step,
         Step::EditFile
-            | Step::RewriteFile
             | Step::DisconnectClients
             | Step::ResizeBacklog(_)
             | Step::SkipSyncDelay

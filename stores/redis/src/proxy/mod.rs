@@ -1,0 +1,7 @@
+//! What the durable proxy needs to know about Redis.
+
+pub(crate) mod barrier;
+mod request;
+mod session;
+#[cfg(test)]
+mod tests;

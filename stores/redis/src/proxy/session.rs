@@ -1,0 +1,459 @@
+//! Follows a client's conversation with Redis, so that it can go on at the next primary.
+//!
+//! A request is repeated only if Redis has refused it, or if it was still waiting for data when a switchover began. Once
+//! the session meets anything that it does not understand, such as TLS, it stops following, and its connection is reset
+//! at the next change of primary.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+
+use tenure_agent::driver::{DriverFuture, Forward, Interruption, Opaque, Session, SessionActivity};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+use super::request::{self, Kind};
+use crate::connection::resp::{Scanner, encode, strings, take_frame};
+
+/// This much of a request or a reply shows what kind it is.
+const HEAD_BYTES: usize = 48;
+/// Beyond this many bytes of unanswered requests, the session keeps only the head of each.
+const LOG_BYTES_MAX: usize = 256 << 10;
+/// The room that an idle session keeps for its next requests.
+const IDLE_BYTES: usize = 1 << 10;
+const UNANSWERED_MAX: usize = 16_384;
+const SETTINGS_MAX: usize = 16;
+const SCRIPTS_MAX: usize = 64;
+/// The most bytes of scripts, and the most of settings and channels.
+const KEPT_BYTES_MAX: usize = 512 << 10;
+/// How Redis says that it has not run a command, because it takes no writes.
+const REFUSALS: [&[u8]; 5] = [
+    b"-READONLY You can't write",
+    b"-NOREPLICAS Not enough",
+    b"-UNBLOCKED force unblock",
+    b"-EXECABORT Transaction discarded because of: READONLY",
+    b"-EXECABORT Transaction discarded because of: NOREPLICAS",
+];
+
+pub(super) fn new() -> Box<dyn Session> {
+    Box::new(RedisSession {
+        followed: Some(Conversation::default()),
+        opaque: Opaque::default(),
+    })
+}
+
+struct RedisSession {
+    followed: Option<Conversation>,
+    /// Stands in once `followed` is None.
+    opaque: Opaque,
+}
+
+/// Each method that returns None has met something that the session cannot follow.
+#[derive(Default)]
+struct Conversation {
+    requests: Scanner,
+    /// The unanswered requests, followed by the part of the next one.
+    log: Vec<u8>,
+    unanswered: VecDeque<Unanswered>,
+    partial: Logged,
+    /// After the latest request.
+    transaction: Transaction,
+    replies: Scanner,
+    /// The head of the reply that has not ended.
+    head: Vec<u8>,
+    state: ConnectionState,
+}
+
+/// How much of a request is in the log.
+#[derive(Default, Clone, Copy)]
+struct Logged {
+    length: usize,
+    is_cut_short: bool,
+}
+
+struct Unanswered {
+    kind: Kind,
+    logged: Logged,
+    /// Before this request.
+    transaction: Transaction,
+    blocked_since: Option<Instant>,
+}
+
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+enum Transaction {
+    #[default]
+    None,
+    Watching,
+    Queueing,
+}
+
+/// What the answered requests have left behind in Redis.
+#[derive(Default)]
+struct ConnectionState {
+    settings: Vec<Vec<u8>>,
+    /// Some libraries send a script's text once on each connection, and from then on only its hash.
+    scripts: Vec<Vec<u8>>,
+    lacks_scripts: bool,
+    subscriptions: BTreeSet<(&'static str, Vec<u8>)>,
+    /// Roughly the size of `settings` and `subscriptions`.
+    bytes: usize,
+    /// How many more replies the latest change of subscriptions gets.
+    confirmations_due: usize,
+    /// The type byte of messages. In RESP 3, an array that looks like one is an ordinary reply.
+    message_type: u8,
+    is_scanning: bool,
+}
+
+impl Session for RedisSession {
+    fn forward(&mut self, requests: &[u8], how: Forward) -> usize {
+        if let Some(count) = self
+            .followed
+            .as_mut()
+            .and_then(|it| it.forward(requests, how))
+        {
+            return count;
+        }
+        self.followed = None;
+        self.opaque.forward(requests, how)
+    }
+
+    fn deliver(&mut self, replies: &[u8]) {
+        self.followed.take_if(|it| it.deliver(replies).is_none());
+        self.opaque.deliver(replies);
+    }
+
+    fn activity(&self) -> SessionActivity {
+        self.followed
+            .as_ref()
+            .map_or(self.opaque.activity(), Conversation::activity)
+    }
+
+    fn is_refusal(&self, replies: &[u8]) -> bool {
+        let first = self.followed.as_ref().and_then(|it| it.unanswered.front());
+        is_refusal(replies)
+            || (first.is_some_and(|it| it.kind == Kind::Multi) && replies.contains(&b'-'))
+    }
+
+    fn rewind(&mut self, undelivered: &[u8], cause: Interruption) -> Option<Vec<u8>> {
+        let followed = self.followed.as_mut()?;
+        let requests = followed.to_repeat(undelivered, cause)?;
+        *followed = Conversation {
+            state: std::mem::take(&mut followed.state),
+            ..Conversation::default()
+        };
+        Some(requests)
+    }
+
+    fn restore<'a>(&'a self, instance: &'a mut TcpStream) -> DriverFuture<'a, io::Result<Vec<u8>>> {
+        Box::pin(async move {
+            let followed = self.followed.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+            followed.state.restore(instance).await
+        })
+    }
+
+    fn is_undone(&self, reply_type: u8) -> bool {
+        reply_type == b':'
+    }
+
+    fn undo(&self, mut undelivered: &[u8]) -> Option<Vec<u8>> {
+        let followed = self.followed.as_ref()?;
+        (followed.activity() == SessionActivity::Blocked).then_some(())?;
+        request::inverse(&followed.log, take_frame(&mut undelivered)?)
+    }
+}
+
+fn is_refusal(reply: &[u8]) -> bool {
+    reply.starts_with(b"-") && REFUSALS.iter().any(|it| reply.starts_with(it))
+}
+
+fn is_error(reply: &[u8]) -> bool {
+    matches!(reply, [b'-' | b'!', ..])
+}
+
+impl Conversation {
+    fn is_unfinished(&self) -> bool {
+        !self.requests.is_between_frames() || self.transaction != Transaction::None
+    }
+
+    fn is_within_reply(&self) -> bool {
+        !self.replies.is_between_frames() || self.state.confirmations_due > 0
+    }
+
+    fn activity(&self) -> SessionActivity {
+        match self.unanswered.front() {
+            _ if self.is_unfinished() || self.is_within_reply() => SessionActivity::Busy,
+            None => SessionActivity::Idle,
+            Some(only) if only.kind == Kind::Blocking && self.unanswered.len() == 1 => {
+                SessionActivity::Blocked
+            }
+            Some(_) => SessionActivity::Busy,
+        }
+    }
+
+    fn forward(&mut self, requests: &[u8], how: Forward) -> Option<usize> {
+        let mut rest = requests;
+        while !rest.is_empty() && (how == Forward::All || self.is_unfinished()) {
+            let part = rest.split_off(..self.requests.advance(rest).ok()?)?;
+            let mut kept = part.len();
+            if self.log.len() + kept > LOG_BYTES_MAX || self.partial.is_cut_short {
+                kept = kept.min(HEAD_BYTES.saturating_sub(self.partial.length));
+            }
+            self.log.extend_from_slice(&part[..kept]);
+            self.partial.length += kept;
+            self.partial.is_cut_short |= kept < part.len();
+            if self.requests.is_between_frames() {
+                self.note_request()?;
+            }
+        }
+        Some(requests.len() - rest.len())
+    }
+
+    fn note_request(&mut self) -> Option<()> {
+        let (logged, before) = (std::mem::take(&mut self.partial), self.transaction);
+        let mut kind = request::classify(&self.log[self.log.len() - logged.length..]);
+        let is_queued = before == Transaction::Queueing;
+        match kind {
+            Kind::Irregular => return None,
+            Kind::Setting | Kind::Select | Kind::Subscribe(_) | Kind::Unsubscribe(_) => {
+                (!is_queued && !logged.is_cut_short).then_some(())?;
+            }
+            Kind::Blocking | Kind::Watch | Kind::Unwatch if is_queued => kind = Kind::Plain,
+            Kind::Multi => self.transaction = Transaction::Queueing,
+            Kind::Watch => self.transaction = Transaction::Watching,
+            // Without `MULTI`, Redis refuses `EXEC` and goes on watching.
+            Kind::EndOfTransaction if !is_queued => {}
+            Kind::EndOfTransaction | Kind::Unwatch => self.transaction = Transaction::None,
+            Kind::Plain
+            | Kind::Blocking
+            | Kind::Script(_)
+            | Kind::ScriptByHash
+            | Kind::Scan
+            | Kind::Binding => {}
+        }
+        self.unanswered.push_back(Unanswered {
+            kind,
+            logged,
+            transaction: before,
+            blocked_since: (kind == Kind::Blocking).then(Instant::now),
+        });
+        (self.unanswered.len() <= UNANSWERED_MAX).then_some(())
+    }
+
+    fn deliver(&mut self, mut replies: &[u8]) -> Option<()> {
+        let mut answered = 0;
+        while !replies.is_empty() {
+            let part = replies.split_off(..self.replies.advance(replies).ok()?)?;
+            self.head
+                .extend_from_slice(&part[..part.len().min(HEAD_BYTES - self.head.len())]);
+            if !self.replies.is_between_frames() {
+                break;
+            }
+            if self.state.is_message(&self.head) {
+                // It answers no request.
+            } else if self.state.confirmations_due > 0 {
+                self.state.confirmations_due -= 1;
+            } else {
+                let Unanswered { kind, logged, .. } = self.unanswered.pop_front()?;
+                self.state
+                    .note(kind, &self.log[answered..][..logged.length], &self.head)?;
+                answered += logged.length;
+            }
+            self.head.clear();
+        }
+        self.log.drain(..answered);
+        if self.log.is_empty() {
+            self.log.shrink_to(IDLE_BYTES);
+            self.unanswered
+                .shrink_to(IDLE_BYTES / size_of::<Unanswered>());
+        }
+        Some(())
+    }
+
+    /// The unanswered requests, if none of them has had an effect and the connection's state can be restored.
+    fn to_repeat(&self, mut replies: &[u8], cause: Interruption) -> Option<Vec<u8>> {
+        let transaction = self
+            .unanswered
+            .front()
+            .map_or(self.transaction, |it| it.transaction);
+        let is_bound = match cause {
+            Interruption::Switchover => self.state.is_scanning || self.state.awaits_messages(),
+            Interruption::Refusal => !self.state.subscriptions.is_empty(),
+        };
+        if is_bound
+            || transaction != Transaction::None
+            || self.is_within_reply()
+            || self.partial.is_cut_short
+        {
+            return None;
+        }
+        let (mut log, mut repeated, mut is_refused) = (self.log.as_slice(), Vec::new(), false);
+        for it in &self.unanswered {
+            let request = log
+                .split_off(..it.logged.length)
+                .filter(|_| !it.logged.is_cut_short)?;
+            let had_no_effect = match take_frame(&mut replies) {
+                Some(reply) if is_refusal(reply) => {
+                    is_refused = true;
+                    !self.state.may_have_published(it.kind, request)
+                }
+                Some(b"+OK\r\n") => it.kind == Kind::Multi,
+                Some(b"+QUEUED\r\n") => it.transaction == Transaction::Queueing,
+                Some(b"*-1\r\n" | b"$-1\r\n" | b"_\r\n") => it.kind == Kind::Blocking,
+                Some(reply) => {
+                    it.kind == Kind::EndOfTransaction && reply.starts_with(b"-EXECABORT ")
+                }
+                None => it.kind == Kind::Blocking && cause == Interruption::Switchover,
+            };
+            had_no_effect.then_some(())?;
+            match it.blocked_since {
+                Some(since) => repeated.extend(request::after_waiting(request, since.elapsed())?),
+                None => repeated.extend_from_slice(request),
+            }
+        }
+        repeated.extend_from_slice(log);
+        (replies.is_empty() && (is_refused || cause == Interruption::Switchover))
+            .then_some(repeated)
+    }
+}
+
+impl ConnectionState {
+    /// A subscriber can miss messages while it moves. One that names its channels often waits for one certain message, such
+    /// as a job's result, and looks for a missed one only after a reset. One with patterns is kept, because a reset would
+    /// make a Celery worker close all its connections, including the one on which a job is arriving.
+    fn awaits_messages(&self) -> bool {
+        self.subscriptions
+            .iter()
+            .any(|(family, _)| *family != "PSUBSCRIBE")
+    }
+
+    /// Redis refuses a script only at its first write, and a message is no write.
+    fn may_have_published(&self, kind: Kind, request: &[u8]) -> bool {
+        let publishes = |text: &[u8]| {
+            text.windows(7)
+                .any(|it| it.eq_ignore_ascii_case(b"publish"))
+        };
+        if kind == Kind::ScriptByHash {
+            return self.scripts.is_empty() || self.scripts.iter().any(|it| publishes(it));
+        }
+        matches!(kind, Kind::Script(at) if strings(request).nth(at).is_none_or(publishes))
+    }
+
+    fn is_message(&self, reply: &[u8]) -> bool {
+        (!self.subscriptions.is_empty() || self.confirmations_due > 0)
+            && reply.first() == Some(&self.message_type)
+            && matches!(
+                strings(reply).next(),
+                Some(b"message" | b"pmessage" | b"smessage")
+            )
+    }
+
+    /// Notes the effect of a request, by the head of its first reply.
+    fn note(&mut self, kind: Kind, request: &[u8], reply: &[u8]) -> Option<()> {
+        let channels = || strings(request).skip(1).map(<[u8]>::to_vec);
+        match kind {
+            Kind::Script(at) => self.note_script(strings(request).nth(at)),
+            _ if is_error(reply) => {}
+            Kind::Binding | Kind::Irregular => return None,
+            Kind::ScriptByHash if self.lacks_scripts => return None,
+            Kind::Select => {
+                self.settings
+                    .retain(|it| request::classify(it) != Kind::Select);
+                self.settings.push(request.to_vec());
+            }
+            Kind::Setting => {
+                self.bytes += request.len();
+                self.settings.push(request.to_vec());
+            }
+            Kind::Scan => self.is_scanning = strings(reply).next() != Some(b"0"),
+            Kind::Subscribe(family) => {
+                self.message_type = *reply.first()?;
+                self.confirmations_due = channels().count().checked_sub(1)?;
+                for channel in channels() {
+                    // A cache must hear of the change, because the next primary does not track its keys.
+                    (channel != b"__redis__:invalidate").then_some(())?;
+                    let bytes = channel.len() + HEAD_BYTES;
+                    self.bytes += if self.subscriptions.insert((family, channel)) {
+                        bytes
+                    } else {
+                        0
+                    };
+                }
+            }
+            Kind::Unsubscribe(family) => {
+                let mut ended = Vec::from_iter(channels().map(|it| (family, it)));
+                if ended.is_empty() {
+                    ended.extend(
+                        self.subscriptions
+                            .iter()
+                            .filter(|it| it.0 == family)
+                            .cloned(),
+                    );
+                }
+                self.confirmations_due = ended.len().saturating_sub(1);
+                for (_, channel) in ended.iter().filter(|it| self.subscriptions.remove(it)) {
+                    self.bytes -= channel.len() + HEAD_BYTES;
+                }
+            }
+            Kind::Plain
+            | Kind::Blocking
+            | Kind::ScriptByHash
+            | Kind::Multi
+            | Kind::Watch
+            | Kind::Unwatch
+            | Kind::EndOfTransaction => {}
+        }
+        (self.settings.len() <= SETTINGS_MAX && self.bytes <= KEPT_BYTES_MAX).then_some(())
+    }
+
+    fn note_script(&mut self, text: Option<&[u8]>) {
+        let has_room = self.scripts.len() < SCRIPTS_MAX
+            && self.scripts.iter().map(Vec::len).sum::<usize>() < KEPT_BYTES_MAX;
+        match text {
+            Some(text) if self.scripts.iter().any(|it| it == text) => {}
+            Some(text) if has_room => self.scripts.push(text.to_vec()),
+            Some(_) | None => self.lacks_scripts = true,
+        }
+    }
+
+    async fn restore(&self, instance: &mut TcpStream) -> io::Result<Vec<u8>> {
+        let mut requests = self.settings.clone();
+        requests.extend(
+            self.scripts
+                .iter()
+                .map(|it| encode(&[b"SCRIPT", b"LOAD", it])),
+        );
+        // A user may have the right to `EVAL` alone, and a script may be one that Redis had refused.
+        let may_fail = self.settings.len()..requests.len();
+        requests.extend(
+            self.subscriptions
+                .iter()
+                .map(|(family, channel)| encode(&[family.as_bytes(), channel])),
+        );
+        instance.write_all(&requests.concat()).await?;
+
+        let (mut received, mut messages, mut answered) = (Vec::new(), Vec::new(), 0);
+        while answered < requests.len() {
+            received.reserve(4_096);
+            if instance.read_buf(&mut received).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let mut rest = received.as_slice();
+            while let Some(reply) = take_frame(&mut rest) {
+                if self.is_message(reply) {
+                    messages.extend_from_slice(reply);
+                } else if is_error(reply) && !may_fail.contains(&answered) {
+                    // The rest of the error may repeat a password.
+                    let code = reply.split(|it| *it == b' ').next().unwrap_or_default();
+                    return Err(io::Error::other(format!(
+                        "Redis replied with {}",
+                        code.escape_ascii()
+                    )));
+                } else {
+                    answered += 1;
+                }
+            }
+            received.drain(..received.len() - rest.len());
+        }
+        Ok([messages, received].concat())
+    }
+}

@@ -1,0 +1,141 @@
+//! Conversations with Redis, and what a session may repeat after each.
+
+use std::time::Duration;
+
+use tenure_agent::driver::Interruption::{Refusal, Switchover};
+use tenure_agent::driver::{Forward, Session, SessionActivity};
+
+use super::session;
+use crate::connection::resp::encode;
+
+/// Commands are separated by semicolons.
+fn requests(text: &str) -> Vec<u8> {
+    let one = |command: &str| encode(&Vec::from_iter(command.split(' ').map(str::as_bytes)));
+    text.split("; ")
+        .filter(|it| !it.is_empty())
+        .flat_map(one)
+        .collect()
+}
+
+/// A slash ends a line.
+fn replies(text: &str) -> Vec<u8> {
+    let text = text.replace(
+        "-RO",
+        "-READONLY You can't write against a read only replica.",
+    );
+    text.replace('/', "\r\n").into_bytes()
+}
+
+fn after(sent: &str, delivered: &str, chunk: usize) -> Box<dyn Session> {
+    let mut session = session::new();
+    for part in requests(sent).chunks(chunk) {
+        assert_eq!(session.forward(part, Forward::All), part.len());
+    }
+    replies(delivered)
+        .chunks(chunk)
+        .for_each(|it| session.deliver(it));
+    session
+}
+
+#[test]
+fn only_what_has_had_no_effect_is_repeated() {
+    const SUBSCRIBED: &str = "*3/$9/subscribe/$1/a/:1/";
+    #[rustfmt::skip]
+    let cases = [
+        // sent, delivered, undelivered, cause, repeated
+        ("get a; hgetall b", "$2/\r\n/%1/+a/~1/_/", "", Switchover, Some("")),
+        ("incr a", "", "", Switchover, None),
+        ("incr a", "", ":1/", Switchover, None),
+        ("lpop a", "", "$-1/", Switchover, None),
+        ("get a", "$3/a", "", Switchover, None),
+        ("ping; brpop q 0", "+PONG/", "", Switchover, Some("brpop q 0")),
+        ("brpop q 0", "", "*2/$1/q/$3/job/", Switchover, None),
+        ("brpop q 0", "", "*2/$1/q", Switchover, None),
+        ("brpop q 0; incr a", "", "", Switchover, None),
+        ("xread block 0 streams s $", "", "", Switchover, None),
+        ("watch a", "+OK/", "", Switchover, None),
+        ("watch a; exec", "+OK/-ERR EXEC without MULTI/", "", Switchover, None),
+        ("watch a; multi; exec", "+OK/+OK/*0/", "", Switchover, Some("")),
+        ("multi; select 1; exec", "+OK/+QUEUED/*1/+OK/", "", Switchover, None),
+        ("scan 0", "*2/$1/7/*0/", "", Switchover, None),
+        ("scan 0", "*2/$1/0/*0/", "", Switchover, Some("")),
+        ("client tracking on", "+OK/", "", Switchover, None),
+        ("client unknown", "-ERR/", "", Switchover, Some("")),
+        ("subscribe a b", SUBSCRIBED, "", Switchover, None),
+        ("subscribe a", &format!("{SUBSCRIBED}*3/$7/message/$1/a/$0//"), "", Switchover, None),
+        ("subscribe a; unsubscribe", &format!("{SUBSCRIBED}*3/$11/unsubscribe/$1/a/:0/"), "", Switchover, Some("")),
+        ("psubscribe a", "*3/$10/psubscribe/$1/a/:1/*4/$8/pmessage/$1/a/$1/a/$0//", "", Switchover, Some("")),
+        ("eval call('incr') 0", "", "-RO/", Refusal, Some("eval call('incr') 0")),
+        ("eval call('PUBLISH')call('incr') 0", "", "-RO/", Refusal, None),
+        ("evalsha unknown 0", "", "-RO/", Refusal, None),
+        ("subscribe a", SUBSCRIBED, "*3/$7/message/$1/a/$0//", Switchover, None),
+        ("incr a", "", "-RO/", Refusal, Some("incr a")),
+        ("incr a; incr b", "", "-RO/", Refusal, None),
+        ("incr a; incr b", "", "-RO/:1/", Refusal, None),
+        ("incr a; brpop q 0", "", "-RO/", Refusal, None),
+        ("multi; get a; incr a; exec", "", "+OK/+QUEUED/-RO/-EXECABORT x/", Refusal, Some("multi; get a; incr a; exec")),
+        ("multi; incr a", "+OK/", "-RO/", Refusal, None),
+        ("multi; incr a", "", "+OK/+QUEUED/", Refusal, None),
+    ];
+    for (sent, delivered, undelivered, cause, repeated) in cases {
+        for chunk in [1, 2, 7, 1_000] {
+            let found = after(sent, delivered, chunk).rewind(&replies(undelivered), cause);
+            assert_eq!(
+                found,
+                repeated.map(requests),
+                "{sent}, {undelivered}, in chunks of {chunk}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_request_keeps_its_deadline() {
+    for (sent, repeated) in [
+        ("blmove a b left right 405", "blmove a b left right 5.000"),
+        ("blmpop 2 1 q left", "blmpop 0.010 1 q left"),
+        (
+            "xread block 401000 streams s 7",
+            "xread block 1000 streams s 7",
+        ),
+    ] {
+        let mut session = after(sent, "", 1_000);
+        tokio::time::advance(Duration::from_secs(400)).await;
+        assert_eq!(session.rewind(&[], Switchover), Some(requests(repeated)));
+    }
+}
+
+#[test]
+fn a_transaction_is_finished_before_requests_are_held() {
+    let mut session = after("watch a", "+OK/", 1_000);
+    assert_eq!(session.activity(), SessionActivity::Busy);
+    let forwarded = session.forward(
+        &requests("multi; incr a; exec; incr b"),
+        Forward::Unfinished,
+    );
+    assert_eq!(forwarded, requests("multi; incr a; exec").len());
+}
+
+#[test]
+fn a_large_request_is_followed_but_not_repeated() {
+    let mut session = after(&format!("set a {}", "x".repeat(1 << 20)), "", 100_000);
+    assert_eq!(session.rewind(&replies("-RO/"), Refusal), None);
+    session.deliver(&replies("+OK/"));
+    assert_eq!(session.rewind(&[], Switchover), Some(Vec::new()));
+}
+
+#[test]
+fn garbage_passes_and_ends_no_process() {
+    let sent = requests("auth a; subscribe a b; unsubscribe; eval x 0; multi; exec; brpop q 1");
+    let answered = replies("+OK/>3/$9/subscribe/$1/a/:1/*0/*0/*0/|1/+a/+b/:1/+OK/*0/");
+    for at in 0..sent.len() + answered.len() {
+        for byte in *b"\0\r\n*$-09" {
+            let mut both = [sent.as_slice(), &answered].concat();
+            both[at] = byte;
+            let (mut session, (sent, answered)) = (session::new(), both.split_at(sent.len()));
+            assert_eq!(session.forward(sent, Forward::All), sent.len());
+            session.deliver(answered);
+            drop((session.undo(answered), session.rewind(&[], Switchover)));
+        }
+    }
+}
