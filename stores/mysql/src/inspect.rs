@@ -91,7 +91,7 @@ fn grants(wanted: &[Right], account: &str, shown: &[String]) -> Vec<String> {
     wanted.iter().copied().filter_map(granting).collect()
 }
 
-fn connections_to(settings: &Settings, other: Option<&Endpoint>) -> Connections {
+pub(crate) fn connections_to(settings: &Settings, other: Option<&Endpoint>) -> Connections {
     let mut connections = Connections::new(settings, None);
     connections.connector = connections
         .connector
@@ -134,10 +134,21 @@ pub(crate) async fn profile(
                 &sql::open_accounts(dialect, &settings.login.username),
             )
             .await;
-        if let Ok(open) = open {
-            profile.accounts = Some(accounts(&open));
-            profile.salted_passwords = salted_passwords(&open);
+        match open {
+            Ok(open) => {
+                profile.accounts = Some(accounts(&open));
+                profile.salted_passwords = salted_passwords(&open);
+            }
+            Err(why) => profile.lacks.push(InspectionFinding::warning(format!(
+                "the accounts on {} cannot be compared ({why})",
+                connections.connector.endpoint
+            ))),
         }
+    }
+    if let Some(helper) = &settings.helper {
+        profile
+            .lacks
+            .extend(crate::helper::transfer::lacks(helper, other).await);
     }
     if other.is_none() {
         let said = connections.query(On::Watching, &sql::own_grants()).await?;
@@ -339,6 +350,16 @@ async fn read(
     found
         .lacks
         .extend(of_tables(connections, settings.copy_method(dialect), &own, &account).await?);
+    if settings.copy_method(dialect) == CopyMethod::MariadbBackup {
+        let places = connections
+            .query(On::Watching, &sql::file_places())
+            .await?
+            .concat();
+        let why = places
+            .first()
+            .and_then(|it| crate::run::copy::unswappable(own.values.text("datadir").as_ref(), it));
+        found.lacks.extend(why.map(InspectionFinding::warning));
+    }
     let mut checks = Checks::default();
     checks.read_log_filter(connections, &own).await;
     found

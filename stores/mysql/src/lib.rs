@@ -30,6 +30,7 @@
 
 mod connection;
 mod facts;
+mod helper;
 mod inspect;
 #[cfg(test)]
 mod model;
@@ -60,6 +61,7 @@ use facts::dialect::Dialect;
 use facts::gtid::Gtids;
 pub use facts::variables::settings_table;
 use facts::{Notes, Predecessor, Reading, Tail, TailKey};
+pub use helper::serve::serve_helper;
 use plan::Step;
 use read::{ack_waits, checks, connection_limit, copy_progress, primary_gtids, tables};
 use run::{pause, probe};
@@ -110,6 +112,8 @@ struct Mysql {
     copied_tables: Option<tables::Tables>,
     primary_reader: primary_gtids::PrimaryReader,
     checks: checks::Checks,
+    /// Sends backups to other agents, from the first observation on.
+    donor: Option<helper::transfer::Donor>,
 }
 
 fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
@@ -167,6 +171,7 @@ impl Mysql {
             copied_tables: None,
             primary_reader: primary_gtids::PrimaryReader::default(),
             checks: checks::Checks::default(),
+            donor: None,
             journal,
         }
     }
@@ -225,6 +230,7 @@ impl Store for Mysql {
         let dialect = self.connections.watching.as_ref().map(|conn| conn.dialect);
         if dialect == Some(Dialect::MariaDb)
             && self.settings.reclone.is_none()
+            && self.settings.helper.is_none()
             && self.settings.process.start.is_none()
         {
             let why = "the agent cannot replace the data, because it could not restart the instance. Set `start` or `reclone`";

@@ -1,86 +1,326 @@
-//! Gives an instance back to the operator. A replica goes on with its account, which needs no agent.
+//! Gives an instance back to the operator, with plain replication and without Tenure's accounts.
+//!
+//! The primary comes first, and makes one ordinary account for all replicas, because the agent never knew the password of
+//! the operator's own. The replicas still need the agent's account at the primary, so the last of them removes it there.
 
 use std::time::Duration;
 
 use tenure_agent::driver::DESERTED;
 use tenure_client::store::{StoreError, WriteAccess};
+use tenure_core::Endpoint;
+use tokio::time::{Instant, sleep};
 
 use crate::connection::{Connections, On};
-use crate::facts::semisync::Former;
+use crate::facts::Notes;
+use crate::facts::accounts::REPLICA_PREFIX;
+use crate::facts::dialect::Dialect;
+use crate::facts::row::{Row, rows};
 use crate::facts::status::Status;
-use crate::sql;
+use crate::inspect::connections_to;
+use crate::settings::Settings;
+use crate::sql::{self, Change, Query};
 
 /// MySQL takes up to a second to stop the thread that reads acknowledgements.
 const RESTORED_WITHIN: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The account of all released replicas.
+const PLAIN_ACCOUNT: &str = "replication-link";
+/// The agent's usual account. One with another name may have other uses.
+const OWN_ACCOUNT: &str = "tenure";
 
-const LEFT: &str = "remove read-only from the primary's option file, and skip-slave-start or skip-replica-start from each \
-     replica's. Keep the accounts tenure-replica-*, because replication uses them. You may drop the agent's account \
-     and the schema `tenure`";
-
-async fn own_status(connections: &mut Connections) -> Result<Status, StoreError> {
-    let dialect = connections.dialect().await;
-    let dialect =
-        dialect.map_err(|error| connections.about("reading the replication status", error))?;
-    let own = connections.status(On::Acting, dialect).await;
-    own.map_err(|error| connections.about("reading the replication status", error))?
+/// The release of one instance.
+pub(crate) struct Release<'a> {
+    settings: &'a Settings,
+    notes: Notes,
+    dialect: Dialect,
+    connections: Connections,
 }
 
-/// `former` are the operator's semi-synchronous settings. Returns sentences on what was done, and on what is left.
-pub(crate) async fn give_back(
-    connections: &mut Connections,
-    former: Former,
-    access: &WriteAccess,
-) -> Result<Vec<String>, StoreError> {
-    let own = own_status(connections).await?;
-    let primary = own
-        .replica()
-        .filter(|it| own.read_only && it.has_receiver())
-        .and_then(|it| it.primary());
-    if own.read_only && primary.is_none() {
-        return Err(StoreError::Blocked(
+/// The role in which an instance is given back.
+pub(crate) enum FinalRole {
+    /// The agent has never changed the instance.
+    Untouched,
+    Primary,
+    ReplicaOf(Endpoint),
+}
+
+impl<'a> Release<'a> {
+    pub(crate) async fn open(settings: &'a Settings, notes: Notes) -> Result<Self, StoreError> {
+        let mut connections = connections_to(settings, None);
+        let conn = connections
+            .connector
+            .open()
+            .await
+            .map_err(|why| connections.about("the login", why))?;
+        let dialect = connections.watching.insert(conn).dialect;
+        Ok(Self {
+            settings,
+            notes,
+            dialect,
+            connections,
+        })
+    }
+
+    async fn status(&mut self) -> Result<Status, StoreError> {
+        let own = self.connections.status(On::Watching, self.dialect).await;
+        own.map_err(|why| {
+            self.connections
+                .about("reading the replication status", why)
+        })?
+    }
+
+    async fn read(&mut self, at: &Endpoint, query: &Query) -> Result<Vec<Row>, StoreError> {
+        let answers = self.connections.query(On::Other(at), query).await;
+        Ok(rows(
+            &answers.map_err(|why| why.about(at, "reading the accounts"))?,
+            0,
+        )
+        .to_vec())
+    }
+
+    async fn change(
+        &mut self,
+        at: &Endpoint,
+        what: &str,
+        change: &Change,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let mut conn = self
+            .connections
+            .connector
+            .to(at)
+            .open()
+            .await
+            .map_err(|why| why.about(at, what))?;
+        let done = conn.execute(change, RESTORED_WITHIN, access).await;
+        conn.close().await;
+        done.map_err(|why| why.about(at, what))
+    }
+
+    pub(crate) async fn check(&mut self) -> Result<FinalRole, StoreError> {
+        let own = self.status().await?;
+        if self.notes.role.is_none() && own.lineage.epoch().is_none() {
+            return Ok(FinalRole::Untouched);
+        }
+        if !own.read_only {
+            if own.semi.enabled && own.semi.clients == 0 {
+                return Err(StoreError::Blocked(DESERTED.to_owned()));
+            }
+            return Ok(FinalRole::Primary);
+        }
+        let Some(primary) = own
+            .replica()
+            .filter(|it| it.has_receiver())
+            .and_then(|it| it.primary())
+        else {
+            return Err(StoreError::Blocked(
                 "this instance is fenced and replicates from no primary. Run the agent until `tenure status` shows \
                  the instance's role, then try again".to_owned(),
             ));
-    }
-    if primary.is_none() && own.semi.enabled && own.semi.clients == 0 {
-        return Err(StoreError::Blocked(DESERTED.to_owned()));
-    }
-
-    if let Some(primary) = &primary {
-        let theirs = connections.status(On::Other(primary), own.dialect).await;
-        let theirs =
-            theirs.map_err(|error| error.about(primary, "reading the replication status"))??;
-        if theirs.semi.gap(1).is_none() && !former.acknowledges {
+        };
+        let is_yes = |rows: Vec<Row>| {
+            rows.first()
+                .is_some_and(|it| !["", "0"].contains(&it.first()))
+        };
+        let is_released = !is_yes(self.read(&primary, &sql::is_marked()).await?)
+            && is_yes(
+                self.read(&primary, &sql::has_account(PLAIN_ACCOUNT))
+                    .await?,
+            );
+        if !is_released {
             return Err(StoreError::Blocked(format!(
-                "commits on the primary {primary} wait for this replica's acknowledgements. Release the primary \
-                     first"
+                "Tenure still manages the primary {primary}, whose commits may wait for this replica. That instance must \
+                 leave first"
             )));
         }
+        Ok(FinalRole::ReplicaOf(primary))
     }
-    let mut all = vec![(
-        "restoring the former semi-synchronous settings",
-        sql::restore_semi_sync(own.semi.plugins, former),
-    )];
-    // A primary that was a replica once would follow its old primary again after a restart.
-    if primary.is_none() && own.replica().is_some() {
-        all.push((
-            "removing old replication settings",
-            sql::forget_primary(own.dialect),
-        ));
+
+    /// Returns sentences on what was done, and on what is left for the operator.
+    pub(crate) async fn run(mut self, access: &WriteAccess) -> Result<Vec<String>, StoreError> {
+        let here = &self.settings.endpoint;
+        let (said, cleaned) = match self.check().await? {
+            FinalRole::Untouched => (
+                "Tenure had not changed this instance's role".to_owned(),
+                self.drop_accounts(here, access).await,
+            ),
+            FinalRole::Primary => {
+                self.as_primary(access).await?;
+                let said = "this instance stays the primary. Make sure that its own option files do not set read-only";
+                (said.to_owned(), self.clean_primary(here, access).await)
+            }
+            FinalRole::ReplicaOf(primary) => {
+                self.as_replica(&primary, access).await?;
+                let said = format!(
+                    "this instance keeps replicating from {primary}, as the user {PLAIN_ACCOUNT}. Make sure that its own \
+                     option files do not set skip-slave-start or skip-replica-start"
+                );
+                let there = self.clean_primary(&primary, access).await;
+                (said, self.drop_accounts(here, access).await.and(there))
+            }
+        };
+        // The instance is released, so its agent must not take it back because of this.
+        let left = cleaned.err().map(|why| {
+            format!("accounts named tenure* may be left, so drop them yourself ({why})")
+        });
+        Ok([said].into_iter().chain(left).collect())
     }
-    for (what, change) in &all {
-        let done = connections
-            .execute_once(change, RESTORED_WITHIN, access)
-            .await;
-        done.map_err(|error| connections.about(what, error))?;
+
+    async fn restore_semi_sync(
+        &mut self,
+        own: &Status,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let restore = sql::restore_semi_sync(own.semi.plugins, self.notes.former);
+        self.change(
+            &self.settings.endpoint,
+            "restoring the former semi-synchronous settings",
+            &restore,
+            access,
+        )
+        .await
     }
-    let role = primary.map_or("this instance stays the primary".to_owned(), |it| {
-        format!("this instance keeps replicating from {it}")
-    });
-    let wait = if former.enabled { "on" } else { "off" };
-    Ok(vec![
-        role,
-        format!("waiting for semi-synchronous replicas is {wait}"),
-        LEFT.to_owned(),
-    ])
+
+    async fn as_primary(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
+        let Settings {
+            endpoint,
+            replication_password,
+            tls,
+            ..
+        } = self.settings;
+        let own = self.status().await?;
+        self.restore_semi_sync(&own, access).await?;
+        // A primary that was a replica once would follow its old primary again after a restart.
+        if own.replica().is_some() {
+            self.change(
+                endpoint,
+                "removing old replication settings",
+                &sql::forget_primary(self.dialect),
+                access,
+            )
+            .await?;
+        }
+        let create = sql::create_plain_account(PLAIN_ACCOUNT, replication_password, tls.as_ref());
+        self.change(
+            endpoint,
+            "creating an account for replication",
+            &create,
+            access,
+        )
+        .await
+    }
+
+    async fn as_replica(
+        &mut self,
+        primary: &Endpoint,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let Settings {
+            endpoint,
+            replication_password,
+            tls,
+            ..
+        } = self.settings;
+        self.change(
+            endpoint,
+            "stopping replication",
+            &sql::stop_replication(self.dialect),
+            access,
+        )
+        .await?;
+        let own = self.status().await?;
+        let attach = sql::attach(
+            &own,
+            primary,
+            PLAIN_ACCOUNT,
+            replication_password,
+            tls.as_ref(),
+        );
+        self.change(
+            endpoint,
+            "changing the account for replication",
+            &attach,
+            access,
+        )
+        .await?;
+        let until = Instant::now() + RESTORED_WITHIN;
+        while !self
+            .status()
+            .await?
+            .replica()
+            .is_some_and(|it| it.is_linked())
+        {
+            if Instant::now() >= until {
+                return Err(StoreError::timed_out(
+                    format!("connecting to {primary} as {PLAIN_ACCOUNT}"),
+                    RESTORED_WITHIN,
+                ));
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        self.restore_semi_sync(&own, access).await
+    }
+
+    /// Does nothing while a replica still uses an account of Tenure. A former connection may take a moment to end.
+    async fn clean_primary(
+        &mut self,
+        primary: &Endpoint,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let until = Instant::now() + Duration::from_secs(2);
+        let is_ours = |it: &Row| it.text("user").starts_with(REPLICA_PREFIX);
+        while self
+            .read(primary, &sql::attached_replicas())
+            .await?
+            .iter()
+            .any(is_ours)
+        {
+            if Instant::now() >= until || *primary == self.settings.endpoint {
+                return Ok(());
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        self.change(
+            primary,
+            "dropping the schema tenure",
+            &sql::drop_schema(),
+            access,
+        )
+        .await?;
+        self.drop_accounts(primary, access).await
+    }
+
+    async fn drop_accounts(
+        &mut self,
+        at: &Endpoint,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let found = self
+            .read(at, &sql::accounts(self.dialect, OWN_ACCOUNT))
+            .await?;
+        let mut accounts =
+            Vec::from_iter(found.iter().map(|it| (it.text("user"), it.text("host"))));
+        accounts.retain(|(user, _)| {
+            *user != OWN_ACCOUNT || self.settings.login.username == OWN_ACCOUNT
+        });
+        if accounts.is_empty() {
+            return Ok(());
+        }
+        if self.dialect == Dialect::MySql {
+            self.change(
+                at,
+                "turning super_read_only off",
+                &sql::allow_administrators(),
+                access,
+            )
+            .await?;
+        }
+        self.change(
+            at,
+            "dropping Tenure's accounts",
+            &sql::drop_accounts(&accounts),
+            access,
+        )
+        .await
+    }
 }

@@ -10,11 +10,12 @@ use tenure_agent::driver::settings::{
     OnDiverged, ProcessSettings, Secret, StoreLogin, Tls, TlsSettings, program, read_secret, typed,
     within,
 };
-use tenure_agent::driver::{InstanceAt, SettingsError};
+use tenure_agent::driver::{InstanceAt, SettingsError, disk};
 
 use crate::facts::CopyMethod;
 use crate::facts::accounts::PROBE;
 use crate::facts::dialect::Dialect;
+use crate::helper::Helper;
 
 /// The table as an operator writes it.
 #[derive(Debug, Deserialize)]
@@ -45,6 +46,8 @@ struct RawSettings {
     /// Accounts that read the binary log and acknowledge nothing, such as those of change capture.
     readers: Vec<String>,
     save_dir: Option<PathBuf>,
+    saved_bytes_max: u64,
+    helper: Option<Helper>,
     backup: Option<Vec<String>>,
     reclone: Option<Vec<String>>,
     reclone_within: Period,
@@ -74,6 +77,8 @@ impl Default for RawSettings {
             on_diverged: OnDiverged::SaveAndResync,
             readers: Vec::new(),
             save_dir: None,
+            saved_bytes_max: disk::SAVED_BYTES_MAX,
+            helper: None,
             backup: None,
             reclone: None,
             reclone_within: Period::from_millis(14_400_000),
@@ -110,6 +115,9 @@ pub(crate) struct Settings {
     /// Accounts that may stay attached although they are not members, because they acknowledge nothing.
     pub(crate) readers: Vec<String>,
     pub(crate) save_dir: PathBuf,
+    pub(crate) saved_bytes_max: u64,
+    /// None if the agent works on the server's files itself.
+    pub(crate) helper: Option<Helper>,
     /// A program that prints a physical copy of the primary's data, as an `xbstream`.
     pub(crate) backup: Option<Vec<String>>,
     /// A program of the operator that copies the primary's data.
@@ -178,7 +186,9 @@ impl Settings {
             apply_within: within("apply_within", raw.apply_within, 10, 60_000)?,
             on_diverged: raw.on_diverged,
             readers: raw.readers,
+            saved_bytes_max: raw.saved_bytes_max,
             save_dir: raw.save_dir.unwrap_or(instance.directory.join("tails")),
+            helper: raw.helper,
             backup: argv("backup", raw.backup)?,
             reclone: argv("reclone", raw.reclone)?,
             reclone_within: within("reclone_within", raw.reclone_within, 1_000, 604_800_000)?,

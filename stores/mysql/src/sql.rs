@@ -559,9 +559,9 @@ pub(crate) fn data_size(dialect: Dialect) -> Query {
 /// Where MariaDB has files that belong to its data. `mariadb-backup` puts InnoDB's into the data directory.
 pub(crate) fn file_places() -> Query {
     query(
-        "SELECT @@log_bin_basename AS logs, @@log_bin_index AS log_index, \
+        "SELECT @@socket AS socket, @@datadir AS datadir, @@log_bin_basename AS logs, @@log_bin_index AS log_index, \
          @@innodb_log_group_home_dir AS innodb_log_group_home_dir, @@innodb_data_home_dir AS innodb_data_home_dir, \
-         @@innodb_undo_directory AS innodb_undo_directory",
+         @@innodb_undo_directory AS innodb_undo_directory, @@ssl_key AS ssl_key",
     )
 }
 
@@ -1138,6 +1138,34 @@ pub(crate) fn create_replica_account(user: &str, secret: &Secret, tls: Option<&T
         AccountChange::Grant,
     ];
     in_order(changes.map(|how| change_account(user, &how, secret, tls)))
+}
+
+/// Makes the account with which released replicas go on, also if an earlier release has left it. Needs `CREATE USER`.
+pub(crate) fn create_plain_account(user: &str, secret: &Secret, tls: Option<&Tls>) -> Change {
+    in_order([
+        create_replica_account(user, secret, tls),
+        change_account(user, &AccountChange::SetPassword, secret, tls),
+    ])
+}
+
+/// Removes the agent's accounts at a release, each given by its user and host. Needs `CREATE USER`.
+pub(crate) fn drop_accounts(accounts: &[(&str, &str)]) -> Change {
+    let named = accounts
+        .iter()
+        .map(|(user, host)| format!("{}@{}", literal(user), literal(host)));
+    // The session may lose its rights with its account, so it cannot turn its log on again.
+    in_order([
+        change(UNLOGGED),
+        change(format!(
+            "DROP USER IF EXISTS {}",
+            Vec::from_iter(named).join(", ")
+        )),
+    ])
+}
+
+/// Removes the agent's schema at a release. Needs `DROP` on that schema.
+pub(crate) fn drop_schema() -> Change {
+    change("DROP DATABASE IF EXISTS tenure")
 }
 
 fn change_account(user: &str, how: &AccountChange, secret: &Secret, tls: Option<&Tls>) -> Change {

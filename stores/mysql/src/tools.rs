@@ -2,17 +2,21 @@
 
 use tenure_agent::driver::health::ProbeWriter;
 use tenure_agent::driver::{
-    DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Profile, SettingsError,
-    net::ConnectionError,
+    DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile, SettingsError,
+    net::{ConnectionError, host_and_port},
 };
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
 
-use crate::connection::{Connections, Connector};
+use crate::connection::process::Process;
+use crate::connection::{Connector, On};
 use crate::facts::Notes;
+use crate::helper::serve::Config;
+use crate::release::Release;
 use crate::run::probe::RowWriter;
+use crate::run::swap::Layout;
 use crate::settings::Settings;
-use crate::{inspect, release};
+use crate::{inspect, sql};
 
 struct Tools {
     instance: InstanceAt,
@@ -55,14 +59,72 @@ impl OperatorTools for Tools {
         Box::pin(RowWriter(connector.by(self.settings.probe_login())).write_once(epoch))
     }
 
+    fn prepare<'a>(
+        &'a mut self,
+        _: &'a WriteAccess,
+    ) -> DriverFuture<'a, Result<Prepared, StoreError>> {
+        Box::pin(async {
+            let config = self.helper_config().await.map_err(|why| {
+                why.about(&self.settings.endpoint, "reading the paths of its files")
+            })?;
+            Ok(Prepared {
+                helper: config.and_then(|it| toml::Table::try_from(it).ok()),
+                ..Prepared::default()
+            })
+        })
+    }
+
+    fn check_release(&mut self) -> DriverFuture<'_, Result<(), StoreError>> {
+        Box::pin(async { self.releasing().await?.check().await.map(drop) })
+    }
+
     fn release<'a>(
         &'a mut self,
         access: &'a WriteAccess,
     ) -> DriverFuture<'a, Result<Vec<String>, StoreError>> {
-        Box::pin(async {
-            let (journal, _) = Journal::<Notes>::open(&self.instance);
-            let mut connections = Connections::new(&self.settings, None);
-            release::give_back(&mut connections, journal.notes().former, access).await
-        })
+        Box::pin(async { self.releasing().await?.run(access).await })
+    }
+}
+
+impl Tools {
+    async fn releasing(&self) -> Result<Release<'_>, StoreError> {
+        let (journal, _) = Journal::<Notes>::open(&self.instance);
+        Release::open(&self.settings, journal.notes().clone()).await
+    }
+
+    /// None unless the server runs on this machine, in a unit of systemd.
+    async fn helper_config(&self) -> Result<Option<Config>, ConnectionError> {
+        let mut connections = inspect::connections_to(&self.settings, None);
+        let places = connections
+            .query(On::Watching, &sql::file_places())
+            .await?
+            .concat();
+        let describe = || {
+            // The process must hold the port. Otherwise the server could name any unit as its own.
+            let process = Process::find(
+                &connections.watching.as_ref()?.pid_file,
+                host_and_port(&self.settings.endpoint).1,
+            )?;
+            let process = procfs::process::Process::new(process.local.id).ok()?;
+            let groups = process.cgroups().ok()?.0;
+            let unit = groups.iter().find_map(|it| {
+                it.pathname
+                    .strip_prefix("/system.slice/")?
+                    .rsplit('/')
+                    .next()
+            })?;
+            let places = places.first().filter(|_| {
+                unit.ends_with(".service") && (unit.contains("mysql") || unit.contains("maria"))
+            })?;
+            Some(Config {
+                unit: unit.to_owned(),
+                user: process.status().ok()?.euid,
+                socket: places.text("socket").into(),
+                layout: Layout::new(places.text("datadir").as_ref(), places),
+            })
+        };
+        let config = describe();
+        connections.log_out().await;
+        Ok(config)
     }
 }

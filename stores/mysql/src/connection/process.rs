@@ -1,7 +1,6 @@
 //! Identifies each run of a server, because MariaDB and MySQL have no run id. On this machine the agent uses
 //! the process. On other machines it uses the start time.
 
-use std::fs;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -47,7 +46,11 @@ impl KnownProcess {
 }
 
 fn read_id(pid_file: &str) -> Option<i32> {
-    fs::read_to_string(pid_file).ok()?.trim().parse().ok()
+    tenure_host::pinned::read_text(pid_file.as_ref(), 64)
+        .ok()?
+        .trim()
+        .parse()
+        .ok()
 }
 
 /// The id of the process that wrote this file, if the process is as old as the server says. Unlike

@@ -1,11 +1,12 @@
 //! Reads what a copy has left in a data directory, and beside it.
 
-use std::fs;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::Gtids;
 use crate::facts::{Aside, CopyNote, Facts};
+use crate::helper::{self, Helper};
 
 /// The files in which copy tools record the position of a copy.
 pub(crate) const COPY_SAYS: [&str; 2] = ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
@@ -40,9 +41,14 @@ pub(crate) fn next_aside(facts: &Facts) -> Aside {
 }
 
 /// The position that the copy tool has recorded in a data directory.
-pub(crate) fn copied_up_to(datadir: &Path) -> Option<Gtids> {
+pub(crate) fn copied_up_to(helper: Option<&Helper>, datadir: &Path) -> Option<Gtids> {
     COPY_SAYS.iter().find_map(|name| {
-        let text = fs::read_to_string(datadir.join(name)).ok()?;
+        let text = io::read_to_string(
+            helper::open(helper, &datadir.join(name))
+                .ok()?
+                .take(1 << 20),
+        )
+        .ok()?;
         Gtids::read(Dialect::MariaDb, text.split_whitespace().nth(2)?).filter(|it| !it.is_empty())
     })
 }
@@ -54,14 +60,14 @@ mod tests {
     #[test]
     fn the_position_of_a_copy_is_read_from_its_files() {
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(copied_up_to(directory.path()), None);
+        assert_eq!(copied_up_to(None, directory.path()), None);
         let path = directory.path().join("xtrabackup_binlog_info");
         std::fs::write(&path, "binlog.000003\t4711\t0-2-99\n").unwrap();
         assert_eq!(
-            copied_up_to(directory.path()).unwrap().to_string(),
+            copied_up_to(None, directory.path()).unwrap().to_string(),
             "0-2-99"
         );
         std::fs::write(&path, "binlog.000003\t4711\t\n").unwrap();
-        assert_eq!(copied_up_to(directory.path()), None);
+        assert_eq!(copied_up_to(None, directory.path()), None);
     }
 }

@@ -295,8 +295,16 @@ impl Mysql {
             return false;
         }
         let was_copying = notes.unverified_copy.is_some() && notes.is_replacing;
-        let is_copied =
-            || copy_record::copied_up_to(Path::new(own.values.text("datadir"))).is_some();
+        let is_copied = || match (&self.settings.helper, &notes.unverified_copy) {
+            // Asking the helper would block the thread that fences.
+            (Some(_), Some(copy)) => {
+                self.settings.copy_method(own.dialect).keeps_old_data()
+                    && !copy_record::has_backup_beside(copy)
+            }
+            (_, _) => {
+                copy_record::copied_up_to(None, Path::new(own.values.text("datadir"))).is_some()
+            }
+        };
         (was_copying && own.replication.done.is_empty() && is_copied())
             || (self.journal.notes().suspicion.is_some()
                 && own.lineage.epoch().is_none()
@@ -400,8 +408,12 @@ impl Mysql {
         self.verify_copy(facts, primary).await?;
         let own = &facts.own;
         if own.replication.done.is_empty() {
-            facts.copy.copied_up_to =
-                copy_record::copied_up_to(Path::new(own.values.text("datadir")));
+            let (helper, datadir) = (
+                self.settings.helper.clone(),
+                own.values.text("datadir").to_owned(),
+            );
+            let reading = move || copy_record::copied_up_to(helper.as_ref(), datadir.as_ref());
+            facts.copy.copied_up_to = tokio::task::spawn_blocking(reading).await.ok().flatten();
         }
         if facts.was_primary() {
             facts.events = checks::events(&mut self.connections, own.dialect).await?;

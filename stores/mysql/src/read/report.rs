@@ -44,6 +44,10 @@ impl Mysql {
     /// Reads the facts of an observation.
     pub(crate) async fn observe(&mut self) -> Reading {
         self.supervisor.probe();
+        if self.donor.is_none() {
+            self.donor =
+                crate::helper::transfer::Donor::start(&self.settings, &self.instance.endpoint);
+        }
         self.note_end_of_copy();
         let run = self.journal.notes().run;
         let theirs = self.primary_reader.finished().await;

@@ -1,6 +1,7 @@
 //! Copies all data from the primary. There are three ways:
 //!
-//! * MariaDB uses `mariadb-backup`, if the primary runs on this machine or the operator has set `backup`.
+//! * MariaDB uses `mariadb-backup`, through the agents' helpers. Without a helper, the primary must run on this machine,
+//!   or the operator must set `backup`.
 //! * MySQL uses its clone plug-in.
 //! * Either can use a program of the operator (`reclone`).
 //!
@@ -19,16 +20,17 @@ use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tenure_host::program::ProcessGroup;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::on_disk;
-use super::swap::{Options, make_empty, remove, remove_log_index, replace, set_logs_aside};
+use super::swap::{Layout, Options, Owner, make_empty, remove};
 use crate::connection::Connector;
 use crate::facts::Aside;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
+use crate::helper::{Task, transfer};
 use crate::read::copy_record::{NEW, beside};
 use crate::settings::Settings;
 use crate::sql;
@@ -86,11 +88,11 @@ impl Job {
         if self.settings.reclone.is_some() || self.dialect == Dialect::MySql {
             return None;
         }
-        if let Some(setting) = misplaced(&self.datadir, &self.places) {
-            return Some(format!(
-                "the agent cannot copy all data, because {setting} points outside the data directory. Set `reclone` \
-                 to a program that replaces the data"
-            ));
+        if let Some(why) = unswappable(&self.datadir, &self.places) {
+            return Some(why);
+        }
+        if self.settings.helper.is_some() {
+            return None;
         }
         if !self.beside && self.settings.backup.is_none() {
             return Some(format!(
@@ -205,82 +207,57 @@ impl Job {
         progress: &StepProgress,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        let copy = beside(&self.datadir, NEW);
-        let empty_copy = || {
-            let (copy, access) = (copy.clone(), access.clone());
-            on_disk(move || make_empty(&copy, &access))
+        let fetching = async {
+            match &self.settings.helper {
+                Some(helper) => {
+                    transfer::fetch(&self.settings, helper, &self.primary, self.aside, progress)
+                        .await
+                }
+                None => {
+                    receive_backup(
+                        &self.datadir,
+                        Owner::of(&self.datadir)?,
+                        self.aside,
+                        |to| self.feed(to, progress, access),
+                        access,
+                    )
+                    .await
+                }
+            }
         };
-        empty_copy().await?;
-        for aside in self.aside.emptied() {
-            let (old, access) = (beside(&self.datadir, aside.ending()), access.clone());
-            on_disk(move || remove(&old, &access)).await?;
-        }
-        let fetched = self.fetch(&copy, progress, access).await;
-        // Half a backup may have filled the disk on which the instance still runs.
-        if fetched.is_err()
-            && let Err(error) = empty_copy().await
-        {
-            tracing::warn!("{error}");
-        }
-        fetched
-    }
-
-    /// Receives a backup into an empty directory, and prepares it for a start.
-    async fn fetch(
-        &self,
-        copy: &Path,
-        progress: &StepProgress,
-        access: &WriteAccess,
-    ) -> Result<(), StoreError> {
-        let options = Options::write(&self.settings, &self.primary, access)?;
-        let received = timeout(
-            self.settings.reclone_within,
-            self.receive(copy, &options, progress),
-        )
-        .await;
-        drop(options);
-        received
-            .map_err(|_| StoreError::timed_out("the backup", self.settings.reclone_within))??;
-        let target = format!("--target-dir={}", copy.display());
-        let argv = ["mariadb-backup", "--prepare", &target].map(str::to_owned);
-        let prepared = run(CommandSpec {
-            argv: &argv,
-            verb: None,
-            environment: &[],
-            within: self.settings.reclone_within,
-            output_max: OUTPUT_MAX * 64,
-        });
-        let prepared = prepared.await?;
-        if !prepared.status.success() {
-            return Err(failed(&argv, &prepared.complaint));
-        }
-        Ok(())
+        let within = self.settings.reclone_within;
+        timeout(within, fetching)
+            .await
+            .map_err(|_| StoreError::timed_out("the backup", within))?
     }
 
     /// Stops the instance, and puts the prepared backup in the place of its data.
     pub(crate) async fn swap(self, access: WriteAccess) -> Result<(), StoreError> {
-        let access = &access;
-        self.stop(access).await?;
-        replace(
-            &self.datadir,
-            &beside(&self.datadir, NEW),
-            self.aside,
-            access,
-        )?;
-        let [logs, index] = ["logs", "log_index"].map(|it| self.datadir.join(self.places.text(it)));
-        if !logs.starts_with(&self.datadir) {
-            set_logs_aside(&logs, self.aside, access)?;
+        let layout = Layout::new(&self.datadir, &self.places);
+        if let Some(helper) = &self.settings.helper {
+            return helper
+                .run(
+                    Task::Swap {
+                        aside: self.aside,
+                        layout,
+                    },
+                    self.settings.reclone_within,
+                    &access,
+                )
+                .await;
         }
-        remove_log_index(&index, access)
+        self.stop(&access).await?;
+        layout.swap_in(Owner::of(&self.datadir)?, self.aside, &access)
     }
 
-    /// Unpacks the stream of the backup into a directory, and counts its bytes.
-    async fn receive(
+    /// Runs the backup program, and passes its stream on.
+    async fn feed(
         &self,
-        copy: &Path,
-        options: &Options,
+        to: ChildStdin,
         progress: &StepProgress,
-    ) -> Result<(), StoreError> {
+        access: &WriteAccess,
+    ) -> Result<StreamEnd, StoreError> {
+        let options = Options::write(&self.settings, &self.primary, access)?;
         let own = [
             "mariadb-backup".to_owned(),
             format!("--defaults-file={}", options.path.display()),
@@ -288,47 +265,16 @@ impl Job {
             "--stream=xbstream".to_owned(),
         ];
         let backup = self.settings.backup.clone().unwrap_or(own.to_vec());
-        let unpack = ["mbstream", "-x", "-C", &copy.display().to_string()].map(str::to_owned);
-        let mut source = self.spawn(&backup, Stdio::null())?;
-        let mut sink = self.spawn(&unpack, Stdio::piped())?;
-        let (Some(from), Some(to)) = (source.child.stdout.take(), sink.child.stdin.take()) else {
-            return Err(failed(&backup, "its output cannot be read"));
-        };
-        match pour(from, to, progress).await? {
-            StreamEnd::Complete => {
-                source.finish().await?;
-                sink.finish().await
-            }
-            // The backup now fails too, but only `mbstream` knows the cause, such as a full disk.
-            StreamEnd::Refused => {
-                sink.finish().await?;
-                Err(failed(&unpack, "it ended before the backup did"))
-            }
+        let environment = [
+            ("TENURE_SERVICE", self.service.as_str()),
+            ("TENURE_PRIMARY", self.primary.as_str()),
+        ];
+        let mut source = Running::spawn(&backup, Stdio::null(), &environment, None)?;
+        let end = pour(source.output()?, to, progress).await?;
+        if end == StreamEnd::Complete {
+            source.finish().await?;
         }
-    }
-
-    fn spawn<'a>(&self, argv: &'a [String], stdin: Stdio) -> Result<Running<'a>, StoreError> {
-        let (program, arguments) = argv
-            .split_first()
-            .ok_or_else(|| failed(argv, "the command is empty"))?;
-        let mut command = Command::new(program);
-        command
-            .args(arguments)
-            .env("TENURE_SERVICE", &self.service)
-            .env("TENURE_PRIMARY", self.primary.as_str())
-            .stdin(stdin)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let (mut child, group) =
-            ProcessGroup::spawn(&mut command).map_err(|error| failed(argv, &error.to_string()))?;
-        // A program blocks on a full pipe if its output is not read.
-        let complaint = complaint(&mut child);
-        Ok(Running {
-            argv,
-            child,
-            complaint,
-            group,
-        })
+        Ok(end)
     }
 
     /// Stops the instance by the operator's `stop`, or else by `SHUTDOWN`, and waits until it is gone.
@@ -368,17 +314,112 @@ impl Job {
     }
 }
 
-/// The program at one end of a backup's stream.
-struct Running<'a> {
+/// Unpacks the stream that `feed` writes into a directory beside the data, and prepares it for a start. The programs run as
+/// the owner of the data, because the stream comes from another machine.
+pub(crate) async fn receive_backup<F: Future<Output = Result<StreamEnd, StoreError>>>(
+    datadir: &Path,
+    owner: Owner,
+    aside: Aside,
+    feed: impl FnOnce(ChildStdin) -> F,
+    access: &WriteAccess,
+) -> Result<(), StoreError> {
+    let copy = beside(datadir, NEW);
+    let empty_copy = || {
+        let (copy, access) = (copy.clone(), access.clone());
+        on_disk(move || make_empty(&copy, owner, &access))
+    };
+    empty_copy().await?;
+    for aside in aside.emptied() {
+        let (old, access) = (beside(datadir, aside.ending()), access.clone());
+        on_disk(move || remove(&old, &access)).await?;
+    }
+    let unpack = ["mbstream", "-x", "-C", &copy.display().to_string()].map(str::to_owned);
+    let prepare = [
+        "mariadb-backup",
+        "--prepare",
+        &format!("--target-dir={}", copy.display()),
+    ]
+    .map(str::to_owned);
+    let receiving = async {
+        let mut sink = Running::spawn(&unpack, Stdio::piped(), &[], Some(owner))?;
+        let end = feed(
+            sink.child
+                .stdin
+                .take()
+                .ok_or_else(|| failed(&unpack, "it has no input"))?,
+        )
+        .await?;
+        // If the stream was refused, only `mbstream` knows the cause, such as a full disk.
+        sink.finish().await?;
+        if end == StreamEnd::Refused {
+            return Err(failed(&unpack, "it ended before the backup did"));
+        }
+        Running::spawn(&prepare, Stdio::null(), &[], Some(owner))?
+            .finish()
+            .await
+    };
+    let received = receiving.await;
+    // Half a backup may have filled the disk on which the instance still runs.
+    if received.is_err()
+        && let Err(error) = empty_copy().await
+    {
+        tracing::warn!("{error}");
+    }
+    received
+}
+
+/// A program of a copy. Dropping this kills it.
+pub(crate) struct Running<'a> {
     argv: &'a [String],
     child: Child,
     complaint: JoinHandle<String>,
     group: ProcessGroup,
 }
 
-impl Running<'_> {
+impl<'a> Running<'a> {
+    /// Root runs the program as `user`, if that is given.
+    pub(crate) fn spawn(
+        argv: &'a [String],
+        stdin: Stdio,
+        environment: &[(&str, &str)],
+        user: Option<Owner>,
+    ) -> Result<Self, StoreError> {
+        let (program, arguments) = argv
+            .split_first()
+            .ok_or_else(|| failed(argv, "the command is empty"))?;
+        let mut command = Command::new(program);
+        command.args(arguments).envs(environment.iter().copied());
+        command
+            .stdin(stdin)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        if let Some(owner) = user.filter(|_| rustix::process::geteuid().is_root()) {
+            command.uid(owner.user).gid(owner.group);
+        }
+        let (mut child, group) =
+            ProcessGroup::spawn(&mut command).map_err(|error| failed(argv, &error.to_string()))?;
+        // A program blocks on a full pipe if its output is not read.
+        let complaint = complaint(&mut child);
+        Ok(Self {
+            argv,
+            child,
+            complaint,
+            group,
+        })
+    }
+
+    pub(crate) fn output(&mut self) -> Result<ChildStdout, StoreError> {
+        self.child
+            .stdout
+            .take()
+            .ok_or_else(|| failed(self.argv, "its output cannot be read"))
+    }
+
     /// Waits for the program's exit, which must be a success.
-    async fn finish(mut self) -> Result<(), StoreError> {
+    pub(crate) async fn finish(mut self) -> Result<(), StoreError> {
+        if let Some(mut unread) = self.child.stdout.take() {
+            tokio::spawn(async move { tokio::io::copy(&mut unread, &mut tokio::io::sink()).await });
+        }
         let status = self
             .child
             .wait()
@@ -394,14 +435,14 @@ impl Running<'_> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum StreamEnd {
+pub(crate) enum StreamEnd {
     Complete,
     /// The receiver has closed its input.
     Refused,
 }
 
 /// Passes a stream on, counts its bytes, and closes both ends.
-async fn pour(
+pub(crate) async fn pour(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     progress: &StepProgress,
@@ -419,6 +460,33 @@ async fn pour(
             .map_err(|_| StoreError::timed_out("waiting for more of the backup", SILENCE_MAX))??;
     }
     Ok(StreamEnd::Complete)
+}
+
+/// Why a backup of MariaDB cannot take the place of the data directory. `places` is the answer to [`sql::file_places`].
+pub(crate) fn unswappable(datadir: &Path, places: &Row) -> Option<String> {
+    use std::os::unix::fs::MetadataExt as _;
+    let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
+    let why = match (
+        misplaced(datadir, places),
+        device(datadir).zip(datadir.parent().and_then(device)),
+    ) {
+        (Some(setting), _) => format!("{setting} points outside the data directory"),
+        (None, Some((own, parent))) if own != parent => {
+            "the data directory is not on the file system of its parent".to_owned()
+        }
+        (None, _) if has_key_inside(datadir, places) => {
+            "ssl_key is in the data directory, and a copy would lack it".to_owned()
+        }
+        (None, _) => return None,
+    };
+    Some(format!(
+        "the agent cannot copy all data, because {why}. Set `reclone` to a program that replaces the data"
+    ))
+}
+
+fn has_key_inside(datadir: &Path, places: &Row) -> bool {
+    let key = places.text("ssl_key");
+    !key.is_empty() && datadir.join(key).starts_with(datadir)
 }
 
 /// A setting with which the server would not start on a copy.

@@ -1,7 +1,7 @@
 //! Takes steps, and fences an instance. Notes come before the statements, because those may take effect without an
 //! answer.
 
-mod copy;
+pub(crate) mod copy;
 mod depose;
 mod fence;
 pub(crate) mod pause;
@@ -9,7 +9,7 @@ mod primary;
 pub(crate) mod probe;
 mod rejoin;
 mod replica;
-mod swap;
+pub(crate) mod swap;
 mod tail;
 
 use std::path::Path;
@@ -25,6 +25,7 @@ use crate::facts::dialect::Dialect;
 use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::status::Status;
 use crate::facts::{Facts, LimitRaise, Reading, Setup};
+use crate::helper::{self, Task};
 use crate::plan::Step;
 use crate::sql::{self, Change};
 use replica::REPLICA_HELD_UP_AFTER;
@@ -49,7 +50,28 @@ impl Mysql {
         } else if let (Step::RestoreOldData, Some(copy)) =
             (step, &self.journal.notes().unverified_copy)
         {
-            swap::undo_half_a_swap(&copy.datadir, copy.aside, access)?;
+            match &self.settings.helper {
+                Some(it) => {
+                    it.run(Task::UndoSwap(copy.aside), helper::ANSWER_WITHIN, access)
+                        .await?
+                }
+                None => swap::undo_half_a_swap(&copy.datadir, copy.aside, access)?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn forget_copy(
+        &mut self,
+        datadir: &Path,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        match &self.settings.helper {
+            Some(it) => {
+                it.run(Task::ForgetCopy, helper::ANSWER_WITHIN, access)
+                    .await?
+            }
+            None => swap::forget_copy(datadir, access),
         }
         Ok(())
     }
@@ -326,8 +348,9 @@ impl Mysql {
                     access,
                 )
                 .await?;
-                swap::forget_copy(Path::new(own.values.text("datadir")), access);
-                return Ok(());
+                return self
+                    .forget_copy(Path::new(own.values.text("datadir")), access)
+                    .await;
             }
             Step::Reset => {
                 self.keep_logs_if_readable(own, access).await?;

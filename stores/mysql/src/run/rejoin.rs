@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_agent::driver::disk::prune_saved;
 use tenure_agent::driver::history::RejoinResult;
 use tenure_agent::driver::net::{ConnectionError, host_and_port};
 use tenure_client::store::{StoreError, WriteAccess};
@@ -64,6 +65,7 @@ impl Mysql {
         let wanted = TailSpec {
             dialect,
             logs: binary_logs(&mut self.connections).await?.paths,
+            helper: self.settings.helper.clone(),
             strays: found.and_then(|it| it.strays.clone()),
             named: (dialect == Dialect::MySql).then(|| key.own.clone()),
             to: facts
@@ -72,7 +74,16 @@ impl Mysql {
                 .then(|| unused(self.settings.save_dir.join(name))),
             fork,
         };
-        let work = |progress, access| on_disk(move || tail::read(&wanted, &progress, &access));
+        let (service, bytes_max) = (self.instance.service.clone(), self.settings.saved_bytes_max);
+        let work = |progress, access| {
+            on_disk(move || {
+                let tail = tail::read(&wanted, &progress, &access)?;
+                if let Some(path) = &tail.path {
+                    prune_saved(path, &service, bytes_max, &access);
+                }
+                Ok(tail)
+            })
+        };
         let activity = "saving the transactions that exist only on this instance";
         let saving = self.saving.run(key, activity, SAVE_TIMEOUT, access, work);
         saving.await.map(drop)
@@ -84,11 +95,11 @@ impl Mysql {
         access: &WriteAccess,
     ) -> Result<PathBuf, StoreError> {
         let logs = binary_logs(&mut self.connections).await?.paths;
-        let directory = self.settings.save_dir.clone();
+        let (directory, helper) = (self.settings.save_dir.clone(), self.settings.helper.clone());
         let prefix = format!("{}.binlogs", self.instance.service);
         let work = |_, access| {
             on_disk(move || {
-                let kept = swap::keep_logs(&logs, &directory, &prefix, &access);
+                let kept = swap::keep_logs(&logs, helper.as_ref(), &directory, &prefix, &access);
                 kept.map_err(|error| {
                     StoreError::file("cannot keep the binary logs in", &directory, error)
                 })

@@ -1,18 +1,24 @@
 //! Files for a copy of the data: the options of the copy tool, the exchange of directories, and what is kept.
+//!
+//! This may run as root in directories of the database's user, so every path there is [`Pinned`].
 
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
 use tenure_agent::driver::disk::create_private_directory;
 use tenure_agent::driver::net::host_and_port;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
+use tenure_host::pinned::Pinned;
 
 use crate::connection::tls;
 use crate::facts::Aside;
-use crate::read::copy_record::{COPY_SAYS, beside};
+use crate::facts::row::Row;
+use crate::helper::{self, Helper};
+use crate::read::copy_record::{COPY_SAYS, NEW, beside};
 use crate::read::room::COPIED_BYTES_MAX;
 use crate::settings::Settings;
 
@@ -61,8 +67,73 @@ impl Options {
     }
 }
 
+/// To whom a directory belongs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Owner {
+    pub(crate) user: u32,
+    pub(crate) group: u32,
+    mode: u32,
+}
+
+impl Owner {
+    pub(crate) fn of(directory: &Path) -> Result<Self, StoreError> {
+        let found = Pinned::resolve(directory).and_then(|it| it.path().symlink_metadata());
+        let found = found
+            .map_err(|error| StoreError::file("cannot read the owner of", directory, error))?;
+        Ok(Self {
+            user: found.uid(),
+            group: found.gid(),
+            mode: found.mode(),
+        })
+    }
+}
+
+/// Where a server has its files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Layout {
+    pub(crate) datadir: PathBuf,
+    /// `log_bin_basename`.
+    pub(crate) logs: PathBuf,
+    pub(crate) log_index: PathBuf,
+}
+
+impl Layout {
+    /// `places` is the answer to [`crate::sql::file_places`].
+    pub(crate) fn new(datadir: &Path, places: &Row) -> Self {
+        Self {
+            datadir: datadir.to_owned(),
+            logs: datadir.join(places.text("logs")),
+            log_index: datadir.join(places.text("log_index")),
+        }
+    }
+
+    /// Puts the prepared backup in the place of a stopped server's data.
+    pub(crate) fn swap_in(
+        &self,
+        owner: Owner,
+        aside: Aside,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        replace(&self.datadir, &beside(&self.datadir, NEW), aside, access)?;
+        if !self.logs.starts_with(&self.datadir) {
+            set_logs_aside(&self.logs, owner, aside, access)?;
+        }
+        remove_log_index(&self.log_index, owner, access)
+    }
+}
+
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(Pinned::entry(from)?.path(), Pinned::entry(to)?.path())
+}
+
+/// The server names its own files. It must not get root to touch those of another user.
+fn belongs_to(path: &Path, owner: Owner) -> bool {
+    path.symlink_metadata()
+        .is_ok_and(|it| it.uid() == owner.user)
+}
+
 pub(crate) fn remove(directory: &Path, _: &WriteAccess) -> Result<(), StoreError> {
-    match fs::remove_dir_all(directory) {
+    match Pinned::entry(directory).and_then(|it| fs::remove_dir_all(it.path())) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(StoreError::file("cannot remove", directory, error))
         }
@@ -72,14 +143,25 @@ pub(crate) fn remove(directory: &Path, _: &WriteAccess) -> Result<(), StoreError
 
 /// Leaves an empty directory for a backup. An existing one stays, because it shows a restarted agent that no swap has
 /// happened.
-pub(crate) fn make_empty(directory: &Path, _: &WriteAccess) -> Result<(), StoreError> {
+pub(crate) fn make_empty(
+    directory: &Path,
+    owner: Owner,
+    _: &WriteAccess,
+) -> Result<(), StoreError> {
     let empty = || -> io::Result<()> {
+        let own = Pinned::entry(directory)?;
         // What a link points to is not the agent's to delete.
-        if directory.is_symlink() {
-            fs::remove_file(directory)?;
+        if own.path().is_symlink() {
+            fs::remove_file(own.path())?;
         }
-        fs::create_dir_all(directory)?;
-        for entry in fs::read_dir(directory)? {
+        fs::create_dir_all(own.path())?;
+        let inside = Pinned::entry(&directory.join(NEW))?;
+        chown(inside.directory(), Some(owner.user), Some(owner.group))?;
+        fs::set_permissions(
+            inside.directory(),
+            fs::Permissions::from_mode(owner.mode & 0o777),
+        )?;
+        for entry in fs::read_dir(inside.directory())? {
             let entry = entry?;
             if entry.file_type()?.is_dir() {
                 fs::remove_dir_all(entry.path())?;
@@ -98,28 +180,19 @@ pub(crate) fn undo_half_a_swap(
     aside: Aside,
     _: &WriteAccess,
 ) -> Result<(), StoreError> {
-    fs::rename(beside(datadir, aside.ending()), datadir)
+    rename(&beside(datadir, aside.ending()), datadir)
         .map_err(|error| StoreError::file("cannot put the old data back at", datadir, error))?;
     tracing::warn!(datadir = %datadir.display(), "a copy from the primary was interrupted, so the agent put the old data directory back. No action is needed, because the agent copies again if the instance still needs it");
     Ok(())
 }
 
 /// Replaces the data with the copy. Promise 11: the old data stay beside it until the next rebuild begins.
-pub(crate) fn replace(
-    datadir: &Path,
-    copy: &Path,
-    aside: Aside,
-    _: &WriteAccess,
-) -> Result<(), StoreError> {
+fn replace(datadir: &Path, copy: &Path, aside: Aside, _: &WriteAccess) -> Result<(), StoreError> {
     let old = beside(datadir, aside.ending());
-    let owner = fs::metadata(datadir)
-        .map_err(|error| StoreError::file("cannot read the owner of", datadir, error))?;
-    own(copy, owner.uid(), owner.gid())
-        .map_err(|error| StoreError::file("cannot change the owner of", copy, error))?;
-    let moved = fs::rename(datadir, &old).and_then(|()| fs::rename(copy, datadir));
+    let moved = rename(datadir, &old).and_then(|()| rename(copy, datadir));
     moved.map_err(|error| {
         // The copy could not take its place, so put the old data back.
-        let _ = fs::rename(&old, datadir);
+        let _ = rename(&old, datadir);
         StoreError::file(
             "cannot replace the data directory (which must not be a mount point)",
             datadir,
@@ -128,14 +201,15 @@ pub(crate) fn replace(
     })?;
     // Without this sync, a power cut could undo the renames.
     let parent = datadir.parent().unwrap_or(datadir);
-    let synced = fs::File::open(parent).and_then(|it| it.sync_all());
+    let synced = Pinned::entry(datadir).and_then(|it| fs::File::open(it.directory())?.sync_all());
     synced.map_err(|error| StoreError::file("cannot sync", parent, error))
 }
 
 /// Moves binary logs that lie outside the data directory into a directory such as `BASE-tenure-old`. The copy would
 /// otherwise start with the GTIDs of the old data. `base` is `log_bin_basename`.
-pub(crate) fn set_logs_aside(
+fn set_logs_aside(
     base: &Path,
+    owner: Owner,
     aside: Aside,
     access: &WriteAccess,
 ) -> Result<(), StoreError> {
@@ -144,12 +218,16 @@ pub(crate) fn set_logs_aside(
     let prefix = format!("{name}.");
     remove(&old, access)?;
     let set_aside = || -> io::Result<()> {
-        fs::create_dir(&old)?;
-        for entry in fs::read_dir(base.parent().unwrap_or(base))? {
+        let pinned = Pinned::entry(&old)?;
+        fs::create_dir(pinned.path())?;
+        for entry in fs::read_dir(pinned.directory())? {
             let file = entry?.file_name();
+            let log = pinned.directory().join(&file);
             let ending = file.to_str().and_then(|it| it.strip_prefix(&prefix));
-            if ending.is_some_and(|it| it == "state" || it.parse::<u32>().is_ok()) {
-                fs::rename(base.with_file_name(&file), old.join(&file))?;
+            if ending.is_some_and(|it| it == "state" || it.parse::<u32>().is_ok())
+                && belongs_to(&log, owner)
+            {
+                fs::rename(log, Pinned::entry(&old.join(&file))?.path())?;
             }
         }
         Ok(())
@@ -158,8 +236,15 @@ pub(crate) fn set_logs_aside(
 }
 
 /// Deletes the list of the old binary logs. The server does not start while it names a file that is gone.
-pub(crate) fn remove_log_index(index: &Path, _: &WriteAccess) -> Result<(), StoreError> {
-    match fs::remove_file(index) {
+fn remove_log_index(index: &Path, owner: Owner, _: &WriteAccess) -> Result<(), StoreError> {
+    let remove = |it: Pinned| {
+        if belongs_to(&it.path(), owner) {
+            fs::remove_file(it.path())
+        } else {
+            Ok(())
+        }
+    };
+    match Pinned::entry(index).and_then(remove) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(StoreError::file("cannot remove", index, error))
         }
@@ -173,6 +258,7 @@ pub(crate) fn remove_log_index(index: &Path, _: &WriteAccess) -> Result<(), Stor
 /// A hard link costs nothing. Where none is possible, this copies the newest files up to [`COPIED_BYTES_MAX`].
 pub(crate) fn keep_logs(
     logs: &[PathBuf],
+    helper: Option<&Helper>,
     save_dir: &Path,
     prefix: &str,
     access: &WriteAccess,
@@ -185,8 +271,9 @@ pub(crate) fn keep_logs(
         let to = directory.join(log.file_name().unwrap_or_default());
         // A copy onto a link of the same file would empty it.
         let _missing = fs::remove_file(&to);
-        if fs::hard_link(log, &to).is_err() && copied < COPIED_BYTES_MAX {
-            copied += fs::copy(log, &to)?;
+        let linked = Pinned::resolve(log).and_then(|it| fs::hard_link(it.path(), &to));
+        if linked.is_err() && copied < COPIED_BYTES_MAX {
+            copied += io::copy(&mut helper::open(helper, log)?, &mut fs::File::create(&to)?)?;
         }
     }
     let all = fs::read_dir(save_dir)?
@@ -204,22 +291,8 @@ pub(crate) fn keep_logs(
 /// Deletes the copy tool's record of the position. If the log is deleted later, it would give an outdated position.
 pub(crate) fn forget_copy(datadir: &Path, _: &WriteAccess) {
     for name in COPY_SAYS {
-        let _missing = fs::remove_file(datadir.join(name));
+        let _missing = Pinned::entry(&datadir.join(name)).and_then(|it| fs::remove_file(it.path()));
     }
-}
-
-/// Gives a directory and everything in it to the owner of the data.
-fn own(path: &Path, user: u32, group: u32) -> io::Result<()> {
-    let found = fs::symlink_metadata(path)?;
-    if (found.uid(), found.gid()) != (user, group) {
-        chown(path, Some(user), Some(group))?;
-    }
-    if found.is_dir() {
-        for entry in fs::read_dir(path)? {
-            own(&entry?.path(), user, group)?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

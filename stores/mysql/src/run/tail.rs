@@ -14,6 +14,7 @@ use crate::facts::Tail;
 use crate::facts::dialect::Dialect;
 use crate::facts::errant::{ErrantTransactions, Search};
 use crate::facts::gtid::{BinlogState, Gtids};
+use crate::helper::{self, Helper};
 use crate::read::binlog::{Event, Kind, MAGIC};
 
 /// Which transactions to save from the binary logs, and in which file.
@@ -22,6 +23,7 @@ pub(crate) struct TailSpec {
     pub(crate) dialect: Dialect,
     /// The logs, the oldest first.
     pub(crate) logs: Vec<PathBuf>,
+    pub(crate) helper: Option<Helper>,
     /// The last transactions that the primary has too. The tail starts after them.
     pub(crate) fork: Gtids,
     /// How to recognise transactions that a replica logged by itself. The tail includes them, even before the fork.
@@ -58,7 +60,7 @@ fn copy_all(
     done: &StepProgress,
 ) -> Result<bool, StoreError> {
     let (logs, is_complete) = match &wanted.named {
-        Some(named) => with_all_of(named, &wanted.logs)?,
+        Some(named) => with_all_of(named, wanted)?,
         None => first_needed(wanted)?,
     };
     for path in logs {
@@ -83,7 +85,7 @@ fn first_needed(wanted: &TailSpec) -> Result<(&[PathBuf], bool), StoreError> {
     for at in (0..wanted.logs.len()).rev() {
         let path = &wanted.logs[at];
         let (before, first) =
-            first_transaction(path, wanted.dialect).map_err(|error| unread(path, error))?;
+            first_transaction(path, wanted).map_err(|error| unread(path, error))?;
         let strays = wanted.strays.as_ref();
         let follows_none = strays.is_none_or(|strays| strays.among(&before).is_empty());
         let is_before = match first {
@@ -100,12 +102,13 @@ fn first_needed(wanted: &TailSpec) -> Result<(&[PathBuf], bool), StoreError> {
 /// The fewest log files at the end that have these transactions of MySQL, and whether they have all.
 fn with_all_of<'a>(
     named: &Gtids,
-    logs: &'a [PathBuf],
+    wanted: &'a TailSpec,
 ) -> Result<(&'a [PathBuf], bool), StoreError> {
+    let logs = wanted.logs.as_slice();
     let mut missing = named.clone();
     for (at, path) in logs.iter().enumerate().rev() {
         let mut search = || {
-            let mut log = open(path)?;
+            let mut log = open(path, wanted)?;
             while let Some(event) = Event::read(&mut log)? {
                 if let Kind::Begins(gtid) = event.kind(Dialect::MySql) {
                     missing = missing.without(&gtid);
@@ -121,8 +124,8 @@ fn with_all_of<'a>(
     Ok((logs, false))
 }
 
-fn open(path: &Path) -> io::Result<BufReader<File>> {
-    let mut log = BufReader::new(File::open(path)?);
+fn open(path: &Path, wanted: &TailSpec) -> io::Result<BufReader<Box<dyn io::Read>>> {
+    let mut log = BufReader::new(helper::open(wanted.helper.as_ref(), path)?);
     let mut magic = [0; MAGIC.len()];
     log.read_exact(&mut magic)?;
     if magic != MAGIC {
@@ -134,11 +137,11 @@ fn open(path: &Path) -> io::Result<BufReader<File>> {
 }
 
 /// The GTIDs that MariaDB had logged before this log file began, and the file's first transaction.
-fn first_transaction(path: &Path, dialect: Dialect) -> io::Result<(BinlogState, Option<Gtids>)> {
-    let mut log = open(path)?;
+fn first_transaction(path: &Path, wanted: &TailSpec) -> io::Result<(BinlogState, Option<Gtids>)> {
+    let mut log = open(path, wanted)?;
     let mut before = BinlogState::default();
     while let Some(event) = Event::read(&mut log)? {
-        match event.kind(dialect) {
+        match event.kind(wanted.dialect) {
             Kind::Begins(gtids) => return Ok((before, Some(gtids))),
             Kind::Encrypted => return Err(encrypted()),
             Kind::BeginsUnnamed => return Ok((before, None)),
@@ -155,7 +158,7 @@ fn encrypted() -> io::Error {
 }
 
 fn copy(path: &Path, sink: &mut Sink<'_>, done: &StepProgress) -> io::Result<()> {
-    let mut log = open(path)?;
+    let mut log = open(path, sink.wanted)?;
     sink.wants = false;
     while let Some(event) = Event::read(&mut log)? {
         let length = u64::try_from(event.bytes.len()).unwrap_or(0);
@@ -303,6 +306,7 @@ mod tests {
         TailSpec {
             dialect: Dialect::MariaDb,
             logs,
+            helper: None,
             fork: Gtids::read(Dialect::MariaDb, fork).unwrap(),
             strays: None,
             named: None,

@@ -1,0 +1,175 @@
+//! The helper's own process. It runs as root, and trusts neither the agent nor the database's user.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use serde::{Deserialize, Serialize};
+use tenure_client::store::{StoreError, WriteAccess};
+use tenure_host::file_lock::FileLock;
+use tenure_host::pinned;
+use tokio::io::BufReader;
+use tokio::net::UnixStream;
+
+use super::{Task, read_line, receive, send_chunks, send_outcome};
+use crate::read::copy_record::COPY_SAYS;
+use crate::run::copy::{Running, StreamEnd, receive_backup};
+use crate::run::swap::{self, Layout, Owner};
+
+/// The file that `tenure adopt` writes for the helper.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Config {
+    /// The server's systemd unit.
+    pub(crate) unit: String,
+    /// The user as which the server runs.
+    pub(crate) user: u32,
+    /// The server's Unix socket.
+    pub(crate) socket: PathBuf,
+    #[serde(flatten)]
+    pub(crate) layout: Layout,
+}
+
+/// Carries out one task of the agent at the other end of `stream`. `config` is the file that `tenure adopt` has written.
+///
+/// # Errors
+/// The agent has gone. It is told of every other failure.
+pub async fn serve_helper(config: &Path, stream: UnixStream) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    let outcome = carry_out(config, &mut stream).await;
+    send_outcome(&outcome.map_err(|why| why.to_string()), stream).await
+}
+
+async fn carry_out(file: &Path, stream: &mut BufReader<UnixStream>) -> Result<(), StoreError> {
+    let task = read_line(&mut *stream).await?;
+    let file =
+        std::fs::File::open(file).map_err(|why| StoreError::file("cannot read", file, why))?;
+    let config: Config = toml::from_str(&io::read_to_string(&file)?).map_err(io::Error::other)?;
+    // The helper of an agent that was restarted may still be at work.
+    let lock = || {
+        FileLock::acquire(file).map_err(|_| {
+            StoreError::Blocked("the helper has not finished its previous task".to_owned())
+        })
+    };
+    let (datadir, access) = (&config.layout.datadir, &WriteAccess::for_operator());
+    match task {
+        Task::Read(path) => {
+            Ok(send_chunks(tokio::fs::File::from_std(config.open(&path)?), stream).await?)
+        }
+        Task::Backup { user, password } => {
+            let (user, socket) = (
+                format!("--user={user}"),
+                format!("--socket={}", config.socket.display()),
+            );
+            let argv = [
+                "mariadb-backup",
+                "--backup",
+                "--stream=xbstream",
+                "--target-dir=/tmp",
+                &user,
+                &socket,
+            ]
+            .map(str::to_owned);
+            let mut backup = Running::spawn(
+                &argv,
+                Stdio::null(),
+                &[("MYSQL_PWD", &password)],
+                Some(config.owner()?),
+            )?;
+            send_chunks(backup.output()?, stream).await?;
+            backup.finish().await
+        }
+        Task::Receive(aside) => {
+            let (_locked, owner) = (lock()?, config.owner()?);
+            let feed = |to| async move {
+                match receive(stream, to).await {
+                    Err(why) if why.kind() == io::ErrorKind::BrokenPipe => Ok(StreamEnd::Refused),
+                    received => Ok(received.map(|()| StreamEnd::Complete)?),
+                }
+            };
+            receive_backup(datadir, owner, aside, feed, access).await
+        }
+        Task::Swap { layout, .. } if layout != config.layout => Err(StoreError::Blocked(
+            "the server's files have moved since its adoption. Run `tenure adopt` again".to_owned(),
+        )),
+        Task::Swap { aside, .. } => {
+            let (_locked, owner) = (lock()?, config.owner()?);
+            config.systemctl("stop").await?;
+            let swapped = config.layout.swap_in(owner, aside, access);
+            swapped.and(config.systemctl("start").await)
+        }
+        Task::UndoSwap(aside) => {
+            let _locked = lock()?;
+            swap::undo_half_a_swap(datadir, aside, access)?;
+            config.systemctl("start").await
+        }
+        Task::ForgetCopy => config.owner().map(|_| swap::forget_copy(datadir, access)),
+    }
+}
+
+impl Config {
+    /// The server itself has named the data directory. It must not be able to name that of another user.
+    fn owner(&self) -> Result<Owner, StoreError> {
+        let owner = Owner::of(&self.layout.datadir)?;
+        if owner.user != self.user {
+            let datadir = self.layout.datadir.display();
+            return Err(StoreError::Blocked(format!(
+                "{datadir} does not belong to the database's user"
+            )));
+        }
+        Ok(owner)
+    }
+
+    fn open(&self, path: &Path) -> io::Result<std::fs::File> {
+        let Layout { datadir, logs, .. } = &self.layout;
+        let is_known =
+            path.with_extension("") == *logs || COPY_SAYS.iter().any(|it| datadir.join(it) == path);
+        if !is_known {
+            return Err(io::Error::other(
+                "the helper does not know this file. If you have moved the logs, run `tenure adopt` again",
+            ));
+        }
+        let file = pinned::open(path)?;
+        if file.metadata()?.uid() != self.user {
+            return Err(io::Error::other(
+                "it does not belong to the database's user",
+            ));
+        }
+        Ok(file)
+    }
+
+    async fn systemctl(&self, verb: &str) -> Result<(), StoreError> {
+        let argv = ["systemctl", verb, "--", &self.unit].map(str::to_owned);
+        Running::spawn(&argv, Stdio::null(), &[], None)?
+            .finish()
+            .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_helper_reads_only_the_logs_of_its_own_user() {
+        let datadir = tempfile::tempdir().unwrap();
+        let at = |name: &str| datadir.path().join(name);
+        let mut config = Config {
+            unit: String::new(),
+            user: rustix::process::geteuid().as_raw(),
+            socket: PathBuf::new(),
+            layout: Layout {
+                datadir: at(""),
+                logs: at("binlog"),
+                log_index: at("binlog.index"),
+            },
+        };
+        for name in ["binlog.000001", "server-key.pem"] {
+            std::fs::write(at(name), "").unwrap();
+        }
+        assert!(config.open(&at("binlog.000001")).is_ok());
+        assert!(config.open(&at("server-key.pem")).is_err());
+        config.user += 1;
+        assert!(config.open(&at("binlog.000001")).is_err() && config.owner().is_err());
+    }
+}
