@@ -1,5 +1,12 @@
 //! `agent`: runs the agent of one node until a signal stops it.
 
+mod companions;
+mod control;
+
+use companions::Companions;
+use control::Control;
+pub use control::Request;
+
 use crate::daemon::{self, DaemonArgs};
 use crate::{
     exit::{CommandError, Exit},
@@ -34,9 +41,8 @@ Signals:
   SIGHUP           Reload agent.toml. An invalid file changes nothing.
 A second stop signal ends the agent at once, and leaves the databases as they are.
 
-To take a service out of Tenure's control, pause it first. Then, on each node and beginning with the
-primary's, stop the agent with SIGUSR2 and run `tenure agent --release SERVICE`. See
-docs/guides/operating.md.
+If agent.toml has proxies, the agent starts `tenure proxy` for them. That process outlives SIGUSR2
+and a crash of the agent, and stops after SIGTERM.
 
 The exit code is 0 after a normal stop, 2 if the agent could not start or failed, and 3 if the
 configuration is invalid.
@@ -47,9 +53,9 @@ Example:
 pub struct AgentArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Undo the settings that the agent made in this service's database, and exit; stop the agent first
-    #[arg(long, value_name = "SERVICE", conflicts_with = "check")]
-    release: Option<tenure_core::ServiceName>,
+    /// Start no other process of Tenure, because the units of the package do that
+    #[arg(long)]
+    supervised: bool,
     #[command(flatten)]
     daemon: DaemonArgs,
 }
@@ -81,19 +87,7 @@ pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, CommandError> {
         ));
         return Ok(Exit::Ok);
     }
-    if let Some(service) = &args.release {
-        let said = Launch::new(config)
-            .release(service)
-            .await
-            .map_err(failure)?;
-        said.iter().for_each(|it| crate::output::remark(it));
-        crate::output::remark(&format!(
-            "Tenure has released {service} on this node. Remove the service from {} before you start the \
-             agent again.",
-            file.display()
-        ));
-        return Ok(Exit::Ok);
-    }
+    Home::find().refuse_root("agent", &file)?;
     let mut stop = signals::Stop::new(false)?;
     let mut upgrade = signals::Upgrade::new()?;
     let reload = signals::Reload::new()?;
@@ -102,8 +96,10 @@ pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, CommandError> {
         signal = stop.next() => return Ok(before_it_started(signal)),
         signal = upgrade.next() => return Ok(before_it_started(signal)),
     };
+    let control = Control::open(handle.config().state_dir(), &file).map_err(failure)?;
+    let companions = Companions::new(&file, &args, json);
     daemon::ready();
-    serve(handle, &file, stop, upgrade, reload).await
+    serve(handle, control, companions, stop, upgrade, reload).await
 }
 
 fn before_it_started(signal: &str) -> Exit {
@@ -119,7 +115,8 @@ enum Ending {
 
 async fn serve(
     mut handle: Handle,
-    file: &Path,
+    mut control: Control,
+    mut companions: Companions,
     mut stop: signals::Stop,
     mut upgrade: signals::Upgrade,
     mut reload: signals::Reload,
@@ -127,7 +124,8 @@ async fn serve(
     let mut rested = Instant::now();
     let ending = loop {
         let is_alive = async || handle.is_alive().await;
-        tokio::select! {
+        let request = tokio::select! {
+            never = companions.keep_up(&handle) => match never {},
             ended = handle.ended() => return ended.map(|()| Exit::Ok).map_err(failure),
             never = daemon::feed_watchdog(is_alive) => match never {},
             signal = stop.next() => {
@@ -138,17 +136,20 @@ async fn serve(
                 tracing::info!(signal, "stopping for an upgrade; the instances keep their roles");
                 break Ending::Untouched;
             }
-            () = async { sleep_until(rested).await; reload.next().await } => {}
-        }
-        daemon::reloaded(match load(file) {
-            Ok(config) => handle.reload(config).await.map_err(|why| why.to_string()),
-            Err(why) => Err(why.to_string()),
-        });
+            () = async { sleep_until(rested).await; reload.next().await } => None,
+            request = async { sleep_until(rested).await; control.next().await } => request,
+        };
+        control.carry_out(request, &mut handle).await;
         rested = Instant::now() + RELOAD_EVERY;
     };
     let ended = async {
         match ending {
-            Ending::AsConfigured => handle.shut_down(HAND_OVER_WITHIN).await,
+            Ending::AsConfigured => {
+                let state_dir = handle.config().state_dir().to_owned();
+                let ended = handle.shut_down(HAND_OVER_WITHIN).await;
+                companions.stop(&state_dir).await;
+                ended
+            }
             Ending::Untouched => handle.stop().await,
         }
     };

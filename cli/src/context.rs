@@ -70,7 +70,12 @@ impl Context {
             let reach = Reach::find(&self.global).await?;
             match self.connect(&reach).await? {
                 Ok(client) => Ok((client, reach)),
-                Err(why @ Error::Unreachable { .. }) if reach.credentials.is_none() && self.global.server.is_empty() => {
+                Err(why @ Error::Unreachable { .. })
+                    if reach.credentials.is_none() && self.global.server.is_empty() =>
+                {
+                    Home::find().require_rights().map_err(|it| {
+                        it.and("Or get credentials of your own with `tenure invite user`.")
+                    })?;
                     Err(CommandError::from(why).and(&format!(
                         "These are the addresses of `tenure dev`, which were tried because {} has no credentials \
                          file. To reach your cluster, give --credentials or --server, or set TENURE_DIR.",

@@ -6,6 +6,9 @@ use tenure_client::Credentials;
 use tenure_core::{Endpoint, NodeName};
 use tokio::time::{Instant, sleep};
 
+/// The configuration of root, and of the package's units.
+pub const SYSTEM_CONFIG: &str = "/etc/tenure";
+
 /// The directories that `init` and `join` write to.
 pub struct Home {
     /// For `server.toml`, `agent.toml` and `credentials.pem`.
@@ -31,7 +34,7 @@ impl Home {
                 data: home.join(".local/state/tenure"),
             },
             None => Self {
-                config: "/etc/tenure".into(),
+                config: SYSTEM_CONFIG.into(),
                 data: "/var/lib/tenure".into(),
             },
         }
@@ -66,7 +69,38 @@ impl Home {
         }
     }
 
-    fn is_of_units(&self) -> bool {
+    /// Refuses to run a process by hand as root with the file of its unit.
+    pub fn refuse_root(&self, process: &str, file: &std::path::Path) -> Result<(), CommandError> {
+        let is_by_hand = std::env::var_os("NOTIFY_SOCKET").is_none();
+        if crate::units::Units::find(self).is_none()
+            || !is_by_hand
+            || !file.starts_with(&self.config)
+        {
+            return Ok(());
+        }
+        Err(CommandError::invalid(format!(
+            "as root, the {process} would write files that its unit cannot read. Start it with `{}`",
+            self.start(process)
+        )))
+    }
+
+    /// Fails if this machine's files belong to root, and the user has none of their own.
+    pub fn require_rights(&self) -> Result<(), CommandError> {
+        let is_elsewhere =
+            std::env::var_os("TENURE_DIR").is_some() || rustix::process::geteuid().is_root();
+        if is_elsewhere
+            || self.server().exists()
+            || self.agent().exists()
+            || !PathBuf::from(SYSTEM_CONFIG).exists()
+        {
+            return Ok(());
+        }
+        Err(CommandError::invalid(format!(
+            "only root can use this machine's files in {SYSTEM_CONFIG}. Repeat the command with sudo"
+        )))
+    }
+
+    pub fn is_of_units(&self) -> bool {
         rustix::process::geteuid().is_root() && self.owner().is_some_and(|it| it != 0)
     }
 
@@ -84,8 +118,7 @@ impl Home {
             .flatten()
             .map(|it| it.path());
         let is_ours = |it: &PathBuf| {
-            [self.server(), self.agent()].contains(it)
-                || it.extension().is_some_and(|it| it == "password")
+            *it == self.server() || it.extension().is_some_and(|it| it == "password")
         };
         // The owner may swap a directory for a link meanwhile. `chown` does not follow it, and a walk of our own would.
         let mut chown = std::process::Command::new("chown");
@@ -99,11 +132,23 @@ impl Home {
                 self.data.display()
             ))
         };
+        self.share_agent_file().map_err(|why| failed(&why))?;
         match chown.args(files.filter(is_ours)).status() {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => Err(failed(&status)),
             Err(why) => Err(failed(&why)),
         }
+    }
+
+    /// `tenure service leave` reads this file as root, and sends the passwords that it names. So the agent may only read it.
+    fn share_agent_file(&self) -> std::io::Result<()> {
+        use std::os::unix::fs::PermissionsExt as _;
+        let file = self.agent();
+        if !file.exists() {
+            return Ok(());
+        }
+        std::os::unix::fs::chown(&file, Some(0), Some(self.data.metadata()?.gid()))?;
+        std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o640))
     }
 
     /// The person's credentials file, or else the server's, or else the node's.
@@ -225,6 +270,9 @@ impl ConfigArgs {
     /// # Errors
     /// When no file was named, and the usual one does not exist.
     pub fn file(&self, usual: PathBuf) -> Result<PathBuf, CommandError> {
+        if self.config.is_none() {
+            Home::find().require_rights()?;
+        }
         match &self.config {
             Some(named) => Ok(named.clone()),
             None if usual.exists() => Ok(usual),

@@ -3,6 +3,7 @@
 //! Cargo compiles a binary only after all its dependencies are done. As a library, this code compiles beside the server.
 
 mod agent;
+mod agent_file;
 mod args;
 mod commands;
 mod context;
@@ -13,8 +14,10 @@ mod home;
 mod output;
 #[cfg(test)]
 mod pages_tests;
+mod proxy;
 mod run;
 mod signals;
+mod units;
 
 use clap::FromArgMatches;
 use commands::Cli;
@@ -31,12 +34,13 @@ pub fn main() -> ExitCode {
         Err(why) => return usage(&why),
     };
     let context = Context::new(cli.global.clone());
+    let threads = cli.threads();
     let run = async {
         let ended = commands::run(cli, &context).await;
         context.finish().await;
         ended
     };
-    match runtime().and_then(|runtime| runtime.block_on(run)) {
+    match runtime(threads).and_then(|runtime| runtime.block_on(run)) {
         Ok(exit) => exit.into(),
         Err(failure) => {
             if failure.exit != Exit::Ok {
@@ -47,10 +51,14 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime, CommandError> {
-    let built = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
+fn runtime(threads: Option<usize>) -> Result<tokio::runtime::Runtime, CommandError> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    match threads {
+        Some(1) => builder = tokio::runtime::Builder::new_current_thread(),
+        Some(threads) => _ = builder.worker_threads(threads),
+        None => {}
+    }
+    let built = builder.enable_all().build();
     built.map_err(|why| CommandError::local(format!("cannot start the async runtime: {why}")))
 }
 

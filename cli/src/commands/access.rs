@@ -38,8 +38,8 @@ enum Invitee {
     },
     /// Create a join token for each named node, or one token that several new nodes can share
     #[command(after_help = "\
-Run `tenure join TOKEN` on each node. If a node of that name has joined before, joining with its
-token replaces its key. A token without a name admits only new nodes, which choose their own names.
+Run `tenure join TOKEN` on each node. A token without a name admits only new nodes, which choose
+their own names. No token takes over a node that has already joined, unless you give --replace.
 
 Example:
   tenure invite node db-1 db-2 --services redis-server
@@ -53,6 +53,9 @@ Example:
         /// How many nodes may join with this join token
         #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "names")]
         uses: u32,
+        /// Let the token take over a node that has joined before; the machine that has its key is locked out
+        #[arg(long, requires = "names")]
+        replace: bool,
     },
     /// Create a join token for a person or a program; joining replaces a user of the same name
     #[command(after_help = "\
@@ -158,16 +161,22 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
             names,
             services,
             uses,
+            ..
         } if names.is_empty() => vec![
             options(AccessRole::Node, "")
                 .with_services(services)
                 .with_uses(uses),
         ],
         Invitee::Node {
-            names, services, ..
+            names,
+            services,
+            replace,
+            ..
         } => {
             let one = |name: &NodeName| {
-                options(AccessRole::Node, name.as_str()).with_services(services.clone())
+                options(AccessRole::Node, name.as_str())
+                    .with_services(services.clone())
+                    .with_replaces(replace)
             };
             names.iter().map(one).collect()
         }

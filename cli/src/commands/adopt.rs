@@ -1,56 +1,44 @@
-//! `adopt`: finds the stores that run on this node, says what they lack, and lists them in the agent's file.
+//! `adopt`: finds the stores that run on this node, prepares the machine for them, and hands them to the agent.
 //!
-//! It only reads a store. Nothing changes there before an operator names the first primary.
+//! No store changes its role or its settings before the service has its first primary (`adopt/service.rs`).
 
-use super::{Context, check::Checked};
+mod find;
+mod machine;
+mod service;
+
+use super::{Context, check::Checked, join::Setup};
 use crate::{
+    agent,
+    agent_file::AgentFile,
     exit::{CommandError, Exit},
-    home::Home,
-    output::lines,
 };
 use clap::Args;
-use std::{
-    fs,
-    io::Write,
-    net::{IpAddr, SocketAddr},
-    path::{Path, PathBuf},
-};
+use std::{net::SocketAddr, path::PathBuf};
 use tenure_agent::{
     AgentConfig, Launch,
-    driver::{self, Inspection, InspectionFinding, InstanceAt, OperatorTools, process::pid},
+    driver::{self, Inspection, InspectionFinding, InstanceAt, OperatorTools},
 };
 use tenure_core::{Endpoint, ServiceName, Severity};
 
-/// The programs of stores, each with its driver.
-const PROGRAMS: [(&str, &str); 4] = [
-    ("redis-server", "redis"),
-    ("valkey-server", "redis"),
-    ("mariadbd", "mysql"),
-    ("mysqld", "mysql"),
-];
-/// Where distributions keep the configuration of Redis.
-const REDIS_FILES: [&str; 3] = [
-    "/etc/redis/redis.conf",
-    "/etc/valkey/valkey.conf",
-    "/etc/redis.conf",
-];
-
 /// What to adopt.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = "\
-Run this command as root on each database node, after `tenure join`. It finds the running Redis,
-Valkey, MariaDB or MySQL, and checks that Tenure can manage it. If so, it adds the database to
-agent.toml and saves the password beside that file. It changes nothing in the database.
+Run this command as root on each database node. It finds the running Redis, Valkey, MariaDB or
+MySQL, and checks that Tenure can manage it. It then adds the database to agent.toml, with a durable
+proxy for Redis. With the package, it also gives the agent the rights that it needs, and starts it.
+
+On a server's machine, the command adds the service too. Once the primary and all its replicas are
+adopted, it starts the service on that primary. The databases keep running throughout.
 
 The password of Redis is read from its usual configuration file. For MariaDB and MySQL, choose a
 password for the agent's account, the same on each node, and pass it with --password-file.
 
-The exit code is 1 if something must be fixed first. Fix it, and run the command again.
+The exit code is 1 if something must be fixed first. It is always safe to run the command again.
 
 Example:
   tenure adopt
   tenure adopt --password-file /root/tenure.password
-  tenure adopt --port 6380 --service sessions")]
+  tenure adopt --port 6381 --service sessions")]
 pub struct AdoptArgs {
     /// File with the password that the agent uses to log in to the database; may be /dev/stdin
     #[arg(long, value_name = "FILE")]
@@ -64,35 +52,62 @@ pub struct AdoptArgs {
     /// Name of the service that the database belongs to [default: redis-server or mysql-server]
     #[arg(long, value_name = "NAME", requires = "port")]
     service: Option<ServiceName>,
+    /// Port of the durable proxy for Redis [default: the port of Redis plus 1, or else plus 10000]
+    #[arg(long, value_name = "PORT")]
+    proxy_port: Option<u16>,
+    /// Add no proxy; applications must then send WAIT, or a failover can lose their writes
+    #[arg(long, conflicts_with = "proxy_port")]
+    no_proxy: bool,
+    /// Leave it to `tenure service start` to name the first primary
+    #[arg(long)]
+    no_start: bool,
 }
 
-struct Adoption {
-    home: Home,
-    /// The password that the operator gave.
-    given: Option<String>,
-    found: Vec<Checked>,
-    next: Vec<String>,
+impl AdoptArgs {
+    pub(super) fn with_password(password_file: Option<PathBuf>) -> Self {
+        Self {
+            password_file,
+            ..Self::default()
+        }
+    }
+}
+
+/// A store of this machine.
+struct Store {
+    service: ServiceName,
+    driver: String,
+    address: SocketAddr,
+    /// The password that works, or else the first that was tried.
+    password: Option<String>,
+    tools: Box<dyn OperatorTools>,
+    found: Inspection,
 }
 
 pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, CommandError> {
-    let home = Home::find();
-    if !home.agent().exists() {
-        let file = home.agent();
-        return Err(CommandError::invalid(format!(
-            "{} does not exist, so this machine is not a node yet. Get a join token with `tenure invite \
-             node`, and run `tenure join` here first",
-            file.display()
-        )));
-    }
-    let given = args.password_file.as_deref().map(password_in).transpose()?;
-    let mut adoption = Adoption {
-        home,
-        given,
-        found: Vec::new(),
-        next: Vec::new(),
+    let mut setup = Setup::new(context);
+    setup.home.require_rights()?;
+    let result = async {
+        if !setup.home.agent().exists() {
+            setup.become_node(None, None).await?;
+        }
+        all(&args, &mut setup).await
     };
-    let ip = adoption
-        .config()?
+    let result = result.await;
+    setup.report.finish(result, context)
+}
+
+fn config(setup: &Setup<'_>) -> Result<AgentConfig, CommandError> {
+    agent::load(&setup.home.agent()).map_err(CommandError::invalid)
+}
+
+/// Adopts all stores that the arguments name.
+pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), CommandError> {
+    let given = args
+        .password_file
+        .as_deref()
+        .map(find::password_in)
+        .transpose()?;
+    let ip = config(setup)?
         .pledge_address()
         .map(|it| it.ip())
         .filter(|it| !it.is_unspecified());
@@ -104,293 +119,185 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Comm
     })?;
     let stores = match args.driver.as_deref().zip(args.port) {
         Some((driver, port)) => vec![(driver, SocketAddr::new(ip, port))],
-        None => stores(ip, args.port)?,
+        None => find::stores(ip, args.port)?,
     };
+    let mut adopted = Vec::new();
     for (driver, address) in stores {
-        let endpoint = Endpoint::new(&address.to_string()).map_err(CommandError::invalid)?;
         let usual = || ServiceName::new(&format!("{driver}-server")).map_err(CommandError::invalid);
-        adoption
-            .adopt(
-                driver,
-                args.service.clone().map_or_else(usual, Ok)?,
-                endpoint,
-            )
-            .await?;
+        let at = InstanceAt {
+            service: args.service.clone().map_or_else(usual, Ok)?,
+            endpoint: Endpoint::new(&address.to_string()).map_err(CommandError::invalid)?,
+            directory: config(setup)?.state_dir().join("adopt"),
+        };
+        match log_in(driver, address, &at, given.clone(), setup).await? {
+            Ok(store) => adopted.extend(one(store, args, setup).await?),
+            Err(what) => setup.report.checks.push(Checked::new(
+                Severity::Critical,
+                format!("{} at {address}", at.service),
+                what,
+            )),
+        }
     }
-    let Adoption {
-        home,
-        found,
-        mut next,
-        ..
-    } = adoption;
-    let is_done = Checked::worst(&found) < Severity::Critical;
-    next.insert(
-        0,
-        match is_done {
-            true => {
-                format!(
-                    "This node is ready. Next, start the agent with `{}`, or reload it if it is running.",
-                    home.start("agent")
-                )
-            }
-            false => "This node is not ready yet. Fix what is marked CRITICAL, and run `tenure adopt` again.".to_owned(),
-        },
+    if !setup.report.is_complete() {
+        let next =
+            "This node is not ready yet. Fix what is marked CRITICAL, and run the command again.";
+        setup.report.next.insert(0, next.to_owned());
+    }
+    service::hand_over(adopted, args, setup).await
+}
+
+/// None if the store lacks something.
+async fn one(
+    mut store: Store,
+    args: &AdoptArgs,
+    setup: &mut Setup<'_>,
+) -> Result<Option<Store>, CommandError> {
+    let (mut file, saved) = (
+        AgentFile::read(&setup.home.agent())?,
+        password_file(&store.service, setup),
     );
-    let shape = serde_json::json!({ "adopted": is_done, "checks": found, "next": next });
-    context.out.show(&shape, || {
-        format!("{}\n\n{}", Checked::text(&found), lines(&next))
-    })?;
-    Ok(Exit::ok_if(is_done))
-}
-
-fn password_in(file: &Path) -> Result<String, CommandError> {
-    let wrong = |why: &dyn std::fmt::Display| {
-        CommandError::invalid(format!(
-            "cannot read a password from {}: {why}",
-            file.display()
-        ))
-    };
-    let text = fs::read_to_string(file).map_err(|why| wrong(&why))?;
-    match Vec::from_iter(text.lines()).as_slice() {
-        [line] if !line.is_empty() => Ok((*line).to_owned()),
-        _ => Err(wrong(
-            &"the file must have exactly one line, with the password",
-        )),
+    let is_listed = file.databases().contains(&store.service);
+    // MySQL's account is made only afterwards. So its password is kept before it works.
+    if let Some(password) = store
+        .password
+        .as_ref()
+        .filter(|_| store.found.version.is_some() || store.driver == "mysql")
+        && find::password_in(&saved).ok().as_ref() != Some(password)
+    {
+        tenure_host::secret::write(&saved, format!("{password}\n").as_bytes())
+            .map_err(CommandError::local)?;
+        setup
+            .report
+            .changed(format!("Saved the password in {}.", saved.display()));
     }
-}
-
-/// The driver and the address of each store that listens at `ip`.
-fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr)>, CommandError> {
-    let (mut found, mut hidden) = (Vec::new(), String::new());
-    for process in pid::listeners() {
-        let Some((_, driver)) = PROGRAMS.iter().find(|it| it.0 == process.program) else {
-            continue;
-        };
-        let wanted = process
-            .addresses
+    machine::create_account(&mut store, setup).await;
+    let is_fit = |store: &Store| {
+        store
+            .found
+            .lacks
             .iter()
-            .filter(|it| port.is_none_or(|port| it.port() == port));
-        // The higher ports of a store are for other protocols.
-        match wanted
-            .clone()
-            .filter(|it| it.ip() == ip || it.ip().is_unspecified())
-            .map(SocketAddr::port)
-            .min()
-        {
-            Some(port) => found.push((*driver, SocketAddr::new(ip, port))),
-            None => hidden.extend(wanted.take(1).map(|it| {
-                format!(
-                    ". {} listens at {it}, so add {ip} to its `bind` setting",
-                    process.program
-                )
-            })),
+            .all(|it| it.severity < Severity::Critical)
+    };
+    if is_fit(&store) {
+        if !is_listed {
+            file.add_service(&store.service, &store.driver, &store.address.to_string());
+        }
+        if !is_listed && store.password.is_some() {
+            file.add_setting(
+                &store.service,
+                "password_file",
+                saved.display().to_string().into(),
+            );
+        }
+        let has_proxy = store.driver == "redis" && !args.no_proxy;
+        if has_proxy {
+            machine::add_proxy(&store, args.proxy_port, &mut file)?;
+        }
+        machine::prepare(&mut store, &mut file, setup).await?;
+        if file.save()? {
+            let with = if has_proxy {
+                ", with a durable proxy"
+            } else {
+                ""
+            };
+            setup.report.changed(format!(
+                "Added {} to {}{with}.",
+                store.service,
+                setup.home.agent().display()
+            ));
         }
     }
-    found.sort();
-    // A store that saves its data has a child with the same socket.
-    found.dedup();
-    match found.is_empty() {
-        true => Err(CommandError::invalid(format!(
-            "found no Redis, Valkey, MariaDB or MySQL that listens at {ip}{hidden}. Check that the database \
-             is running, and run this command as root. If it runs in a container, give --driver and --port"
-        ))),
-        false => Ok(found),
+    let mut checks = Checked::of_instance(
+        &format!("{} at {}", store.service, store.address),
+        store.found.clone(),
+    );
+    checks
+        .iter_mut()
+        .flat_map(|it| &mut it.statements)
+        .for_each(|it| *it = store.with_password(it));
+    setup.report.checks.extend(checks);
+    Ok(Some(store).filter(is_fit))
+}
+
+impl Store {
+    fn with_password(&self, statement: &str) -> String {
+        let literal = self
+            .password
+            .as_deref()
+            .unwrap_or(InspectionFinding::PASSWORD);
+        statement.replace(
+            InspectionFinding::PASSWORD,
+            &literal.replace('\\', "\\\\").replace('\'', "''"),
+        )
     }
 }
 
-impl Adoption {
-    fn config(&self) -> Result<AgentConfig, CommandError> {
-        crate::agent::load(&self.home.agent()).map_err(CommandError::invalid)
-    }
+fn password_file(service: &ServiceName, setup: &Setup<'_>) -> PathBuf {
+    setup.home.config.join(format!("{service}.password"))
+}
 
-    async fn adopt(
-        &mut self,
-        driver: &str,
-        service: ServiceName,
-        endpoint: Endpoint,
-    ) -> Result<(), CommandError> {
-        let config = self.config()?;
-        let listed = config.service_at(&endpoint);
-        let service = listed.cloned().unwrap_or(service);
-        let subject = format!("{service} at {endpoint}");
-        let file = self.home.config.join(format!("{service}.password"));
-        let (found, password) = if listed.is_some() {
-            let own = Launch::new(config.clone())
-                .tools()
-                .map_err(CommandError::invalid)?
-                .remove(&service);
-            (inspect(own).await, None)
-        } else if config.services().any(|it| *it.0 == service) {
-            let what = format!(
-                "agent.toml already has another instance of {service}. Adopt this one under another name, \
-                 with --port and --service"
-            );
-            (InspectionFinding::critical(what).into(), None)
-        } else {
-            let at = InstanceAt {
-                service: service.clone(),
-                endpoint: endpoint.clone(),
-                directory: config.state_dir().join("adopt"),
-            };
-            self.log_in(driver, &at, &file).await
-        };
-        // MySQL's account is made only afterwards. So its password is kept before it works.
-        if let Some(password) = password
-            .as_ref()
-            .filter(|_| found.version.is_some() || driver == "mysql")
-        {
-            let _none_yet = fs::remove_file(&file);
-            super::join::create(&file, &format!("{password}\n"))?;
-        }
-        let (is_primary, replicas) = (found.follows.is_none(), found.replicas.len());
-        let mut checks = Checked::of_instance(&subject, found);
-        if let Some(literal) = password
-            .as_ref()
-            .map(|it| it.replace('\\', "\\\\").replace('\'', "''"))
-        {
-            checks
-                .iter_mut()
-                .flat_map(|it| &mut it.statements)
-                .for_each(|it| *it = it.replace(InspectionFinding::PASSWORD, &literal));
-        }
-        if Checked::worst(&checks) < Severity::Critical {
-            if listed.is_none() {
-                self.list(
-                    &service,
-                    driver,
-                    &endpoint,
-                    password.is_some().then_some(&file),
-                )?;
-            }
-            checks.push(Checked::new(
-                Severity::Ok,
-                &subject,
-                format!("listed in {}", self.home.agent().display()),
-            ));
-            self.next.extend(
-                is_primary
-                    .then(|| naming(&service, config.node().as_str(), replicas))
-                    .into_iter()
-                    .flatten(),
-            );
-        }
-        self.found.extend(checks);
-        Ok(())
+/// Inspects a store with the agent's settings for it, or else with each password that is known. The inner error says why
+/// there is nothing to try.
+async fn log_in(
+    driver: &str,
+    address: SocketAddr,
+    at: &InstanceAt,
+    given: Option<String>,
+    setup: &Setup<'_>,
+) -> Result<Result<Store, String>, CommandError> {
+    let config = config(setup)?;
+    let listed = config.service_at(&at.endpoint);
+    let service = listed.unwrap_or(&at.service);
+    let saved = find::password_in(&password_file(service, setup)).ok();
+    let mut logins = Vec::new();
+    if listed.is_some() {
+        let own = Launch::new(config.clone())
+            .tools()
+            .map_err(CommandError::invalid)?
+            .remove(service);
+        logins.extend(own.map(|tools| (tools, saved.clone())));
+    } else if config.services().any(|it| it.0 == service) {
+        return Ok(Err(format!(
+            "agent.toml already has another instance of {service}. Adopt this one under another name, with --port and \
+             --service"
+        )));
     }
-
-    /// Tries each password that is known. Returns the one that works, or else the first.
-    async fn log_in(
-        &self,
-        kind: &str,
-        at: &InstanceAt,
-        saved: &Path,
-    ) -> (Inspection, Option<String>) {
-        let mut known = Vec::from_iter(
-            self.given
-                .clone()
-                .into_iter()
-                .chain(password_in(saved).ok())
-                .map(Some),
-        );
-        if kind == "redis" {
+    // A password that this command has saved earlier may have changed since.
+    if listed.is_none() || saved.is_some() {
+        let mut known = Vec::from_iter(given.into_iter().chain(saved).map(Some));
+        if driver == "redis" {
             known.extend(
-                REDIS_FILES
-                    .iter()
-                    .filter_map(|it| requirepass(&fs::read_to_string(it).ok()?))
-                    .map(Some),
+                find::redis_passwords()
+                    .map(Some)
+                    .chain(listed.is_none().then_some(None)),
             );
-            known.push(None);
         }
-        let mut first = None;
         for password in known {
             let settings = password
                 .iter()
                 .map(|it| ("password".to_owned(), it.as_str().into()))
                 .collect();
-            let tools = driver::tools(&crate::agent::STORES, kind, at.clone(), settings);
-            let found = inspect(tools.ok().flatten()).await;
-            if found.version.is_some() {
-                return (found, password);
-            }
-            first.get_or_insert((found, password));
+            let tools = driver::tools(&agent::STORES, driver, at.clone(), settings);
+            logins.extend(tools.ok().flatten().map(|tools| (tools, password)));
         }
-        let what = "the agent needs an account in this database. Choose a password for it, the same on each node, and \
-             pass it with --password-file";
-        first.unwrap_or((InspectionFinding::critical(what).into(), None))
     }
-
-    /// Adds a service to the agent's file. It appends, so the operator's comments and the file's owner stay.
-    fn list(
-        &self,
-        service: &ServiceName,
-        driver: &str,
-        endpoint: &Endpoint,
-        password: Option<&PathBuf>,
-    ) -> Result<(), CommandError> {
-        let file = self.home.agent();
-        let failed =
-            |why| CommandError::local(format!("cannot add {service} to {}: {why}", file.display()));
-        let mut more = format!(
-            "\n[[services]]\nname = \"{service}\"\ndriver = \"{driver}\"\nendpoint = \"{endpoint}\"\n"
-        );
-        more.extend(
-            password.map(|it| format!("settings.password_file = {}\n", super::join::quoted(it))),
-        );
-        AgentConfig::parse(&file, &(fs::read_to_string(&file).map_err(failed)? + &more))
-            .map_err(CommandError::invalid)?;
-        let mut open = fs::OpenOptions::new()
-            .append(true)
-            .open(&file)
-            .map_err(failed)?;
-        open.write_all(more.as_bytes())
-            .and_then(|()| open.sync_all())
-            .map_err(failed)
+    let mut first = None;
+    for (mut tools, password) in logins {
+        let found = tools.inspect(None).await;
+        let store = Store {
+            service: service.clone(),
+            driver: driver.to_owned(),
+            address,
+            password,
+            tools,
+            found,
+        };
+        if store.found.version.is_some() {
+            return Ok(Ok(store));
+        }
+        first.get_or_insert(store);
     }
-}
-
-async fn inspect(tools: Option<Box<dyn OperatorTools>>) -> Inspection {
-    match tools {
-        Some(mut tools) => tools.inspect(None).await,
-        None => InspectionFinding::critical(
-            "the agent's driver cannot inspect this database. Check its entry in agent.toml",
-        )
-        .into(),
-    }
-}
-
-/// The commands that make this node's instance the first primary.
-fn naming(service: &ServiceName, node: &str, replicas: usize) -> Vec<String> {
-    if replicas == 0 {
-        return vec![format!(
-            "{service} on this node is not a replica, and has no replicas. If the service has no primary \
-             yet, choose the node that has your data with `tenure service start {service} --on NODE`."
-        )];
-    }
-    // With one replica, a write that waits for it would stop whenever that replica is away.
-    let policy = if replicas > 1 {
-        "write_acks=1 loss=never"
-    } else {
-        "write_acks=0 loss=available"
-    };
-    vec![
-        "This node has the primary. As an admin, add the service unless it exists, and start it on this \
-         node:".to_owned(),
-        format!("  tenure service add {service} kind=primary replicas={replicas} {policy}"),
-        format!("  tenure service start {service} --on {node}"),
-        "From then on, the agent disconnects replicas that Tenure does not manage, such as change data \
-         capture. See docs/guides/adopt.md.".to_owned(),
-    ]
-}
-
-/// The password in the text of a `redis.conf`. The last line counts, as in Redis.
-fn requirepass(text: &str) -> Option<String> {
-    let value = text
-        .lines()
-        .rev()
-        .find_map(|it| it.trim().strip_prefix("requirepass "))?
-        .trim();
-    let unquoted = ['"', '\'']
-        .iter()
-        .find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
-    Some(unquoted.unwrap_or(value).to_owned())
+    let what = "the agent needs an account in this database. Choose a password for it, the same on each node, and pass \
+                it with --password-file";
+    Ok(first.ok_or(what.to_owned()))
 }

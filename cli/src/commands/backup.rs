@@ -8,10 +8,7 @@ use crate::{
 };
 use clap::Args;
 use serde::Serialize;
-use std::{
-    net::IpAddr,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 use tenure_client::ops::topology;
 use tenure_core::{Era, NodeName, Note, State, Timestamp, access::Principal, wording::counted};
 use tenure_server::{Backup, KeySource, NewBackup, RestorePlan, ServerConfig};
@@ -59,9 +56,9 @@ pub struct RestoreArgs {
     /// The server's configuration file; it is written if it is missing [default: that of `tenure init`]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// IP address at which other machines reach this one; needed if there is no server.toml
-    #[arg(long, value_name = "IP")]
-    address: Option<IpAddr>,
+    /// IP address or host name at which other machines reach this one; needed if there is no server.toml
+    #[arg(long, value_name = "HOST")]
+    address: Option<String>,
     /// Port for clients and agents, if there is no server.toml; Raft uses the next port
     #[arg(long, default_value_t = join::API_PORT, value_parser = clap::value_parser!(u16).range(1..65_535))]
     port: u16,
@@ -270,15 +267,18 @@ async fn read(source: &Path, cluster: Option<&str>) -> Result<Backup, CommandErr
 
 /// The configuration of a server with an id that no earlier server had.
 fn new_config(args: &RestoreArgs, home: &Home, backup: &Backup) -> Result<String, CommandError> {
-    let address = args.address.ok_or_else(|| {
+    let address = args.address.as_deref().ok_or_else(|| {
         CommandError::invalid(
             "this machine has no server.toml yet. Give its IP address with --address",
         )
     })?;
-    let (raft, api) = join::addresses(address, args.port);
-    join::check_free(&[raft, api])?;
+    let address = super::address::Address::find(Some(address), &[])?;
+    join::check_server_ports(&address, args.port)?;
     let id = Era(backup.state.era().0 + 1).first_server();
-    Ok(join::server_text(home, &backup.label.cluster, id.0, (raft, api)) + "join = true\n")
+    Ok(
+        join::server_text(home, &backup.label.cluster, id.0, &address, args.port)?
+            + "join = true\n",
+    )
 }
 
 /// What the operator must know, or do afterwards.

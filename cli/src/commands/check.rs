@@ -94,6 +94,7 @@ impl Checked {
 }
 
 pub(super) async fn run(CheckArgs {}: CheckArgs, context: &Context) -> Result<Exit, CommandError> {
+    crate::home::Home::find().require_rights()?;
     let checks = all(context).await;
     let status = Checked::worst(&checks);
     let shape = serde_json::json!({ "status": status, "checks": checks });

@@ -197,11 +197,14 @@ fn describe(plan: &PlanView) -> String {
     if plan.steps.is_empty() && plan.blockers.is_empty() {
         return "The cluster matches the file, so there is nothing to do.".to_owned();
     }
-    let steps = plan
-        .steps
-        .iter()
-        .zip(1..)
-        .map(|(step, number)| format!("{number:>4}. {step}"));
+    let mut steps = Vec::new();
+    for ((step, changes), number) in plan.steps.iter().zip(&plan.changes).zip(1..) {
+        steps.push(format!("{number:>4}. {step}"));
+        for change in changes {
+            let (old, new) = (dash(Some(&change.old)), dash(Some(&change.new)));
+            steps.push(format!("        {}: {old} -> {new}", change.key));
+        }
+    }
     let blockers = plan
         .blockers
         .iter()
@@ -209,7 +212,7 @@ fn describe(plan: &PlanView) -> String {
     let done = plan
         .revision
         .map(|_| format!("Applied {}.", counted(plan.steps.len(), "step")));
-    lines(steps.chain(blockers).chain(done))
+    lines(steps.into_iter().chain(blockers).chain(done))
 }
 
 async fn apply(wanted: &TopologyArgs, yes: bool, context: &Context) -> Result<Exit, CommandError> {

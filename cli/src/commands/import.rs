@@ -64,7 +64,8 @@ pub(super) async fn run(command: &ImportCommand, context: &Context) -> Result<Ex
             .files
             .iter()
             .map(|it| format!("\n# ==== {} ====\n{}", it.name, it.text));
-        notes.chain(files).collect()
+        let connecting = imported.connecting.iter().map(|it| format!("\n# {it}\n"));
+        notes.chain(files).chain(connecting).collect()
     })?;
     Ok(Exit::Ok)
 }

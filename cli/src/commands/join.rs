@@ -1,168 +1,372 @@
 //! `init` and `join`: give this machine an identity, and write its configuration.
 
-use super::Context;
+use super::address::{self, Address};
+use super::adopt::{self, AdoptArgs};
+use super::{Context, setup::Report};
 use crate::{
     exit::{CommandError, Exit},
     home::Home,
+    units::Units,
 };
 use clap::Args;
-use serde_json::json;
 use std::{
     fs,
     io::Write,
-    net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket},
+    net::{IpAddr, SocketAddr, TcpListener},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
-use tenure_client::access::{Enrolled, Invitation, JoinDetails};
+use tenure_agent::AgentConfig;
+use tenure_client::access::{Enrolled, Invitation, JoinDetails, TokenOptions};
 use tenure_client::{Credentials, Options};
+use tenure_core::NodeName;
 use tenure_core::access::{AccessRole, Principal};
-use tenure_core::{Endpoint, NodeName};
+use tenure_host::secret;
+use tenure_server::ServerConfig;
 
 /// The usual ports of a server's API, and of an agent's pledges.
 pub(super) const API_PORT: u16 = 7400;
 const PLEDGE_PORT: u16 = 7421;
+/// How many servers the join token of `init` is for, with the first.
+const SERVERS: usize = 3;
+
+/// What else a machine becomes.
+#[derive(Debug, Args)]
+struct FurtherArgs {
+    /// Make this server's machine a node too
+    #[arg(long)]
+    node: bool,
+    /// Make this machine a node, and run `tenure adopt`
+    #[arg(long)]
+    adopt: bool,
+    /// The password file for `tenure adopt`
+    #[arg(long, value_name = "FILE", requires = "adopt")]
+    password_file: Option<PathBuf>,
+    /// Name of the node, if neither the join token nor agent.toml has one [default: the host's name]
+    #[arg(long)]
+    name: Option<NodeName>,
+}
 
 /// A new cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-This command creates the cluster's certificate authority (CA) and writes server.toml. It does not
-start the server.
+This command creates the cluster's certificate authority (CA) and writes server.toml. With the
+package, it also starts the server, and prints a join token for two more. It is safe to run it again.
 
 When run as root, it writes to /etc/tenure and /var/lib/tenure. Other users get ~/.config/tenure and
 ~/.local/state/tenure. Set TENURE_DIR to use one other directory for both.
 
 Example:
-  tenure init prod-1 --address 10.0.0.1")]
+  tenure init prod-1 --address 10.0.0.1
+  tenure init prod-1 --address db-1.example.com --adopt")]
 pub struct InitArgs {
     /// Name of the cluster
     cluster: NodeName,
-    /// IP address at which other machines reach this one
-    #[arg(long, value_name = "IP")]
-    address: IpAddr,
+    /// IP address or host name at which other machines reach this one
+    #[arg(long, value_name = "HOST")]
+    address: String,
     /// Port for clients and agents; Raft uses the next port
     #[arg(long, default_value_t = API_PORT, value_parser = clap::value_parser!(u16).range(1..65_535))]
     port: u16,
+    #[command(flatten)]
+    further: FurtherArgs,
 }
 
 /// A join token to use.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The join token determines whether you join as a server, a node or a user. Each gets a credentials
-file. A server also gets a server.toml, and a node gets an agent.toml unless it has one. If this
-machine has joined already, nothing changes and the exit code is 0.
+file. A server also gets a server.toml, and a node gets an agent.toml unless it has one. With the
+package, the command starts them too. If this machine has joined already, nothing changes and the exit
+code is 0.
 
 Other users of this machine can see command arguments, so scripts should pass the token in
 TENURE_JOIN_TOKEN.
 
 Example:
   tenure join tenure1-AwGx
+  tenure join tenure1-BQDw --adopt
   tenure join tenure1-AQFk --out shop.pem")]
 pub struct JoinArgs {
     /// The join token that `tenure invite` printed
     #[arg(env = "TENURE_JOIN_TOKEN", hide_env_values = true)]
     token: String,
-    /// IP address at which other machines reach this one [default: the one on the route to the servers]
-    #[arg(long, value_name = "IP")]
-    address: Option<IpAddr>,
+    /// IP address or host name at which other machines reach this one [default: the one on the route to the servers]
+    #[arg(long, value_name = "HOST")]
+    address: Option<String>,
     /// Port on which a server listens for clients [default: 7400], or an agent for other agents [default: 7421]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..65_535))]
     port: Option<u16>,
-    /// Name of the node, if neither the join token nor agent.toml has one [default: the host's name]
-    #[arg(long)]
-    name: Option<NodeName>,
+    #[command(flatten)]
+    further: FurtherArgs,
     /// Write the credentials of a user or node to this file, and write no configuration
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["node", "adopt"])]
     out: Option<PathBuf>,
     /// Replace the existing credentials of a user or node
     #[arg(long)]
     again: bool,
 }
 
-pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandError> {
-    let home = Home::find();
-    let (raft, api) = addresses(args.address, args.port);
-    let text = server_text(&home, args.cluster.as_str(), 1, (raft, api))
-        + &format!("servers = [{{ id = 1, raft = \"{raft}\", api = \"{api}\" }}]\n");
-    let config =
-        tenure_server::ServerConfig::parse(&home.server(), &text).map_err(CommandError::invalid)?;
-    if home.server().exists() || config.credentials_file().exists() {
-        return Err(has_server(&home));
-    }
-    check_free(&[raft, api])?;
-    // An interrupted run may have left the key.
-    if !config.ca_keys_file().exists() {
-        tenure_server::new_ca(&config.ca_keys_file()).map_err(CommandError::local)?;
-    }
-    create(&home.server(), &text)?;
-    let next = &format!(
-        "Next, start the server:\n  {}\nThen create a join token for two more servers:\n  tenure invite \
-         server --uses 2",
-        home.start("server")
-    );
-    tell(
-        context,
-        &format!("server 1 of {}", args.cluster),
-        &home.server(),
-        Some(next),
-    )
+/// One run of a command that sets this machine up.
+pub(super) struct Setup<'a> {
+    pub(super) home: Home,
+    /// None without the package.
+    pub(super) units: Option<Units>,
+    pub(super) context: &'a Context,
+    pub(super) report: Report,
+}
+
+pub(super) async fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandError> {
+    let mut setup = Setup::new(context);
+    let result = setup.init(args).await;
+    setup.report.finish(result, context)
 }
 
 pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, CommandError> {
-    let invitation = Invitation::parse(&args.token)?;
-    let joining = Joining {
-        args,
-        invitation,
-        home: Home::find(),
-        context,
-    };
-    match joining.invitation.role() {
-        AccessRole::Server => joining.server().await,
-        AccessRole::Node => joining.node().await,
+    let (invitation, mut setup) = (Invitation::parse(&args.token)?, Setup::new(context));
+    let result = match invitation.role() {
+        AccessRole::Server => setup.join_as_server(&args, &invitation).await,
+        AccessRole::Node => setup.join_as_node(&args, &invitation).await,
         AccessRole::Reader | AccessRole::Service | AccessRole::Operator | AccessRole::Admin => {
-            joining.credentials().await
+            setup.join_as_user(&args, &invitation).await
+        }
+    };
+    setup.report.finish(result, context)
+}
+
+impl<'a> Setup<'a> {
+    pub(super) fn new(context: &'a Context) -> Self {
+        let home = Home::find();
+        Self {
+            units: Units::find(&home),
+            home,
+            context,
+            report: Report::default(),
         }
     }
-}
 
-struct Joining<'a> {
-    args: JoinArgs,
-    invitation: Invitation,
-    home: Home,
-    context: &'a Context,
-}
+    async fn init(&mut self, args: &InitArgs) -> Result<(), CommandError> {
+        self.home.require_rights()?;
+        let address = Address::find(Some(&args.address), &[])?;
+        let (raft, api) = (
+            address.endpoint(args.port + 1)?,
+            address.endpoint(args.port)?,
+        );
+        let text = server_text(&self.home, args.cluster.as_str(), 1, &address, args.port)?
+            + &format!("servers = [{{ id = 1, raft = \"{raft}\", api = \"{api}\" }}]\n");
+        let file = self.home.server();
+        let config = ServerConfig::parse(&file, &text).map_err(CommandError::invalid)?;
+        if file.exists() {
+            let present = ServerConfig::load(&file).map_err(CommandError::invalid)?;
+            if present.cluster() != config.cluster()
+                || !config
+                    .listens()
+                    .iter()
+                    .all(|it| present.listens().contains(it))
+            {
+                return Err(has_server(&self.home));
+            }
+            self.report.found(
+                format!("server {} of {}", present.server(), args.cluster),
+                file,
+            );
+        } else {
+            if config.credentials_file().exists() {
+                return Err(has_server(&self.home));
+            }
+            check_server_ports(&address, args.port)?;
+            // An interrupted run may have left the key.
+            if !config.ca_keys_file().exists() {
+                tenure_server::new_ca(&config.ca_keys_file()).map_err(CommandError::local)?;
+            }
+            create(&file, &text)?;
+            self.report
+                .set_up(format!("server 1 of {}", args.cluster), file);
+        }
+        self.start("server")?;
+        if self.units.is_none() && !config.credentials_file().exists() {
+            let next = match args.further.node || args.further.adopt {
+                true => "Then run this command again, which needs the server for the rest.",
+                false => {
+                    "Then create a join token for two more servers with `tenure invite server --uses 2`."
+                }
+            };
+            self.report.next.push(next.to_owned());
+            return Ok(());
+        }
+        self.invite_servers(&args.further).await?;
+        self.go_further(&args.further, address.ip).await
+    }
 
-impl Joining<'_> {
-    async fn server(&self) -> Result<Exit, CommandError> {
-        if self.args.out.is_some() || self.args.again {
+    /// The token is kept, so that a playbook gets one in each run, and no unused ones pile up.
+    async fn invite_servers(&mut self, further: &FurtherArgs) -> Result<(), CommandError> {
+        let (ops, file) = (
+            self.context.ops().await?,
+            self.home.config.join("join-token"),
+        );
+        let who = ops.who().await?;
+        let count = |kind| {
+            who.iter()
+                .filter(|it| it.kind == kind && it.role == "server" && it.standing != "ended")
+                .count()
+        };
+        let missing = SERVERS.saturating_sub(count("server"));
+        let mut token = secret::passphrase(&file).ok();
+        if missing > 0 && (token.is_none() || count("invite") == 0) {
+            let options = TokenOptions::new(AccessRole::Server, "").with_uses(missing as u32);
+            let new = token.insert(ops.client().access().invite(&options).await?);
+            secret::write(&file, new.as_bytes()).map_err(CommandError::local)?;
+            self.report.changed("Created a join token for the other servers. It is valid for an hour; keep it secret.");
+        }
+        if let Some(token) = token.as_ref().filter(|_| missing > 0) {
+            let flags = match further {
+                FurtherArgs {
+                    password_file: Some(_),
+                    ..
+                } => " --adopt --password-file FILE",
+                FurtherArgs { adopt: true, .. } => " --adopt",
+                FurtherArgs { node: true, .. } => " --node",
+                FurtherArgs { .. } => "",
+            };
+            self.report
+                .next
+                .push("Next, run this on the other two machines:".to_owned());
+            self.report
+                .next
+                .push(format!("  tenure join {token}{flags}"));
+        }
+        self.report.token = token;
+        Ok(())
+    }
+
+    /// Starts the unit of a process. Without the package, it tells the operator to start the process.
+    pub(super) fn start(&mut self, process: &str) -> Result<(), CommandError> {
+        self.home.hand_over()?;
+        match self.units {
+            Some(units) if units.start(&format!("tenure-{process}"))? => {
+                self.report.changed(format!("Started tenure-{process}."))
+            }
+            Some(_) => {}
+            None => self.report.next.push(format!(
+                "Start the {process} with `{}`, unless it is running.",
+                self.home.start(process)
+            )),
+        }
+        Ok(())
+    }
+
+    async fn go_further(&mut self, further: &FurtherArgs, ip: IpAddr) -> Result<(), CommandError> {
+        if further.node || further.adopt {
+            self.become_node(further.name.as_ref(), Some(ip)).await?;
+            self.adopt_or_start(further).await?;
+        }
+        Ok(())
+    }
+
+    async fn adopt_or_start(&mut self, further: &FurtherArgs) -> Result<(), CommandError> {
+        if further.adopt {
+            return adopt::all(
+                &AdoptArgs::with_password(further.password_file.clone()),
+                self,
+            )
+            .await;
+        }
+        let next = format!(
+            "Run `tenure adopt` to find the databases on this node, or list them under [[services]] in {}.",
+            self.home.agent().display()
+        );
+        self.report.next.push(next);
+        self.start("agent")
+    }
+
+    /// Makes a server's machine a node, unless it is one. A server is an admin, so it invites itself.
+    pub(super) async fn become_node(
+        &mut self,
+        name: Option<&NodeName>,
+        ip: Option<IpAddr>,
+    ) -> Result<(), CommandError> {
+        let (path, config) = self.node_files()?;
+        if config.is_some() && path.exists() {
+            return Ok(());
+        }
+        let of_server = || {
+            let (_, listen) = *ServerConfig::load(&self.home.server())
+                .ok()?
+                .listens()
+                .first()?;
+            Some(listen.ip())
+                .filter(|it| !it.is_unspecified())
+                .or_else(address::outward)
+        };
+        let ip = ip.or_else(of_server).ok_or_else(|| CommandError::invalid(format!(
+            "{} does not exist, so this machine is not a node yet. Get a join token with `tenure invite node`, and run \
+             `tenure join` here first",
+            self.home.agent().display()
+        )))?;
+        let name = config
+            .as_ref()
+            .map(AgentConfig::node)
+            .or(name)
+            .cloned()
+            .map_or_else(crate::home::host_name, Ok)?;
+        // An interrupted run may have left the identity.
+        let credentials = if path.exists() {
+            Credentials::load(&path)?
+        } else {
+            let options = TokenOptions::new(AccessRole::Node, name.as_str())
+                .with_valid(self.context.global.time_limit());
+            let token = self
+                .context
+                .ops()
+                .await?
+                .client()
+                .access()
+                .invite(&options)
+                .await?;
+            self.enrol(&Invitation::parse(&token)?, JoinDetails::Invited, &path)
+                .await?
+                .credentials
+        };
+        self.configure_agent(
+            &credentials,
+            name.as_str(),
+            SocketAddr::new(ip, PLEDGE_PORT),
+        )
+    }
+
+    async fn join_as_server(
+        &mut self,
+        args: &JoinArgs,
+        invitation: &Invitation,
+    ) -> Result<(), CommandError> {
+        if args.out.is_some() || args.again {
             return Err(CommandError::invalid(
                 "this join token is for a server, which cannot use --out or --again. A server always joins \
                  with an empty data directory",
             ));
         }
-        let config = self.home.server();
-        let path = tenure_server::ServerConfig::credentials_file_in(&self.home.data.join("server"));
-        if config.exists() {
-            return if path.exists() {
-                self.unchanged(&path)
-            } else {
-                Err(has_server(&self.home))
-            };
+        self.home.require_rights()?;
+        let (file, path) = (
+            self.home.server(),
+            ServerConfig::credentials_file_in(&self.home.data.join("server")),
+        );
+        let (address, port) = (
+            Address::find(args.address.as_deref(), invitation.servers())?,
+            args.port.unwrap_or(API_PORT),
+        );
+        if file.exists() && !path.exists() {
+            return Err(has_server(&self.home));
         }
-        let (raft, api) = addresses(self.address()?, self.args.port.unwrap_or(API_PORT));
-        check_free(&[raft, api])?;
-        let endpoint =
-            |it: SocketAddr| Endpoint::new(&it.to_string()).map_err(CommandError::invalid);
         // An interrupted run may have left the identity.
-        let credentials = if path.exists() {
-            Credentials::load(&path)?
-        } else {
+        if !path.exists() {
+            check_server_ports(&address, port)?;
             let place = JoinDetails::Server {
-                raft: endpoint(raft)?,
-                api: endpoint(api)?,
+                raft: address.endpoint(port + 1)?,
+                api: address.endpoint(port)?,
             };
-            self.enrol(place, &path).await?.credentials
-        };
+            self.enrol(invitation, place, &path).await?;
+        }
+        let credentials = Credentials::load(&path)?;
         let Principal::Server(id) = credentials.principal() else {
             return Err(CommandError::invalid(format!(
                 "{} is not the credentials file of a server",
@@ -170,183 +374,197 @@ impl Joining<'_> {
             )));
         };
         let cluster = credentials.cluster();
-        create(
-            &config,
-            &(server_text(&self.home, &cluster, id.0, (raft, api)) + "join = true\n"),
-        )?;
-        tell(
-            self.context,
-            &format!("server {id} of {cluster}"),
-            &config,
-            Some(&format!(
-                "Next, start the server:\n  {}",
-                self.home.start("server")
-            )),
-        )
+        if file.exists() {
+            self.found(invitation, &path)?;
+        } else {
+            create(
+                &file,
+                &(server_text(&self.home, &cluster, id.0, &address, port)? + "join = true\n"),
+            )?;
+            self.report
+                .set_up(format!("server {id} of {cluster}"), file);
+        }
+        self.start("server")?;
+        self.go_further(&args.further, address.ip).await
     }
 
-    /// Under which name the node joins: that of its configuration, of `--name`, of the join token, or of its host.
-    fn node_details(
-        &self,
-        config: Option<&tenure_agent::AgentConfig>,
-    ) -> Result<JoinDetails, CommandError> {
-        let name = config.map(|it| it.node()).or(self.args.name.as_ref());
-        Ok(match name {
-            Some(name) => match config.and_then(tenure_agent::AgentConfig::joined_as) {
-                Some(id) => JoinDetails::Returning(name.clone(), id),
-                None => JoinDetails::Node(name.clone()),
-            },
-            None if self.invitation.is_named() => JoinDetails::Invited,
-            None => JoinDetails::Node(crate::home::host_name()?),
-        })
+    /// The path of the agent's credentials file, and its configuration if it has one.
+    fn node_files(&self) -> Result<(PathBuf, Option<AgentConfig>), CommandError> {
+        let file = self.home.agent();
+        let config = file
+            .exists()
+            .then(|| AgentConfig::load(&file))
+            .transpose()
+            .map_err(CommandError::invalid)?;
+        let usual = self.home.data.join("agent/credentials.pem");
+        Ok((
+            config.as_ref().map_or(usual, AgentConfig::credentials_file),
+            config,
+        ))
     }
 
-    async fn node(&self) -> Result<Exit, CommandError> {
-        let (file, state) = (self.home.agent(), self.home.data.join("agent"));
-        let is_agent = self.args.out.is_none();
-        let config = (is_agent && file.exists()).then(|| tenure_agent::AgentConfig::load(&file));
-        let config = config.transpose().map_err(CommandError::invalid)?;
-        let path = self.args.out.clone().or(config
-            .as_ref()
-            .map(tenure_agent::AgentConfig::credentials_file));
-        let path = path.unwrap_or_else(|| state.join("credentials.pem"));
-        if path.exists() && !self.args.again {
-            // An interrupted run may have written only the identity.
-            if is_agent && config.is_none() {
-                return Err(CommandError::local(format!(
-                    "this node has joined, but {} is missing. Restore that file. If you have no copy of it, run \
-                     `tenure join --again` with a new join token for this node",
-                    file.display()
-                )));
+    async fn join_as_node(
+        &mut self,
+        args: &JoinArgs,
+        invitation: &Invitation,
+    ) -> Result<(), CommandError> {
+        let name = args.further.name.as_ref();
+        if args.out.is_some() {
+            return self
+                .join_to_file(args, invitation, node_details(None, name, invitation)?)
+                .await;
+        }
+        self.home.require_rights()?;
+        let (path, config) = self.node_files()?;
+        if !path.exists() || args.again {
+            let ip = Address::find(args.address.as_deref(), invitation.servers())?.ip;
+            if config.is_none() {
+                check_free(&[SocketAddr::new(ip, 0)])?;
             }
-            return self.unchanged(&path);
+            let enrolled = self
+                .enrol(
+                    invitation,
+                    node_details(config.as_ref(), name, invitation)?,
+                    &path,
+                )
+                .await?;
+            self.configure_agent(
+                &enrolled.credentials,
+                &enrolled.name,
+                SocketAddr::new(ip, args.port.unwrap_or(PLEDGE_PORT)),
+            )?;
+        } else if config.is_some() {
+            self.found(invitation, &path)?;
+        } else {
+            return Err(CommandError::local(format!(
+                "this node has joined, but {} is missing. Restore that file. If you have no copy of it, run \
+                 `tenure join --again` with a join token from `tenure invite node NAME --replace`",
+                self.home.agent().display()
+            )));
         }
-        let place = self.node_details(config.as_ref())?;
-        let pledges = SocketAddr::new(self.address()?, self.args.port.unwrap_or(PLEDGE_PORT));
-        if is_agent && config.is_none() {
-            check_free(&[SocketAddr::new(pledges.ip(), 0)])?;
-        }
-        let Enrolled {
-            credentials, name, ..
-        } = self.enrol(place, &path).await?;
-        let cluster = credentials.cluster();
-        if is_agent && config.is_none() {
+        self.adopt_or_start(&args.further).await
+    }
+
+    /// Writes `agent.toml`, unless the machine has one.
+    fn configure_agent(
+        &mut self,
+        credentials: &Credentials,
+        name: &str,
+        pledges: SocketAddr,
+    ) -> Result<(), CommandError> {
+        let (file, cluster) = (self.home.agent(), credentials.cluster());
+        if !file.exists() {
             let servers: Vec<String> = credentials.servers().into_iter().map(Into::into).collect();
-            let (state, credentials) = (quoted(&state), quoted(&path));
+            let (state, path) = (
+                quoted(&self.home.data.join("agent")),
+                quoted(credentials.path()),
+            );
             let text = format!(
                 "cluster = {cluster:?}\nservers = {servers:?}\nnode = {name:?}\nstate_dir = {state}\n\
-                 credentials = {credentials}\npledge.listen = \"{pledges}\"\n"
+                 credentials = {path}\npledge.listen = \"{pledges}\"\n"
             );
             create(&file, &text)?;
         }
-        let next = if is_agent {
-            format!(
-                "Next, run `tenure adopt` to find the databases on this node, or list them under \
-                 [[services]] in {}.\nThen start the agent:\n  {}",
-                file.display(),
-                self.home.start("agent")
-            )
-        } else {
-            format!(
-                "To use these credentials, set TENURE_CREDENTIALS={}",
-                path.display()
-            )
-        };
-        tell(
-            self.context,
-            &format!("node {name} of {cluster}"),
-            &path,
-            Some(&next),
-        )
+        self.report.set_up(
+            format!("node {name} of {cluster}"),
+            credentials.path().to_owned(),
+        );
+        Ok(())
     }
 
-    async fn credentials(&self) -> Result<Exit, CommandError> {
-        let path = self
-            .args
-            .out
-            .clone()
-            .unwrap_or_else(|| self.home.credentials());
-        if path.exists() && !self.args.again {
-            return self.unchanged(&path);
+    async fn join_as_user(
+        &mut self,
+        args: &JoinArgs,
+        invitation: &Invitation,
+    ) -> Result<(), CommandError> {
+        if args.further.node || args.further.adopt {
+            return Err(CommandError::invalid(
+                "this join token is for a user, so it cannot make this machine a node",
+            ));
+        }
+        self.join_to_file(args, invitation, JoinDetails::Invited)
+            .await
+    }
+
+    /// Writes only a credentials file.
+    async fn join_to_file(
+        &mut self,
+        args: &JoinArgs,
+        invitation: &Invitation,
+        place: JoinDetails,
+    ) -> Result<(), CommandError> {
+        let path = args.out.clone().unwrap_or_else(|| self.home.credentials());
+        if path.exists() && !args.again {
+            return self.found(invitation, &path);
         }
         let Enrolled {
             credentials, name, ..
-        } = self.enrol(JoinDetails::Invited, &path).await?;
-        let next = match self.args.out {
+        } = self.enrol(invitation, place, &path).await?;
+        self.report.next.push(match args.out {
             Some(_) => format!(
                 "To use these credentials, set TENURE_CREDENTIALS={}",
                 path.display()
             ),
             None => "To test your access, run `tenure status`.".to_owned(),
+        });
+        let kind = if invitation.role().is_of_users() {
+            "user"
+        } else {
+            "node"
         };
-        tell(
-            self.context,
-            &format!("user {name} of {}", credentials.cluster()),
-            &path,
-            Some(&next),
-        )
+        self.report
+            .set_up(format!("{kind} {name} of {}", credentials.cluster()), path);
+        Ok(())
     }
 
-    async fn enrol(&self, place: JoinDetails, path: &Path) -> Result<Enrolled, CommandError> {
+    async fn enrol(
+        &self,
+        invitation: &Invitation,
+        place: JoinDetails,
+        path: &Path,
+    ) -> Result<Enrolled, CommandError> {
         let options = Options::default().with_deadline(self.context.global.deadline());
-        Ok(self.invitation.join(place, path, options).await?)
+        Ok(invitation.join(place, path, options).await?)
     }
 
-    fn unchanged(&self, path: &Path) -> Result<Exit, CommandError> {
+    fn found(&mut self, invitation: &Invitation, path: &Path) -> Result<(), CommandError> {
         let credentials = Credentials::load(path)?;
-        tell(
-            self.context,
-            &format!("{} of {}", credentials.principal(), credentials.cluster()),
-            path,
-            None,
-        )
-    }
-
-    /// The address of this machine. Connecting a UDP socket selects the route and sends nothing.
-    fn address(&self) -> Result<IpAddr, CommandError> {
-        let towards = |server: &Endpoint| {
-            let server = server.as_str().to_socket_addrs().ok()?.next()?;
-            let socket = UdpSocket::bind(if server.is_ipv4() {
-                "0.0.0.0:0"
-            } else {
-                "[::]:0"
-            })
-            .ok()?;
-            socket.connect(server).ok()?;
-            Some(socket.local_addr().ok()?.ip())
-        };
-        let found = self
-            .args
-            .address
-            .or_else(|| self.invitation.servers().iter().find_map(towards));
-        found.ok_or_else(|| {
-            CommandError::local(
-                "this machine has no route to the servers. Check the network, or give this machine's \
-                 address with --address",
-            )
-        })
+        self.report.found(
+            format!("{} of {}", credentials.principal(), credentials.cluster()),
+            path.to_owned(),
+        );
+        if invitation.role() != AccessRole::Server {
+            self.report.next.push(
+                "The join token was not used. To replace the credentials with it, add --again."
+                    .to_owned(),
+            );
+        }
+        Ok(())
     }
 }
 
-/// Prints this machine's identity. `next` is the operator's next step, or None if nothing was changed.
-fn tell(
-    context: &Context,
-    who: &str,
-    file: &Path,
-    next: Option<&str>,
-) -> Result<Exit, CommandError> {
-    let (who, file) = (crate::output::escape(who), file.display().to_string());
-    let shape = json!({ "identity": who, "file": file, "changed": next.is_some() });
-    context.out.show(&shape, || match next {
-        Some(next) => format!("Set up {who} on this machine, and wrote {file}.\n{next}"),
-        None => format!("This machine has already joined as {who} ({file}), so the join token was not used.\nTo replace the \
-             credentials of a user or node, add --again."),
-    })?;
-    Ok(Exit::Ok)
+/// Under which name a node joins: that of its configuration, of `--name`, of the join token, or of its host.
+fn node_details(
+    config: Option<&AgentConfig>,
+    name: Option<&NodeName>,
+    invitation: &Invitation,
+) -> Result<JoinDetails, CommandError> {
+    Ok(match config.map(AgentConfig::node).or(name) {
+        Some(name) => match config.and_then(AgentConfig::joined_as) {
+            Some(id) => JoinDetails::Returning(name.clone(), id),
+            None => JoinDetails::Node(name.clone()),
+        },
+        None if invitation.is_named() => JoinDetails::Invited,
+        None => JoinDetails::Node(crate::home::host_name()?),
+    })
+}
+
+pub(super) fn check_server_ports(address: &Address, port: u16) -> Result<(), CommandError> {
+    check_free(&[port + 1, port].map(|it| SocketAddr::new(address.ip, it)))
 }
 
 /// Refuses an address at which this machine cannot listen. The cluster would record it, and use up the join token.
-pub(super) fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
+fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
     addresses.iter().try_for_each(|address| {
         TcpListener::bind(address).map(drop).map_err(|why| {
             CommandError::invalid(format!(
@@ -357,32 +575,35 @@ pub(super) fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
     })
 }
 
-/// The Raft and API addresses of a server.
-pub(super) fn addresses(ip: IpAddr, port: u16) -> (SocketAddr, SocketAddr) {
-    (SocketAddr::new(ip, port + 1), SocketAddr::new(ip, port))
-}
-
+/// `port` is that of the API. Raft has the next one.
 pub(super) fn server_text(
     home: &Home,
     cluster: &str,
     id: u64,
-    (raft, api): (SocketAddr, SocketAddr),
-) -> String {
+    address: &Address,
+    port: u16,
+) -> Result<String, CommandError> {
     let data = quoted(&home.data.join("server"));
-    format!(
-        "cluster = {cluster:?}\nserver = {id}\ndata_dir = {data}\nraft.listen = \"{raft}\"\napi.listen = \"{api}\"\n"
-    )
+    let mut text = format!("cluster = {cluster:?}\nserver = {id}\ndata_dir = {data}\n");
+    for (key, port) in [("raft", port + 1), ("api", port)] {
+        let (listen, advertise) = (address.listen(port).to_string(), address.endpoint(port)?);
+        text += &format!("{key}.listen = \"{listen}\"\n");
+        if listen != advertise.as_str() {
+            text += &format!("{key}.advertise = \"{advertise}\"\n");
+        }
+    }
+    Ok(text)
 }
 
 fn has_server(home: &Home) -> CommandError {
     CommandError::invalid(format!(
-        "this machine has a server already. To discard that server and all its state, remove {} and its \
-         data directory",
+        "this machine has a server already, with another cluster name, address or port, or only a part of its files. \
+         Compare this command with {}, and run `tenure check`",
         home.server().display()
     ))
 }
 
-pub(super) fn quoted(path: &Path) -> toml::Value {
+fn quoted(path: &Path) -> toml::Value {
     toml::Value::String(path.to_string_lossy().into_owned())
 }
 

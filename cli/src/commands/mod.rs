@@ -1,15 +1,18 @@
 //! The commands. Each parses its arguments, calls `tenure_client::ops`, and prints the result.
 
 mod access;
+mod address;
 mod adopt;
 mod backup;
 mod balance;
 mod check;
 mod cluster;
 mod copies;
+mod helper;
 mod import;
 mod instance;
 mod join;
+mod leave;
 mod lifecycle;
 mod look;
 mod manual;
@@ -23,6 +26,7 @@ mod rehearse;
 mod reseed;
 mod server;
 mod service;
+mod setup;
 mod status;
 mod support;
 mod ui;
@@ -66,6 +70,13 @@ pub struct Cli {
     /// The options that every command shares.
     #[command(flatten)]
     pub global: Global,
+}
+
+impl Cli {
+    /// How many threads the command's runtime needs. None for one on each core.
+    pub fn threads(&self) -> Option<usize> {
+        matches!(self.command, Some(Command::Proxy(_))).then(crate::proxy::threads)
+    }
 }
 
 /// The heading of each group in the help, by the first command of the group.
@@ -153,6 +164,12 @@ enum Command {
     Server(server::ServerArgs),
     /// Run the agent, which monitors, promotes and fences the databases on this node
     Agent(agent::AgentArgs),
+    /// Run this node's proxies; the package or the agent starts this
+    #[command(hide = true)]
+    Proxy(crate::proxy::ProxyArgs),
+    /// Do one task on the files of MariaDB or MySQL for the agent; systemd starts this
+    #[command(hide = true)]
+    Helper,
     /// Run a program on one machine at a time, with the others as standbys
     Run(crate::run::RunArgs),
     /// Write the man pages into a directory; the packages have them
@@ -230,11 +247,13 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, CommandError> {
         Command::Restore(args) => handed_over(backup::restore(args, context).await),
         Command::Dev(args) => dev::run(args, context).await,
         Command::DevPart(part) => dev::part(part).await,
-        Command::Init(args) => handed_over(join::init(&args, context)),
+        Command::Init(args) => handed_over(join::init(&args, context).await),
         Command::Invite(args) => access::invite(args, context).await,
         Command::Join(args) => handed_over(join::join(args, context).await),
         Command::Server(args) => server::run(args, context.out.json).await,
         Command::Agent(args) => agent::run(args, context.out.json).await,
+        Command::Proxy(args) => crate::proxy::run(args, context.out.json).await,
+        Command::Helper => helper::run().await,
         Command::Run(args) => crate::run::run(args, context).await,
         Command::ProbeImage(args) => server::probe_image(&args),
     }

@@ -70,6 +70,9 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
         ));
         return Ok(Exit::Ok);
     }
+    if args.accept_directory.is_none() {
+        Home::find().refuse_root("server", &file)?;
+    }
     if let Some(Copied::Moved) = args.accept_directory {
         Server::accept_directory(&config).map_err(CommandError::fatal)?;
         Home::find().hand_over()?;

@@ -26,6 +26,8 @@ pub enum ServiceCommand {
         /// Name of the service
         service: ServiceName,
     },
+    /// Give the databases back with plain replication, so that you can remove Tenure
+    Leave(super::leave::LeaveArgs),
     /// Acknowledge a failover, which clears its warning and allows the next automatic one
     #[command(after_help = "\
 After a failover, `tenure status` warns until an operator acknowledges it. Read the receipt first
@@ -125,6 +127,7 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
             out.show(&shown, || describe(out, &shown))
                 .map(|()| Exit::Ok)
         }
+        ServiceCommand::Leave(args) => super::handed_over(super::leave::run(args, context).await),
         ServiceCommand::Ack { service, epoch } => {
             let done = context
                 .ops()
@@ -136,13 +139,7 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
         ServiceCommand::Add {
             service: name,
             policy,
-        } => {
-            let policy = values::new_policy(&policy.values)?;
-            let what = added(&name, policy);
-            context
-                .execute(what, Command::AddService { name, policy })
-                .await
-        }
+        } => add(name, &policy.values, context).await,
         ServiceCommand::Start {
             service,
             on,
@@ -180,6 +177,37 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
         ServiceCommand::Instance(command) => instance::run(command, context).await,
         ServiceCommand::Manual(command) => manual::run(command, context).await,
     }
+}
+
+async fn add(
+    name: ServiceName,
+    given: &[values::Pair],
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    let policy = values::new_policy(given)?;
+    let state = context
+        .ops()
+        .await?
+        .state(
+            &[tenure_core::RecordKind::Service],
+            std::slice::from_ref(&name),
+        )
+        .await?;
+    let keys = Vec::from_iter(given.iter().filter(|(key, _)| key != "kind").cloned());
+    let is_as_given =
+        |now: Policy| now.kind() == policy.kind() && values::changed_policy(now, &keys) == Ok(now);
+    if state
+        .services()
+        .get(&name)
+        .is_some_and(|it| is_as_given(it.policy))
+    {
+        return context.say(&format!(
+            "Nothing changed. Service {name} exists already, with these values."
+        ));
+    }
+    context
+        .execute(added(&name, policy), Command::AddService { name, policy })
+        .await
 }
 
 /// The message for a new service, with the next step.
@@ -273,10 +301,14 @@ async fn start(
         .await?
         .start(service, on, loss, waiting)
         .await?;
-    let heading = escape(&format!(
-        "{} is now the primary of {service} (epoch {}).",
-        started.primary, started.epoch
-    ));
+    let (primary, epoch) = (&started.primary, started.epoch);
+    let heading = escape(&match started.changed {
+        true => format!("{primary} is now the primary of {service} (epoch {epoch})."),
+        false => format!(
+            "Nothing changed. {primary} is already the primary of {service} (epoch {epoch}). To move the primary, run \
+             `tenure switchover`."
+        ),
+    });
     let pending = status::findings(context.out, &started.pending);
     context
         .out

@@ -24,6 +24,8 @@ pub(super) struct Imported {
     /// What the operator must still do or know.
     pub(super) notes: Vec<String>,
     pub(super) files: Vec<File>,
+    /// Where applications must connect.
+    pub(super) connecting: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -64,6 +66,7 @@ pub(super) fn of(setup: &Setup, cluster: &str) -> Imported {
     }
     Imported {
         notes: plan.notes(),
+        connecting: plan.connecting(),
         files: files
             .into_iter()
             .map(|(name, text)| File { name, text })
@@ -261,8 +264,46 @@ impl Plan<'_> {
             if self.setup.get("tls-replication") == Some("yes") {
                 text += &self.tls(true);
             }
+            let proxy = self.proxy_of(endpoint);
+            text += &format!(
+                "\n[[proxies]]\nservice = \"{service}\"\n{}publish = \"{proxy}\"\n",
+                listen(&proxy)
+            );
         }
         text
+    }
+
+    /// The address of the durable proxy beside an instance. All have the same distance, so that no two get the same port.
+    fn proxy_of(&self, instance: &Endpoint) -> String {
+        let moved = |it: &Endpoint, by: i16| {
+            let port: u16 = it.as_str()[host(it).len() + 1..].parse().ok()?;
+            Some(format!("{}:{}", host(it), port.checked_add_signed(by)?))
+        };
+        let instances = || self.setup.monitored.iter().flat_map(|it| &it.instances);
+        let is_free = |address: String| {
+            instances()
+                .chain(&self.setup.sentinels)
+                .all(|it| it.as_str() != address)
+        };
+        let mut distances = [1, 10_000].into_iter().chain((-1_000..0).rev());
+        let distance =
+            distances.find(|by| instances().all(|it| moved(it, *by).is_some_and(is_free)));
+        distance
+            .and_then(|by| moved(instance, by))
+            .unwrap_or_default()
+    }
+
+    fn connecting(&self) -> Vec<String> {
+        let line = |Monitored {
+                        name, instances, ..
+                    }: &Monitored| {
+            format!(
+                "Applications must reach {name} through the durable proxies at {}, or a failover can lose their writes. \
+                 Sentinel clients are sent there, so open these ports to them before the move.",
+                Vec::from_iter(instances.iter().map(|it| self.proxy_of(it))).join(", ")
+            )
+        };
+        self.setup.monitored.iter().map(line).collect()
     }
 
     fn general_notes(&self) -> Vec<String> {

@@ -1,0 +1,161 @@
+//! Changes `agent.toml`, and keeps the operator's comments.
+
+use crate::exit::CommandError;
+use std::path::{Path, PathBuf};
+use tenure_core::ServiceName;
+use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, value};
+
+/// The drivers whose stores `tenure adopt` takes over, and `tenure service leave` gives back.
+const DATABASES: [&str; 2] = ["redis", "mysql"];
+
+pub struct AgentFile {
+    path: PathBuf,
+    saved: String,
+    document: DocumentMut,
+}
+
+fn text<'a>(table: &'a Table, key: &str) -> Option<&'a str> {
+    table.get(key)?.as_str()
+}
+
+impl AgentFile {
+    /// Reads the file without the passwords that it names, which may be gone.
+    pub fn read(path: &Path) -> Result<Self, CommandError> {
+        let failed = |why: &dyn std::fmt::Display| {
+            CommandError::invalid(format!("cannot read {}: {why}", path.display()))
+        };
+        let saved = std::fs::read_to_string(path).map_err(|why| failed(&why))?;
+        let mut document: DocumentMut = saved
+            .parse()
+            .map_err(|why: toml_edit::TomlError| failed(&why.message()))?;
+        for key in ["services", "proxies"] {
+            if let Some(inline) = document.get_mut(key).filter(|it| it.is_array()) {
+                *inline = std::mem::take(inline)
+                    .into_array_of_tables()
+                    .unwrap_or_default()
+                    .into();
+            }
+        }
+        Ok(Self {
+            path: path.to_owned(),
+            saved: document.to_string(),
+            document,
+        })
+    }
+
+    /// Writes the file, if it has changed. Returns whether it has.
+    pub fn save(self) -> Result<bool, CommandError> {
+        let new = self.document.to_string();
+        if new == self.saved {
+            return Ok(false);
+        }
+        tenure_agent::AgentConfig::parse(&self.path, &new).map_err(CommandError::invalid)?;
+        let written = self
+            .path
+            .canonicalize()
+            .and_then(|it| tenure_host::secret::write(&it, new.as_bytes()));
+        written
+            .map(|()| true)
+            .map_err(|why| CommandError::local(format!("cannot write {why}")))
+    }
+
+    fn tables(&self, key: &str) -> impl Iterator<Item = &Table> {
+        self.document
+            .get(key)
+            .and_then(Item::as_array_of_tables)
+            .into_iter()
+            .flatten()
+    }
+
+    fn change_tables(&mut self, key: &str, change: impl FnOnce(&mut ArrayOfTables)) {
+        let entry = self
+            .document
+            .entry(key)
+            .or_insert(ArrayOfTables::new().into());
+        entry.as_array_of_tables_mut().map(change);
+    }
+
+    /// The services whose store is Redis, MariaDB or MySQL.
+    pub fn databases(&self) -> Vec<ServiceName> {
+        let all = self
+            .tables("services")
+            .filter(|it| text(it, "driver").is_some_and(|it| DATABASES.contains(&it)));
+        all.filter_map(|it| text(it, "name")?.parse().ok())
+            .collect()
+    }
+
+    pub fn add_service(&mut self, service: &ServiceName, driver: &str, endpoint: &str) {
+        let keys = [
+            ("name", service.as_str()),
+            ("driver", driver),
+            ("endpoint", endpoint),
+        ];
+        self.change_tables("services", |all| all.push(Table::from_iter(keys)));
+    }
+
+    /// Gives a service a setting, unless it has one of that name.
+    pub fn add_setting(&mut self, service: &ServiceName, key: &str, setting: toml_edit::Value) {
+        self.change_tables("services", |all| {
+            let own = all
+                .iter_mut()
+                .find(|it| text(it, "name") == Some(service.as_str()));
+            let settings = own.and_then(|it| {
+                it.entry("settings")
+                    .or_insert(toml_edit::table())
+                    .as_table_like_mut()
+            });
+            settings.map(|it| it.entry(key).or_insert(setting.into()));
+        });
+    }
+
+    /// Removes a service. Its proxies stay, because applications may still use them.
+    pub fn remove_service(&mut self, service: &ServiceName) {
+        self.change_tables("services", |all| {
+            all.retain(|it| text(it, "name") != Some(service.as_str()))
+        });
+        self.change_tables("proxies", |all| {
+            for proxy in all
+                .iter_mut()
+                .filter(|it| text(it, "service") == Some(service.as_str()))
+            {
+                proxy.remove("publish");
+            }
+        });
+    }
+
+    /// The published address of a service's proxy.
+    pub fn published(&self, service: &ServiceName) -> Option<&str> {
+        let mut own = self
+            .tables("proxies")
+            .filter(|it| text(it, "service") == Some(service.as_str()));
+        own.find_map(|it| text(it, "publish"))
+    }
+
+    /// Whether the proxy at this address leads durably to the primary of the service. None if there is no proxy.
+    pub fn is_durable_proxy(&self, listen: &str, service: &ServiceName) -> Option<bool> {
+        let proxy = self
+            .tables("proxies")
+            .find(|it| text(it, "listen") == Some(listen))?;
+        let is_plain = proxy.get("durable").and_then(Item::as_bool) == Some(false);
+        let is_to_primary = text(proxy, "role").is_none_or(|it| it == "primary");
+        Some(text(proxy, "service") == Some(service.as_str()) && is_to_primary && !is_plain)
+    }
+
+    /// Publishes the proxy at this address, and adds it if there is none.
+    pub fn publish(&mut self, service: &ServiceName, listen: &str) {
+        self.change_tables("proxies", |all| {
+            if all.iter().all(|it| text(it, "listen") != Some(listen)) {
+                all.push(Table::from_iter([
+                    ("service", service.as_str()),
+                    ("listen", listen),
+                ]));
+            }
+            for proxy in all
+                .iter_mut()
+                .filter(|it| text(it, "listen") == Some(listen))
+            {
+                proxy["publish"] = value(listen);
+            }
+        });
+    }
+}

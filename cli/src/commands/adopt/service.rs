@@ -1,0 +1,261 @@
+//! Tells the cluster of the adopted stores, and starts a service once all its instances have an agent.
+//!
+//! The first primary is the instance from which the others already replicate. The leader checks that choice, as it checks
+//! an operator's.
+
+use super::{AdoptArgs, Setup, Store};
+use crate::{agent, agent_file::AgentFile, commands::check::Checked, exit::CommandError};
+use tenure_client::ops::{DataLoss, Ops, values};
+use tenure_core::{
+    Command, Instance, LossPolicy, NodeName, NodeRef, Policy, ServiceName, Severity, State, wording,
+};
+
+pub(super) async fn hand_over(
+    mut stores: Vec<Store>,
+    args: &AdoptArgs,
+    setup: &mut Setup<'_>,
+) -> Result<(), CommandError> {
+    if stores.is_empty() {
+        return Ok(());
+    }
+    let (config, context) = (super::config(setup)?, setup.context);
+    let may_be_admin = setup.home.server().exists() || context.global.credentials.is_some();
+    let ops = if may_be_admin {
+        Some(context.ops().await?)
+    } else {
+        None
+    };
+    for store in &mut stores {
+        let policy = policy(store).await;
+        match &ops {
+            Some(ops) => register(ops, &store.service, &policy, config.node(), setup).await?,
+            None => setup
+                .report
+                .next
+                .extend(commands_for_admin(store, &policy, config.node())),
+        }
+    }
+    setup.home.hand_over()?;
+    let is_running = agent::Request::Reload
+        .send(config.state_dir())
+        .await?
+        .is_some();
+    if !is_running || setup.units.is_some() {
+        setup.start("agent")?;
+    }
+    for store in &stores {
+        let mut state = State::default();
+        if let Some(ops) = &ops {
+            if is_running || setup.units.is_some() {
+                start(ops, store, args, config.node(), setup).await?;
+            } else {
+                setup.report.next.push(format!(
+                    "Once all agents run, run `tenure adopt` again to start {}.",
+                    store.service
+                ));
+            }
+            state = ops.service_state(&store.service).await?;
+        }
+        tell_applications(store, &state, setup)?;
+    }
+    Ok(())
+}
+
+/// The policy that fits the replication as it is, as the arguments of `tenure service add`.
+async fn policy(store: &mut Store) -> String {
+    let replicas = match store.found.follows.clone() {
+        Some(primary) => store.tools.inspect(Some(&primary)).await.replicas.len(),
+        None => store.found.replicas.len(),
+    };
+    match replicas {
+        // A write that waits for the only replica would stop whenever that replica is away.
+        1 => "kind=primary replicas=1 write_acks=0 loss=available".to_owned(),
+        _ => format!(
+            "kind=primary replicas={} write_acks=1 loss=never",
+            replicas.max(2)
+        ),
+    }
+}
+
+fn commands_for_admin(store: &Store, policy: &str, node: &NodeName) -> Vec<String> {
+    let service = &store.service;
+    let mut commands = vec![
+        "This machine has no server. Unless that is done already, run this on one:".to_owned(),
+        format!("  tenure service add {service} {policy}"),
+        format!("  tenure access set node {node} allow={service}"),
+    ];
+    if store.found.follows.is_none() && !store.found.replicas.is_empty() {
+        commands.push(format!("  tenure service start {service} --on {node}"));
+    }
+    commands
+}
+
+/// Adds the service, and lets this node run it.
+async fn register(
+    ops: &Ops,
+    service: &ServiceName,
+    policy: &str,
+    node: &NodeName,
+    setup: &mut Setup<'_>,
+) -> Result<(), CommandError> {
+    if ops.service_state(service).await.is_err() {
+        let pairs = Vec::from_iter(
+            policy
+                .split(' ')
+                .filter_map(|it| crate::args::pair(it).ok()),
+        );
+        let command = Command::AddService {
+            name: service.clone(),
+            policy: values::new_policy(&pairs)?,
+        };
+        match ops.client().admin().execute(command).await {
+            Ok(_) => setup
+                .report
+                .changed(format!("Added service {service} ({policy}).")),
+            // Another machine was faster.
+            Err(why) => drop(ops.service_state(service).await.map_err(|_| why)?),
+        }
+    }
+    // An open cluster has no rights.
+    if ops.client().credentials().is_some() {
+        ops.client()
+            .access()
+            .set_rights(
+                &format!("node/{node}"),
+                None,
+                std::slice::from_ref(service),
+                &[],
+            )
+            .await?;
+    }
+    Ok(())
+}
+
+async fn start(
+    ops: &Ops,
+    store: &Store,
+    args: &AdoptArgs,
+    node: &NodeName,
+    setup: &mut Setup<'_>,
+) -> Result<(), CommandError> {
+    let service = &store.service;
+    let state = loop {
+        let state = ops.service_state(service).await?;
+        if state
+            .assignment(service)
+            .is_some_and(|it| it.primary.is_some())
+        {
+            return Ok(());
+        }
+        let own = state
+            .find_node(&node.into())
+            .and_then(|it| state.instance(service, it.id));
+        if own.is_some_and(|it| it.report.facts.version.is_some()) {
+            break state;
+        }
+        if !setup.context.looks_again().await {
+            return Err(CommandError::local(format!(
+                "the agent has not reported {service} yet. `tenure status` says why"
+            )));
+        }
+    };
+    let primary = match running_primary(&state, service) {
+        _ if store.found.has_rival => {
+            Err("Sentinel monitors it. Follow docs/guides/sentinel.md".to_owned())
+        }
+        Ok(primary) if args.no_start => Err(format!(
+            "of --no-start. Run `tenure service start {service} --on {primary}`"
+        )),
+        found => found,
+    };
+    match primary {
+        Ok(primary) => {
+            let started = ops.start(service, &primary, DataLoss::Refuse, drop).await?;
+            setup.report.changed(format!(
+                "Started {service}, whose primary is {}.",
+                started.primary
+            ));
+            let pending = started
+                .pending
+                .iter()
+                .map(|it| Checked::new(Severity::Warning, service, &it.what));
+            setup.report.checks.extend(pending);
+        }
+        Err(why) => setup.report.next.push(format!(
+            "Tenure does not manage {service} yet, because {why}."
+        )),
+    }
+    Ok(())
+}
+
+/// The node whose instance all others replicate from, or what is missing.
+fn running_primary(state: &State, service: &ServiceName) -> Result<NodeRef, String> {
+    let unmanaged = |it: &Instance| Some((it.node, it.report.facts.unmanaged?));
+    let (replicas, primaries): (Vec<_>, Vec<_>) = state
+        .instances(service)
+        .filter_map(|it| unmanaged(it))
+        .partition(|(_, it)| it.follows);
+    match primaries.as_slice() {
+        [] => Err("its primary is not adopted".to_owned()),
+        [(_, primary)] if primary.attached as usize > replicas.len() => Err(format!(
+            "Tenure has only {} of its {}",
+            replicas.len() + 1,
+            wording::counted(primary.attached + 1, "instance")
+        )),
+        [(node, primary)]
+            if primary.attached > 0 && primary.attached as usize == replicas.len() =>
+        {
+            Ok(state.named(*node))
+        }
+        _ => Err(format!(
+            "its instances do not replicate from one primary. Once all are adopted, name the one that has your data with \
+             `tenure service start {service} --on NODE`"
+        )),
+    }
+}
+
+fn tell_applications(
+    store: &Store,
+    state: &State,
+    setup: &mut Setup<'_>,
+) -> Result<(), CommandError> {
+    let (service, file) = (&store.service, AgentFile::read(&setup.home.agent())?);
+    let next = &mut setup.report.next;
+    let policy = state.services().get(service).map(|it| it.policy);
+    if matches!(policy, Some(Policy::Primary(it)) if it.loss != LossPolicy::Never || it.write_acks == 0)
+    {
+        next.push(format!("A failover of {service} can lose writes. To prevent that, it needs two replicas, write_acks=1 and loss=never."));
+    }
+    let Some(own) = file.published(service) else {
+        let wait = if store.driver == "redis" {
+            ", and send WAIT after their writes"
+        } else {
+            ""
+        };
+        next.push(format!(
+            "Applications must follow the primary of {service}{wait}. See docs/guides/clients.md."
+        ));
+        return Ok(());
+    };
+    let published = state
+        .instances(service)
+        .filter_map(|it| Some(it.report.facts.published.as_ref()?.as_str()));
+    let all = Vec::from_iter(std::collections::BTreeSet::from_iter(
+        published.chain([own]),
+    ));
+    let is_started = state
+        .assignment(service)
+        .is_some_and(|it| it.primary.is_some());
+    next.push(format!(
+        "A failover can lose writes that go straight to port {}. {} your applications to the durable proxy on any node{}:",
+        store.address.port(),
+        if is_started { "Connect" } else { "Once the service has started, connect" },
+        if store.password.is_some() { ", with the same password" } else { ", and close its port to everybody else" },
+    ));
+    next.push(format!("  {}", all.join("  ")));
+    setup
+        .report
+        .connect_to
+        .extend(all.into_iter().map(str::to_owned));
+    Ok(())
+}

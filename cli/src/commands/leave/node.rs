@@ -1,0 +1,265 @@
+//! Gives this machine's databases back.
+
+use crate::{agent, agent_file::AgentFile, exit::CommandError, home::Home, units::Units};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tenure_agent::{AgentConfig, Launch, ProxyRequest, driver::Inspection};
+use tenure_client::{ops::OpsErrorKind, store::WriteAccess};
+use tenure_core::{ServiceName, State};
+use tenure_host::{file_lock::FileLock, pinned::Pinned};
+use tokio::time::{Instant, sleep};
+
+/// How long a replica waits for its primary to leave, and one run of this command for another.
+const WAIT_FOR: Duration = Duration::from_secs(15);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The leader may change an instance's record just when its node does.
+const NOTE_ATTEMPTS: usize = 5;
+
+/// On whose word a database is released.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Authority {
+    Cluster,
+    /// It counts unless the servers say that they still manage the service.
+    Operator,
+}
+
+pub(super) struct Node {
+    pub(super) file: PathBuf,
+    /// Empty for all.
+    only: Vec<ServiceName>,
+}
+
+fn blocked(service: &ServiceName, why: impl std::fmt::Display) -> CommandError {
+    CommandError::new(
+        OpsErrorKind::Blocked,
+        format!("{service} cannot leave this machine: {why}"),
+    )
+}
+
+impl Node {
+    pub(super) fn new(file: PathBuf, only: Vec<ServiceName>) -> Self {
+        Self { file, only }
+    }
+
+    fn is_meant(&self, service: &ServiceName) -> bool {
+        self.only.is_empty() || self.only.contains(service)
+    }
+
+    pub(super) fn databases(&self) -> Result<Vec<ServiceName>, CommandError> {
+        let mut all = if self.file.exists() {
+            AgentFile::read(&self.file)?.databases()
+        } else {
+            Vec::new()
+        };
+        all.retain(|it| self.is_meant(it));
+        Ok(all)
+    }
+
+    /// Returns sentences on what was done.
+    pub(super) async fn release(&self, authority: Authority) -> Result<Vec<String>, CommandError> {
+        if !self.file.exists() {
+            return Ok(Vec::new());
+        }
+        let _locked = self.lock().await?;
+        let config = agent::load(&self.file).map_err(CommandError::invalid)?;
+        let state = cluster_state(&config).await;
+        let mut waiting = self.databases()?;
+        let is_ordered =
+            |service: &ServiceName| state.as_ref().is_some_and(|it| it.is_leaving(service));
+        let has_primary = |service| {
+            state
+                .as_ref()
+                .and_then(|it| it.assignment(service)?.primary)
+                .is_some()
+        };
+        if authority == Authority::Cluster {
+            waiting.retain(is_ordered);
+        } else if let Some(service) = waiting.iter().find(|it| has_primary(it) && !is_ordered(it)) {
+            return Err(blocked(
+                service,
+                "the servers still manage it, and would fail over. Run `tenure service leave` without --local",
+            ));
+        }
+        let (until, mut said) = (Instant::now() + WAIT_FOR, Vec::new());
+        let mut tools = Launch::new(config.clone())
+            .tools()
+            .map_err(CommandError::invalid)?;
+        // The services take turns, because another node may be waiting for a primary here.
+        while let Some((service, mut own)) = waiting.pop().and_then(|it| tools.remove_entry(&it)) {
+            match own.check_release().await {
+                Ok(()) => {
+                    let _without_agent = let_go(&config, &service).await?;
+                    let found = own.inspect(None).await;
+                    let done = own
+                        .release(&WriteAccess::for_operator())
+                        .await
+                        .map_err(|why| blocked(&service, why))?;
+                    let released = ProxyRequest::Released(service.clone());
+                    let _has_no_proxy = released.send(config.state_dir()).await;
+                    said.push(format!("{service} has left Tenure on this machine."));
+                    said.extend(done.iter().map(|it| format!("  {it}")));
+                    if let Some(file) = self.forget(&config, &service)? {
+                        said.extend(settle_read_only(&file, &found)?);
+                    }
+                }
+                Err(why) if Instant::now() >= until => {
+                    self.tell_cluster(&config).await?;
+                    return Err(blocked(&service, why)
+                        .and("To go on without that, run `tenure service leave --abandon`."));
+                }
+                Err(_) => {
+                    waiting.insert(0, service.clone());
+                    tools.insert(service, own);
+                    sleep(LOOK_EVERY).await;
+                }
+            }
+        }
+        if state.is_some() {
+            self.tell_cluster(&config).await?;
+        }
+        Ok(said)
+    }
+
+    pub(super) async fn abandon(&self) -> Result<Vec<String>, CommandError> {
+        let (services, mut said) = (self.databases()?, Vec::new());
+        if services.is_empty() {
+            return Ok(said);
+        }
+        let _locked = self.lock().await?;
+        let config = AgentConfig::load(&self.file).map_err(CommandError::invalid)?;
+        let state = cluster_state(&config).await;
+        for service in &services {
+            let is_primary = |state: &State| {
+                let primary = state.assignment(service)?.primary?;
+                Some(
+                    !state.is_leaving(service)
+                        && primary.node == state.find_node(&config.node().into())?.id,
+                )
+            };
+            if state.as_ref().and_then(is_primary) == Some(true) {
+                return Err(blocked(
+                    service,
+                    format!("it is the primary. Run `tenure switchover {service}` first"),
+                ));
+            }
+            let _without_agent = let_go(&config, service).await?;
+            self.forget(&config, service)?;
+            said.push(format!(
+                "Tenure no longer manages {service} on this machine. Its database keeps Tenure's settings, and takes no \
+                 writes after a start; docs/guides/leave.md says how to undo that by hand. If the service stays in \
+                 Tenure, run `tenure service instance remove {service} {}`.",
+                config.node()
+            ));
+        }
+        if state.is_some() {
+            self.tell_cluster(&config).await?;
+        }
+        Ok(said)
+    }
+
+    async fn lock(&self) -> Result<FileLock, CommandError> {
+        let until = Instant::now() + WAIT_FOR * 3;
+        let file = std::path::absolute(&self.file).map_err(CommandError::local)?;
+        loop {
+            // The file itself is replaced.
+            let directory =
+                fs::File::open(file.parent().unwrap_or(&file)).map_err(CommandError::local)?;
+            match FileLock::acquire(directory) {
+                Ok(lock) => return Ok(lock),
+                Err(_) if Instant::now() < until => sleep(LOOK_EVERY).await,
+                Err(why) => {
+                    return Err(CommandError::local(format!(
+                        "another `tenure service leave` is still running ({why})"
+                    )));
+                }
+            }
+        }
+    }
+
+    /// Removes a service from this machine's files, but keeps any saved writes. Returns as [`Units::revoke`] does.
+    fn forget(
+        &self,
+        config: &AgentConfig,
+        service: &ServiceName,
+    ) -> Result<Option<PathBuf>, CommandError> {
+        let mut file = AgentFile::read(&self.file)?;
+        file.remove_service(service);
+        file.save()?;
+        // With its journal, a later agent would take the instance for one that it manages.
+        if let Some(Ok(inside)) = config
+            .directory_of(service)
+            .map(|it| Pinned::entry(&it.join("any")))
+        {
+            for entry in fs::read_dir(inside.directory())
+                .into_iter()
+                .flatten()
+                .flatten()
+            {
+                let _a_directory_stays = fs::remove_file(entry.path());
+            }
+        }
+        Units::find(&Home::find()).map_or(Ok(None), |it| it.revoke(service))
+    }
+
+    /// Reports each leaving service that this machine no longer has, also one whose report an earlier run could not send.
+    async fn tell_cluster(&self, config: &AgentConfig) -> Result<(), CommandError> {
+        let Some(state) = cluster_state(config).await else {
+            return Ok(());
+        };
+        let (ops, present) = (
+            config.client().map_err(CommandError::local)?.ops(),
+            self.databases()?,
+        );
+        let is_released =
+            |it: &&ServiceName| state.is_leaving(it) && self.is_meant(it) && !present.contains(it);
+        for service in state.services().keys().filter(is_released) {
+            for attempt in 1..=NOTE_ATTEMPTS {
+                match ops.note_released(service, config.node()).await {
+                    Ok(()) => break,
+                    Err(why) if attempt == NOTE_ATTEMPTS => return Err(why.into()),
+                    Err(_) => sleep(LOOK_EVERY).await,
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes the option file that makes a server start read-only, if that server is known to be the primary.
+fn settle_read_only(file: &Path, found: &Inspection) -> Result<Option<String>, CommandError> {
+    if found.version.is_some() && found.follows.is_none() {
+        return fs::remove_file(file)
+            .map(|()| None)
+            .map_err(CommandError::local);
+    }
+    Ok(Some(format!(
+        "  {} stays, so that this replica starts read-only",
+        file.display()
+    )))
+}
+
+/// None if the servers do not answer this node.
+async fn cluster_state(config: &AgentConfig) -> Option<State> {
+    config.client().ok()?.ops().leaving_state().await.ok()
+}
+
+/// No agent manages the service until the returned value is dropped.
+async fn let_go(
+    config: &AgentConfig,
+    service: &ServiceName,
+) -> Result<Box<dyn Send>, CommandError> {
+    match agent::Request::LetGo(service.clone())
+        .send(config.state_dir())
+        .await?
+    {
+        Some(agent) => Ok(Box::new(agent)),
+        None => Ok(Box::new(
+            Launch::new(config.clone())
+                .lock_out()
+                .map_err(CommandError::local)?,
+        )),
+    }
+}
