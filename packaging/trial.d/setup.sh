@@ -1,0 +1,55 @@
+# The jobs of the part `setup`.
+
+# Prints the exit code and the output of a command on machine $1, on one line.
+attempt() {
+    local output code=0
+    output=$(on "$1" "$2" 2>&1) || code=$?
+    echo "exit $code, ${output//$'\n'/ }"
+}
+
+# What machine 1 has, except for the logs and caches of other packages.
+inventory() {
+    on 1 'find / -xdev \( -path /var/log -o -path /var/cache -o -path /var/lib/apt -o -path "*/tmp" \) -prune -o -print
+        cat /etc/passwd /etc/group; systemctl list-units --all --plain --no-legend "tenure*"; pgrep -a tenure || true' | sort
+}
+
+# Somebody gives up after the first machine.
+purge_unused() {
+    local left
+    inventory > "$top/before"
+    on 1 'apt install -y ./tenure_*.deb && tenure init prod-1 --address 10.0.0.1 --adopt'
+    on 1 'systemctl enable --now tenure-rehearse@redis-server.timer && tenure service leave --yes && apt purge -y tenure'
+    left=$(inventory | comm -13 "$top/before" - | grep -v '^/var/lib/tenure/' | xargs)
+    # A template of redis.conf may still include Tenure's file, and Redis would not start without it.
+    report 'one machine installed, left, purged' "left: $left" '^left: /etc/redis/redis.conf.tenure /var/lib/tenure$'
+    on 1 'rm -r /var/lib/tenure'
+}
+
+mistakes() {
+    local command
+    on 1 'apt install -y ./tenure_*.deb && useradd -m alice'
+    report 'address 0.0.0.0' "$(attempt 1 'tenure init prod-1 --address 0.0.0.0')" '^exit [1-9].*no machine can connect'
+    report 'init without root' "$(attempt 1 'su - alice -c "tenure init prod-1 --address db-1"')" '^exit [1-9].*sudo'
+    on 1 'tenure init prod-1 --address db-1 --adopt'
+    for command in status adopt 'service leave --yes'; do
+        report "$command without root" "$(attempt 1 "su - alice -c 'tenure $command'")" '^exit [1-9].*sudo'
+    done
+}
+
+# Machine 2 has the host name of machine 1. All addresses are host names.
+same_host_name() {
+    local invite token
+    on_each 'apt install -y ./tenure_*.deb'
+    on 1 'tenure init prod-1 --address db-1 --adopt'
+    on 2 'hostname db-1.rack2'
+    for invite in 'tenure invite node' 'tenure invite node db-1' 'cat /etc/tenure/join-token'; do
+        token=$(attempt 1 "$invite" | tee "$top/refusal" | grep -o 'tenure1-[^ ]*' | tail -n 1) &&
+            attempt 2 "tenure join $token --address db-2 --adopt" > "$top/refusal"
+        report "same host name, $invite" "$(< "$top/refusal")" '^exit [1-9].*--replace'
+    done
+    on 2 "tenure join $token --address db-2 --adopt --name db-2"
+    on 3 "tenure join $token --address db-3 --adopt"
+    await is_settled
+    report 'with --name, the first db-1 asks for the primary' \
+        "$(attempt 1 "tenure --credentials /var/lib/tenure/agent/credentials.pem primary $service")" '^exit 0.*10\.0\.0\.1'
+}
