@@ -36,7 +36,7 @@ struct Options {
     /// Requests of one turn with one client; the other cases scale with it
     #[arg(long, default_value_t = 20_000)]
     requests: u32,
-    /// Open connections for the measure of memory; the agent needs two open files for each
+    /// Open connections for the measure of memory; the proxy needs two open files for each
     #[arg(long, default_value_t = 10_000)]
     connections: usize,
     /// Time limit in seconds
@@ -75,6 +75,8 @@ async fn bench(options: &Options) -> Result<(), Error> {
         format!("{first}connections_max = 11000\n{second}durable = false\nconnections_max = 400\n");
     let app = deployment.cluster.agent_config(host, NODES + 1)?;
     let agent = deployment.cluster.start_agent(host, &app, &table).await?;
+    let child = async || child_of(agent.pid()).ok_or_else(|| "the agent has no child".to_owned());
+    let proxy = WAIT.until("the proxy process", child).await?;
     let single = host.free_address()?;
     let program = tools::find("haproxy").unwrap_or_else(|| "haproxy".into());
     let haproxy = |name, global, address| {
@@ -88,9 +90,9 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let tuned = haproxy("haproxy-1.cfg", "nbthread 1", single)?;
     let paths = [
         ("direct", direct, None),
-        ("Tenure, plain", local, agent.pid()),
-        ("Tenure, durable", durable, agent.pid()),
-        ("HAProxy", other, usual.pid()),
+        ("Tenure, plain", local, Some(proxy)),
+        ("Tenure, durable", durable, Some(proxy)),
+        (speed::PEER, other, usual.pid()),
         ("HAProxy, 1 thread", single, tuned.pid()),
     ];
     for (name, address, _) in paths {
@@ -102,8 +104,15 @@ async fn bench(options: &Options) -> Result<(), Error> {
         WAIT.until(name, ping).await?;
     }
     let speed = speed::measure(&paths, options.turns, options.requests).await?;
-    let memory = memory::measure(durable, agent.pid().unwrap_or(0), options.connections)?;
+    let memory = memory::measure(durable, proxy, options.connections)?;
     let title = format!("redis-benchmark, medians of {} turns", options.turns);
     let _closed = writeln!(std::io::stdout(), "{title}\n{speed}\n{memory}");
     deployment.stop().await
+}
+
+fn child_of(parent: Option<u32>) -> Option<u32> {
+    let all = procfs::process::all_processes().ok()?;
+    let mut all = all.filter_map(|it| it.ok()?.stat().ok());
+    let child = all.find(|it| Some(it.ppid.cast_unsigned()) == parent)?;
+    Some(child.pid.cast_unsigned())
 }

@@ -1,4 +1,4 @@
-//! The agent's memory with many connections, and with one that never reads.
+//! The proxy's memory with many connections, and with one that never reads.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -11,7 +11,7 @@ const UNREAD: usize = 2_000;
 
 /// One line for each case. Redis must have the key `large`.
 pub fn measure(proxy: SocketAddr, pid: u32, connections: usize) -> Result<String, Error> {
-    let resident = || resident_mb(pid).ok_or_else(|| Error::Refused("the agent has ended".into()));
+    let resident = || resident_mb(pid).ok_or_else(|| Error::Refused("the proxy has ended".into()));
     let before = resident()?;
     let mut deaf = TcpStream::connect(proxy).map_err(Error::failed("connecting"))?;
     let asked = deaf.write_all("GET large\r\n".repeat(UNREAD).as_bytes());
@@ -31,7 +31,7 @@ pub fn measure(proxy: SocketAddr, pid: u32, connections: usize) -> Result<String
             "opening connections (see --connections and `ulimit -n`)",
         ))?;
     Ok(format!(
-        "the agent's memory: {before:.1} MB\n  with a client that reads none of {} MB: {unread:.1} MB\n  \
+        "the proxy's memory: {before:.1} MB\n  with a client that reads none of {} MB: {unread:.1} MB\n  \
          and with {connections} connections: {:.1} MB",
         UNREAD / 10,
         resident()?

@@ -9,6 +9,9 @@ use testkit::redis::link;
 /// A path to Redis: its name, its address, and the process of its proxy.
 type Path = (&'static str, SocketAddr, Option<u32>);
 
+/// The path with which the others are compared, turn by turn.
+pub const PEER: &str = "HAProxy";
+
 /// The name, the arguments of `redis-benchmark`, and the requests in percent of `--requests`.
 const CASES: [(&str, &str, u32); 6] = [
     ("1 client", "-c 1 SET small value", 100),
@@ -36,10 +39,14 @@ pub async fn measure(paths: &[Path], turns: usize, requests: u32) -> Result<Stri
                 seen.push(turn(path, arguments, requests.div_ceil(100) * percent).await?);
             }
         }
+        let peer = paths.iter().position(|it| it.0 == PEER);
+        let peer = peer.map(|at| seen[at].clone()).unwrap_or_default();
         for ((name, ..), seen) in paths.iter().zip(seen).filter(|_| turns > 0) {
             let column = |at: usize| median(&Vec::from_iter(seen.iter().map(|it| it[at])));
             let mut row = vec![format!("{case}: {name}")];
             row.extend((0..4).filter_map(column).map(readable));
+            let shares = Vec::from_iter(seen.iter().zip(&peer).map(|(own, peer)| own[0] / peer[0]));
+            row.extend(median(&shares).map(|it| format!("{it:.2}")));
             rows.push(row);
         }
     }
@@ -49,6 +56,7 @@ pub async fn measure(paths: &[Path], turns: usize, requests: u32) -> Result<Stri
         "p50 µs",
         "p99 µs",
         "proxy's CPU µs/request",
+        "share of HAProxy's rate",
     ];
     Ok(table(&head.map(str::to_owned), &rows))
 }

@@ -40,7 +40,6 @@ tenure join TOKEN --name db-$N --address 10.0.0.$N
 const ADOPT: &str = r#"
 # On each machine
 tenure adopt --port 6379 --service cache --password-file ~/given
-printf "[[proxies]]\nservice='cache'\nlisten='10.0.0.$N:6380'\n" >> agent.toml
 tenure agent > agent.log 2>&1 & AGENT=$!
 # On machine 1
 tenure service start cache --on db-1
@@ -122,7 +121,10 @@ async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing()
         .await,
         "is still a replica",
     );
-    deployment.paste([1], start).await;
+    let warned = "until_said 'write directly to Redis without WAIT' tenure status";
+    deployment
+        .paste([1], &start.replace("tenure status --wait", warned))
+        .await;
     says(
         deployment.read(1, "screen"),
         "tenure service start cache --on db-1",
@@ -141,6 +143,43 @@ async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing()
             "tenure adopt --port 6379; [ $(grep -c '^name' agent.toml) = 1 ]",
         )
         .await;
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn one_connection_outlives_a_switchover_the_agents_and_the_way_out() {
+    let mut deployment = deployment(&[BEFORE, ADOPT]).await;
+    deployment.paste([1], &format!("PORT=6380; {WRITER}")).await;
+    let script = r#"
+# On machine 1
+redis-cli -h 10.0.0.1 -p 6380 --rdb ~/backup.rdb; redis-check-rdb ~/backup.rdb
+tenure switchover cache --to db-2; tenure status --wait
+kill -KILL $AGENT; wait $AGENT || true
+sed -i "1i zone = 'east'" agent.toml
+tenure agent >> agent.log 2>&1 & AGENT=$!
+until_said east tenure node show db-1; tenure status --wait
+sed -i 's/east/west/' agent.toml; kill -HUP $AGENT; until_said west tenure node show db-1
+exits 1 tenure service leave --check
+# On machines 2 and 3
+exec 9< .; flock 9
+# On machine 1
+exits 1 tenure service leave cache --yes --deadline 2s
+exits 1 tenure resume cache; grep 'leaving Tenure' ~/said
+exits 1 tenure switchover cache; grep 'leaving Tenure' ~/said
+# On machines 2 and 3
+exec 9<&-
+# On machine 1
+tenure service leave cache --yes
+# On each machine
+until tenure service leave --check; do sleep 0.05; done
+[ "$(redis-cli -h 10.0.0.$N ACL USERS)" = default ]
+exits 1 grep -i tenure 6379.conf
+[ $N = 2 ] || grep -x 'replicaof 10.0.0.2 6379' 6379.conf
+[ $N = 2 ] || until_said link_status:up redis-cli -h 10.0.0.$N INFO
+[ $N != 2 ] || exits 1 grep replicaof 6379.conf
+"#;
+    deployment.follow(script).await;
+    stop_writer(&mut deployment).await;
 }
 
 #[tokio::test]
@@ -277,7 +316,7 @@ async fn a_reload_adds_a_service_under_load_and_a_balance_spreads_the_two() {
         .await;
     let adding = "tenure adopt --port 6381 --service sessions --password-file ~/given
         sed -i \"1i listen = '10.0.0.$N:7420'\" agent.toml; kill -HUP $AGENT
-        until_said 'In effect now: services. Needs a restart: listen' cat agent.log";
+        until_said 'In effect now: services; proxies' cat agent.log; until_said 'Needs a restart: listen' cat agent.log";
     deployment.paste(1..=3, adding).await;
     deployment
         .paste(

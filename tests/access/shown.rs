@@ -37,7 +37,6 @@ EOF
 tenure server > server.log 2>&1 &"#;
 
 const AGENT: &str = r#"
-printf "[[proxies]]\nservice='redis-server'\nlisten='10.0.0.$N:6380'\n" >> agent.toml
 tenure agent > agent.log 2>&1 &"#;
 
 const STORAGE_NODE: &str = r#"

@@ -67,7 +67,7 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     says(away.run(&format!("join {line}")), "already");
     refused(
         revoked.try_run(&format!("join {line} --name db-1")),
-        "was made for another name",
+        "another machine has joined under this name",
     );
     revoked.set_up(&format!("join {line} --name db-2"));
     ann.run(&format!(

@@ -63,7 +63,7 @@ const REDIS_AT_REPLICAS: [&str; 18] = [
     "bind 127.0.0.1",
     "port 1",
 ];
-const REDIS_RIGHTS: &str = "info role exists get set wait config|get config|set config|rewrite replicaof client|pause \
+const REDIS_RIGHTS: &str = "info role exists get set wait config|get config|set publish replicaof client|pause \
     client|unpause client|list client|kill client|setname script|kill psync acl|users acl|setuser acl|deluser multi exec";
 
 impl Breakable for Redis {

@@ -191,7 +191,7 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     deployment.finish(load).await;
 }
 
-/// `--release` leaves the schema `tenure` behind, and a dump carries it too.
+/// A dump of a managed instance carries the schema `tenure`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn data_with_the_epochs_of_an_earlier_cluster_are_adopted_once_those_are_dropped() {

@@ -118,17 +118,16 @@ async fn a_proxy_serves_without_servers_and_reads_outlive_the_replicas() {
     deployment.stop().await;
 }
 
-/// Increments a key until `is_over`, and connects again after each error. Returns the number of answers.
+/// Increments a key until `is_over`, on one connection. Returns the number of answers.
 async fn count(address: SocketAddr, key: String, is_over: Arc<AtomicBool>) -> u64 {
     let mut answers = 0;
+    let mut open = eventually("a connection", async || link::patient(address).await.ok()).await;
+    let increment = redis::cmd("INCR").arg(&key).clone();
     while !is_over.load(Relaxed) {
-        let mut open = eventually("a connection", async || link::patient(address).await.ok()).await;
-        let increment = redis::cmd("INCR").arg(&key).clone();
-        while !is_over.load(Relaxed) && increment.exec_async(&mut open).await.is_ok() {
-            answers += 1;
-            // Without a rest all clients would fall into step with the barriers.
-            tokio::time::sleep(Duration::from_millis(answers % 3)).await;
-        }
+        increment.exec_async(&mut open).await.expect("an answer");
+        answers += 1;
+        // Without a rest all clients would fall into step with the barriers.
+        tokio::time::sleep(Duration::from_millis(answers % 3)).await;
     }
     answers
 }
@@ -136,7 +135,7 @@ async fn count(address: SocketAddr, key: String, is_over: Arc<AtomicBool>) -> u6
 /// A command that has run and got no answer is a job that `BRPOP` has lost, or a write that a retry doubles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
-async fn a_switchover_answers_each_command_that_has_run() {
+async fn a_switchover_keeps_each_connection_and_runs_each_command_once() {
     let mut deployment = Deployment::start().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
     deployment.start_proxies(address).await;
@@ -169,6 +168,70 @@ async fn a_switchover_answers_each_command_that_has_run() {
     deployment.stop().await;
 }
 
+/// A worker that waits for a job at the proxy. Returns once this many are blocked at the primary.
+async fn worker(proxy: SocketAddr, primary: SocketAddr, queue: &str, blocked: usize) -> TcpStream {
+    let mut worker = eventually("a connection", async || {
+        TcpStream::connect(proxy).await.ok()
+    })
+    .await;
+    let request = redis::cmd("BRPOP").arg(queue).arg(0).get_packed_command();
+    worker.write_all(&request).await.expect("sent");
+    let is_blocked = async || {
+        let clients: String = link::ask(primary, &["CLIENT", "LIST"]).await.ok()?;
+        (clients.matches("cmd=brpop").count() == blocked).then_some(())
+    };
+    eventually("a blocked worker", is_blocked).await;
+    worker
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_stall_of_the_replicas_loses_no_job_whether_its_worker_waits_or_gives_up() {
+    let mut deployment = Deployment::with_production_timing().await;
+    let (address, primary) = (
+        Host::LOOPBACK.free_address().expect("a port"),
+        deployment.address(1),
+    );
+    let table = proxy(address, service().as_str(), "primary") + "wait = '2s'\n";
+    deployment.launch_agent(APP, &table).await;
+    let mut patient = worker(address, primary, "first", 1).await;
+    let hasty = worker(address, primary, "second", 2).await;
+    deployment.freeze(2);
+    deployment.freeze(3);
+    for (queue, job) in [("first", "job"), ("second", &"large".repeat(100_000))] {
+        link::ask::<u64>(primary, &["LPUSH", queue, job])
+            .await
+            .expect("pushed");
+    }
+    let mut reply = Vec::new();
+    let stall = Duration::from_secs(2);
+    let early = tokio::time::timeout(stall, patient.read_buf(&mut reply)).await;
+    assert!(early.is_err(), "neither a reply nor a reset: {early:?}");
+    let mut gone = TcpStream::connect(address).await.expect("connected");
+    gone.write_all(b"SET given-up 1\r\n").await.expect("sent");
+    drop(gone);
+    let early = tokio::time::timeout(stall, patient.read_buf(&mut reply)).await;
+    assert!(early.is_err(), "neither a reply nor a reset: {early:?}");
+    drop(hasty);
+    deployment.thaw(2);
+    deployment.thaw(3);
+    patient.read_buf(&mut reply).await.expect("a reply");
+    assert!(reply.ends_with(b"job\r\n"), "{}", reply.escape_ascii());
+    // The proxy cannot repeat an inline command, so Redis must take writes again by now.
+    patient.write_all(b"INCR done\r\n").await.expect("sent");
+    assert_eq!(patient.read_u8().await.ok(), Some(b':'));
+    let is_back = async || {
+        link::ask::<u64>(primary, &["LLEN", "second"])
+            .await
+            .ok()
+            .filter(|it| *it == 1)
+    };
+    eventually("the job back in its queue", is_back).await;
+    let late = link::ask::<u64>(address, &["EXISTS", "given-up"]).await;
+    assert_eq!(late.ok(), Some(0));
+    deployment.stop().await;
+}
+
 /// Tools that migrate or capture data attach as replicas. No failover can promote them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
@@ -194,7 +257,7 @@ async fn a_replica_that_is_no_instance_confirms_nothing() {
     deployment.freeze(2);
     deployment.freeze(3);
     tokio::select! {
-        answer = write() => assert_eq!(answer, None, "only the primary and the tool have the write"),
+        answer = tokio::time::timeout(Duration::from_secs(5), write()) => assert_eq!(answer.ok().flatten(), None, "only the primary and the tool have the write"),
         _ = eventually("the end of the write", attach) => {}
     }
     deployment.thaw(2);

@@ -9,8 +9,9 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tenure_agent::{AgentConfig, Handle, Launch};
+use tenure_agent::{AgentConfig, Handle, Launch, Proxies};
 use tenure_client::Error;
+use tenure_client::store::WriteAccess;
 use tenure_client::{Client, PrimaryWatcher, Resolved};
 use tenure_core::controller::BlockerKind;
 use tenure_core::controller::{Blocker, Explanation};
@@ -161,6 +162,8 @@ pub trait Kind: Store + Sized {
 /// Most tests of such a deployment are about the stores. Three servers would only double their processor time.
 pub struct Deployment<S> {
     agents: BTreeMap<u64, Handle>,
+    /// In place of each node's proxy process. It runs until the node's next agent starts.
+    proxies: BTreeMap<u64, tokio::task::JoinSet<()>>,
     /// The deployment's servers, which run in this process.
     pub servers: Servers,
     /// The store of each node.
@@ -246,6 +249,7 @@ impl<S: Kind> Deployment<S> {
         let deployment = Self {
             unshown,
             agents: BTreeMap::new(),
+            proxies: BTreeMap::new(),
             servers,
             stores,
             client,
@@ -299,10 +303,9 @@ impl<S: Kind> Deployment<S> {
     pub async fn release(&self, node: u64) {
         let table = self.stores[&node].agent_config(S::SERVICE) + &self.plan.agent;
         let config = self.agent_config(node).parse(&table);
-        let released = self.stores[&node]
-            .launch(config)
-            .release(&self.service)
-            .await;
+        let mut tools = self.stores[&node].launch(config).tools().expect("tools");
+        let tools = tools.get_mut(&self.service).expect("the service");
+        let released = tools.release(&WriteAccess::for_operator()).await;
         released.expect("released");
     }
 
@@ -334,6 +337,20 @@ impl<S: Kind> Deployment<S> {
             started.map_err(|error| error.to_string())
         });
         self.agents.insert(node, agent.await.expect("an agent"));
+        let task = self.proxies.entry(node).or_default();
+        task.shutdown().await;
+        if config.has_proxies() {
+            let start = async || Proxies::start(config.clone()).map_err(|it| it.to_string());
+            let mut proxies = S::WAIT
+                .until("the start of the proxies", start)
+                .await
+                .expect("proxies");
+            task.spawn(async move {
+                loop {
+                    proxies.serve().await;
+                }
+            });
+        }
     }
 
     /// Ends an agent abruptly, like a kill.

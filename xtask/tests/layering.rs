@@ -43,6 +43,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         "cli",
         &[
             "core",
+            "host",
             "server",
             "agent",
             "stores/redis",
