@@ -123,7 +123,8 @@ async fn a_service_is_added_changed_and_removed() {
             ),
             ("primary queue", 3),
             ("service start queue --on db-1", 0),
-            ("service start queue --on db-2", 3),
+            // A playbook repeats its command after the primary has moved.
+            ("service start queue --on db-2", 0),
             ("status", 3),
             (
                 "service manual report queue db-1 degraded --position a:7",

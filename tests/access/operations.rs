@@ -127,7 +127,7 @@ async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing()
         .await;
     says(
         deployment.read(1, "screen"),
-        "tenure service start cache --on db-1",
+        "connect your applications to the durable proxy",
     );
     says(deployment.read(2, "screen"), "a replica of 127.");
     stop_writer(&mut deployment).await;
