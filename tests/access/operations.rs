@@ -171,7 +171,8 @@ exec 9<&-
 # On machine 1
 tenure service leave cache --yes
 # On each machine
-until tenure service leave --check; do sleep 0.05; done
+exits $((N == 1)) tenure service leave --check
+[ $N != 1 ] || grep "still connected" ~/said
 [ "$(redis-cli -h 10.0.0.$N ACL USERS)" = default ]
 exits 1 grep -i tenure 6379.conf
 [ $N = 2 ] || grep -x 'replicaof 10.0.0.2 6379' 6379.conf
