@@ -8,7 +8,7 @@ use crate::copies::CopiesCommand;
 use crate::{
     Account, Attributes, Automation, ClientId, Endpoint, Epoch, Era, Lifecycle, Member,
     MembershipRecord, NodeId, NodeName, NodeRef, Note, PinKind, Policy, Report, RequestId,
-    Returned, Revision, Scope, ServerId, ServiceName, Timeline, Timestamp, Zone,
+    Returned, Revision, Scope, ServerId, ServiceName, SharedTables, Timeline, Timestamp, Zone,
 };
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
@@ -360,6 +360,31 @@ pub enum Command {
         /// The name of the node.
         #[n(1)] name: NodeName,
     },
+    /// Records that the agents have accepted a restored log.
+    #[n(38)] TakeOver {
+        /// The era that they follow.
+        #[n(0)] era: Era,
+    },
+    /// Gives an admin's word where a recovery has no proof. A restored log stops waiting for silent agents, and the
+    /// warning about a recovery that the leader made by itself ends.
+    #[n(39)] ConfirmRecovery {
+        /// The present era, as the caller read it.
+        #[n(0)] era: Era,
+        /// Also begins a new era above this one, which an agent has seen.
+        #[n(1)] after: Option<Era>,
+    },
+    /// Records the tables of `server.toml` that belong to the cluster.
+    #[n(40)] ShareTables {
+        /// The revision of the settings that the leader read.
+        #[n(0)] expected: Revision,
+        /// All tables.
+        #[n(1)] tables: SharedTables,
+    },
+    /// Records that a server has given out a backup.
+    #[n(41)] NoteBackup {
+        /// When it did so.
+        #[n(0)] at: Timestamp,
+    },
 }
 
 impl Command {
@@ -384,6 +409,10 @@ impl Command {
             | Self::Access(_)
             | Self::BeginEra { .. }
             | Self::Adopt { .. }
+            | Self::TakeOver { .. }
+            | Self::ConfirmRecovery { .. }
+            | Self::ShareTables { .. }
+            | Self::NoteBackup { .. }
             | Self::ReturnNode { .. }
             | Self::OpenClient
             | Self::CloseClient { .. }

@@ -3,9 +3,10 @@
 //! A log that was restored or set back lacks decisions. It must not repeat the numbers that these decisions used. So it
 //! begins a new era, and every counter continues far above those of all earlier eras.
 
+use crate::recovery::{Lineage, Signature};
 use crate::{
     Assignment, Epoch, Incarnation, Loss, Member, NodeId, Revision, Scope, ServerId, ServiceName,
-    State, Timestamp, access::Principal, limits::NODES_MAX,
+    State, limits::NODES_MAX,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -100,34 +101,51 @@ impl Revision {
 /// How far a leader's log went. Each grant carries it, and an agent reports the furthest one that it has heard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HighWaterMark {
-    /// When an operator last restored the log. 0 for never.
-    pub restored: Timestamp,
+    /// The lineage of the log.
+    #[serde(default)]
+    pub lineage: Lineage,
     /// The leader's term.
     pub term: u64,
     /// The revision of the leader's state.
     pub revision: Revision,
+    /// The number of the grant in its term.
+    #[serde(default)]
+    pub grant: u64,
+    /// The leader's signature of the other fields, for the node that got the grant.
+    #[serde(default)]
+    pub signature: Signature,
 }
 
-/// Identifies one log among those that may run side by side. The later one is greater, and the fields count in their order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// Identifies one log among those that may run side by side.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ballot {
-    restored: Timestamp,
     era: Era,
+    lineage: Lineage,
+}
+
+impl Ballot {
+    /// Whether an agent that follows `other` may change to this log. Two logs of one era would give out the same epochs,
+    /// so neither supersedes the other.
+    #[must_use]
+    pub fn supersedes(self, other: Self) -> bool {
+        self.era > other.era
+    }
 }
 
 impl HighWaterMark {
-    /// Orders the logs that may run side by side: the latest restore wins. An agent that has heard of one log promises
-    /// to ignore all earlier ones, as an acceptor does with ballots in Paxos (Lamport, 1998).
+    /// The log to which this mark belongs.
     #[must_use]
     pub fn ballot(self) -> Ballot {
         Ballot {
-            restored: self.restored,
             era: self.revision.era(),
+            lineage: self.lineage,
         }
     }
 
     pub(crate) fn further(self, other: Self) -> Self {
-        std::cmp::max_by_key(self, other, |it| (it.ballot(), it.term, it.revision))
+        std::cmp::max_by_key(self, other, |it| {
+            (it.revision.era(), it.term, it.revision, it.grant)
+        })
     }
 }
 
@@ -144,6 +162,9 @@ pub struct MembershipRecord {
     /// The policy's value. The two sets prove nothing without it.
     #[n(5)] pub write_acks: u32,
     #[n(6)] pub modified: Revision,
+    /// The leader's signature of the other fields. The log does not store it.
+    #[serde(default)]
+    #[cbor(skip)] pub signature: Signature,
 }
 
 impl MembershipRecord {
@@ -156,6 +177,7 @@ impl MembershipRecord {
             syncing: assignment.syncing.clone(),
             write_acks,
             modified: assignment.modified,
+            signature: Signature::default(),
         }
     }
 
@@ -170,16 +192,6 @@ impl State {
     #[must_use]
     pub fn era(&self) -> Era {
         self.revision.era()
-    }
-
-    /// Whether the lost part of the log may have given an identity a key at the revision `since`. A key that an identity
-    /// has got in this era is never replaced that way.
-    #[must_use]
-    pub fn may_have_lost_key(&self, of: &Principal, since: Revision) -> bool {
-        let known = self.access.identities.get(of);
-        !matches!(of, Principal::Server(_))
-            && since.era() < self.era()
-            && known.is_some_and(|it| it.modified < since && !it.revoked)
     }
 
     /// Whether a service's catalog may lack what its storage nodes have. So it is from the beginning of an era, until an

@@ -94,6 +94,8 @@ pub enum HistoryEvent {
     #[n(24)] Recovered { #[n(0)] service: ServiceName, #[n(1)] primary: Option<NodeRef>, #[n(2)] epoch: Epoch },
     /// A node or user came with a key that is newer than the restored log.
     #[n(25)] Readmitted(#[n(0)] Subject),
+    /// An operator has confirmed the recovery that began this era.
+    #[n(27)] RecoveryConfirmed(#[n(0)] u64),
 }
 
 impl HistoryEvent {

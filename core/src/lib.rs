@@ -51,6 +51,7 @@ mod policy;
 mod position;
 mod receipt;
 mod record;
+pub mod recovery;
 mod reject;
 mod rules;
 mod runbook;
@@ -116,7 +117,7 @@ pub use session::{
     DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence,
     PrimaryState, RebuildAnswer, Rejoin, ReplicaKind, Returned, Surveyed, Writes,
 };
-pub use settings::Settings;
+pub use settings::{Settings, SharedTable, SharedTables};
 pub use state::State;
 pub use status::{DiskUsage, Finding, LogState, Problem, Severity};
 pub use subject::Subject;

@@ -87,11 +87,15 @@ impl Rules<'_> {
             | Command::Acknowledge { .. } => self.at_least(AccessRole::Operator),
             Command::SetSettings { .. }
             | Command::RaiseFeatureLevel { .. }
+            | Command::ConfirmRecovery { .. }
             | Command::AdmitServer { .. }
             | Command::RetireServer { .. } => self.at_least(AccessRole::Admin),
             Command::BindServer { .. }
             | Command::BeginEra { .. }
             | Command::Adopt { .. }
+            | Command::TakeOver { .. }
+            | Command::ShareTables { .. }
+            | Command::NoteBackup { .. }
             | Command::Promote { .. }
             | Command::SetMembers { .. }
             | Command::LimitLease { .. }
@@ -138,6 +142,7 @@ impl Rules<'_> {
             | AccessCommand::SetRights { .. } => self.at_least(AccessRole::Admin),
             AccessCommand::BindServer { .. }
             | AccessCommand::Redeem { .. }
+            | AccessCommand::Expire { .. }
             | AccessCommand::Readmit { .. } => Err(Denied::LeaderOnly),
         }
     }

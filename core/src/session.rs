@@ -4,6 +4,7 @@
 //! message has the complete state. So a lost one costs a little time but no information. No message is written to
 //! the log.
 
+use crate::recovery::LeaderContact;
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, HighWaterMark, Incarnation, InstanceRole, Lifecycle,
     Member, MembershipRecord, Millis, NodeId, Note, Position, Report, SelfTests, ServerId,
@@ -27,6 +28,8 @@ pub struct Heartbeat {
     pub heard: (u64, u64),
     /// The furthest log that an agent of this node has heard of, in any boot.
     pub high_water_mark: HighWaterMark,
+    /// Whether the agent gets grants from any leader.
+    pub contact: LeaderContact,
     /// Where other agents reach this one.
     pub agent: Option<Endpoint>,
     /// Whether the node is about to stop, and its roles should move to other nodes first.
@@ -84,7 +87,8 @@ pub struct InstanceStatus {
     pub returned: Option<Returned>,
     /// As holder of copies: the report on itself.
     pub storage_node: Option<StorageNodeStatus>,
-    /// While the instance has no directive: the latest membership record that it was told. This answers a roll call.
+    /// While no leader directs the instance: the latest membership record that it was told. This answers a roll call, and
+    /// proves the epoch in `primary_state`.
     pub membership_record: Option<MembershipRecord>,
 }
 

@@ -1,6 +1,9 @@
 //! Settings of the whole cluster, replicated so that all servers agree.
 
-use crate::{AgentFacts, NodeId, PolicyError, Revision, State, Timestamp, policy::within};
+use crate::recovery::Recovery;
+use crate::{
+    AgentFacts, NodeId, PolicyError, Revision, ServerId, State, Timestamp, policy::within,
+};
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,9 +21,36 @@ pub struct Settings {
     #[n(2)] pub feature_level: u32,
     /// The revision that last changed these settings.
     #[n(3)] pub modified: Revision,
-    /// When an operator last restored the cluster. Only servers know it.
+    /// The latest recovery, if there was one. Only servers know this field and the following ones.
     #[serde(skip)]
-    #[n(4)] pub restored: Option<Timestamp>,
+    #[n(4)] pub recovery: Option<Recovery>,
+    /// When a server last gave out a backup, to within an hour.
+    #[serde(skip)]
+    #[n(5)] pub backed_up: Option<Timestamp>,
+    /// The hooks, scheduled backups and optional ports of the cluster. None if there are none.
+    #[serde(skip)]
+    #[n(6)] pub shared: Option<SharedTables>,
+}
+
+/// The tables of `server.toml` that belong to the cluster, by their names.
+pub type SharedTables = std::collections::BTreeMap<String, SharedTable>;
+
+/// A table of one server's `server.toml`, which the servers without such a table use too.
+#[derive(Clone, PartialEq, Eq, Encode, Decode)]
+#[rustfmt::skip]
+pub struct SharedTable {
+    /// The server in whose file the table is, or was.
+    #[n(0)] pub source: ServerId,
+    /// The table as TOML. None if a restore lacked the key to it. It may contain a secret, so `Debug` leaves it out.
+    #[n(1)] pub text: Option<String>,
+    /// Whether the table comes from a restore, and so no longer follows the file of `source`.
+    #[n(2)] pub is_restored: bool,
+}
+
+impl std::fmt::Debug for SharedTable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "SharedTable({})", self.source)
+    }
 }
 
 impl Settings {
@@ -44,7 +74,9 @@ impl Default for Settings {
             clients_max: 10_000,
             feature_level: 1,
             modified: Revision(0),
-            restored: None,
+            recovery: None,
+            backed_up: None,
+            shared: None,
         }
     }
 }

@@ -11,8 +11,9 @@
 
 mod access;
 
+use crate::recovery::RecoveryStage;
 use crate::{
-    Cause, Completeness, Endpoint, Epoch, Health, HookName, Instance, InstanceRole, Lifecycle,
+    Cause, Completeness, Endpoint, Epoch, Era, Health, HookName, Instance, InstanceRole, Lifecycle,
     LogIndex, Millis, NodeId, NodeName, NodeRef, Note, PinKind, Scope, ServerId, ServerStatus,
     ServiceName, State, Subject, Timestamp,
     access::AccessProblem,
@@ -258,6 +259,18 @@ pub enum Problem {
     CatalogSuspect(ServiceName),
     /// A server should write backups, and its latest is this old. `why` is its latest error.
     BackupOld { age: Millis, why: String },
+    /// Nobody has taken a backup for more than a day. The value is the time of the latest one, if there was any.
+    NoRecentBackup(Option<Timestamp>),
+    /// The restored servers have not taken over, because only `available` of `all` agents are free to follow them.
+    AwaitsAgents { available: u64, all: u64 },
+    /// A node claims to know of later decisions in this era, but has no leader's signature for them.
+    EraUnproven(Era),
+    /// A node follows other servers, which were restored into this era.
+    FollowsOtherRestore(Era),
+    /// The leader has begun this era by itself, and no admin has confirmed that.
+    RecoveredByItself(Era),
+    /// A server cannot use one of the cluster's tables of `server.toml`.
+    SettingOff { table: String, why: Note },
     /// A node has been away for a good part of `away_max`, which is this long.
     AwayLong(Millis),
     /// The leader has pinned a node down, because it was away too long.
@@ -400,6 +413,18 @@ impl From<Unknown> for Problem {
 }
 
 impl State {
+    /// The warning that there is no recent backup. A new cluster gets as long for its first one as for each further one.
+    #[must_use]
+    pub fn backup_finding(&self, now: Timestamp) -> Option<Finding> {
+        /// A day, and time for a daily job to be late.
+        const AGE_MAX: Millis = Millis(26 * 3_600_000);
+        let latest = self.settings().backed_up;
+        let since = latest.or(self.history().values().next().map(|it| it.stamp))?;
+        // A backup from the future has an unknown age.
+        (now.0.abs_diff(since.0) > AGE_MAX.0)
+            .then(|| Problem::NoRecentBackup(latest).of(Subject::Cluster, Warning))
+    }
+
     /// The health of an instance. A report from an earlier incarnation of its node does not count.
     #[must_use]
     pub fn health(&self, instance: &Instance) -> Health {
@@ -451,6 +476,9 @@ impl State {
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let mut found = Vec::new();
+        if self.recovery().stage == RecoveryStage::Unconfirmed {
+            found.push(Problem::RecoveredByItself(self.era()).of(Subject::Servers, Warning));
+        }
         for pause in self.pauses().values() {
             let (until, reason) = (pause.until, pause.reason.clone());
             let subject = Subject::of_scope(self, &pause.scope);

@@ -2,15 +2,17 @@
 
 use crate::fixture::*;
 use tenure_core::copies::CopiesCommand;
+use tenure_core::recovery::{AgentCounts, Census, LeaderContact, Lineage, Signature, Supersession};
 use tenure_core::{
-    Command, Created, Era, Key, Note, Policy, RejectCode, Restore, Scope, ServerId, ServiceKind,
-    Timestamp,
+    Command, Created, Era, Heartbeat, Key, Moment, Note, Policy, RejectCode, Restore, Scope,
+    ServerId, ServiceKind, Timestamp,
 };
 
 fn restore(world: &mut World) {
     let restore = Restore {
         actor: Note::default(),
         stamp: Timestamp(1_000),
+        lineage: Lineage(7),
         identities: tenure_core::RestoredIdentities::Keep,
     };
     let restored = restore.apply(&mut world.state, ServerId(7), endpoint(71), endpoint(72));
@@ -75,12 +77,133 @@ fn no_counter_reaches_the_numbers_of_the_next_era() {
     let mut world = World::small();
     restore(&mut world);
     let last = Era(1).ceiling() - 1;
-    world.must(Command::ReturnNode {
+    // A thief of the node's key must not be able to claim the last number.
+    let claim = Command::ReturnNode {
         member: member(2, last),
         name: node_name("b"),
-    });
+    };
+    assert_eq!(world.must_reject(claim).code, RejectCode::NotFound);
+    let mut node = (**world.state.find_node(&named("b")).expect("a node")).clone();
+    node.incarnation = member(2, last).incarnation;
+    world.state.put(tenure_core::Record::Node(node.into()));
     assert_eq!(
         world.must_reject(join(2, last)).code,
         RejectCode::LimitReached
     );
+}
+
+#[test]
+fn the_leader_alone_cannot_use_up_the_eras() {
+    let mut world = World::small();
+    let begin = |succeeds, above| Command::BeginEra {
+        succeeds: Era(succeeds),
+        above: Era(above),
+    };
+    world.must(begin(0, 499));
+    assert_eq!(
+        world.must_reject(begin(500, 500)).code,
+        RejectCode::LimitReached
+    );
+    restore(&mut world);
+    assert_eq!(world.state.era(), Era(501));
+}
+
+#[test]
+fn a_backup_is_missed_after_a_day_whichever_way_the_clock_goes() {
+    const HOUR: u64 = 3_600_000;
+    let mut world = World::small();
+    let start = world
+        .state
+        .history()
+        .values()
+        .next()
+        .expect("an entry")
+        .stamp
+        .0;
+    let is_missed = |world: &World, hours| {
+        world
+            .state
+            .backup_finding(Timestamp(start + hours * HOUR))
+            .is_some()
+    };
+    assert_eq!([24, 27].map(|it| is_missed(&world, it)), [false, true]);
+    world.must(Command::NoteBackup {
+        at: Timestamp(start + 100 * HOUR),
+    });
+    assert_eq!(
+        [27, 100, 124, 127].map(|it| is_missed(&world, it)),
+        [true, false, false, true]
+    );
+}
+
+/// What a server concludes if every agent sends the same heartbeat for two seconds.
+fn counts(world: &World, says: impl Fn(&mut Heartbeat)) -> AgentCounts {
+    let (mut census, key) = (Census::default(), tenure_world::key::leader_key());
+    for at in [Moment(0), Moment(2_000_000)] {
+        for node in world.state.nodes().keys() {
+            let mut beat = Heartbeat {
+                session: 1,
+                sequence: 1,
+                heard: (0, 0),
+                high_water_mark: Default::default(),
+                contact: LeaderContact::Present,
+                agent: None,
+                leaving: false,
+                statuses: Vec::new(),
+                self_tests: Default::default(),
+            };
+            says(&mut beat);
+            let mark = &mut beat.high_water_mark;
+            if mark.signature == Signature::default() {
+                mark.signature = key.sign(&world.state, &mark.statement(*node));
+            }
+            census.hear(at, *node, &beat);
+        }
+    }
+    census.count(&world.state, &*key)
+}
+
+#[test]
+fn only_signed_promises_put_a_server_out() {
+    let world = World::small();
+    for (signature, expected) in [
+        ([0; 16], Some(Supersession::PromisedElsewhere)),
+        ([1; 16], None),
+    ] {
+        let counts = counts(&world, |it| {
+            it.high_water_mark.lineage = Lineage(7);
+            it.high_water_mark.revision = Era(1).first_revision();
+            it.high_water_mark.signature = Signature(signature);
+        });
+        assert_eq!(counts.supersession(&world.state), expected);
+    }
+}
+
+#[test]
+fn grants_from_before_a_restore_stop_it_only_until_it_has_taken_over() {
+    let mut world = World::small();
+    restore(&mut world);
+    assert_eq!(
+        counts(&world, |_| ()).supersession(&world.state),
+        Some(Supersession::LedElsewhere)
+    );
+    world.must(Command::TakeOver { era: Era(1) });
+    assert_eq!(counts(&world, |_| ()).supersession(&world.state), None);
+}
+
+#[test]
+fn a_server_without_a_quorum_names_primaries_only_while_no_leader_moves_them() {
+    let world = World::small();
+    assert!(!counts(&world, |_| ()).confirms_stale_state());
+    assert!(counts(&world, |it| it.contact = LeaderContact::Lost).confirms_stale_state());
+}
+
+#[test]
+fn without_agents_the_copy_gives_way_and_never_the_original() {
+    let (original, mut copy, none) = (World::small(), World::small(), AgentCounts::default());
+    let neighbour = |it: &World| none.as_neighbour(&it.state).expect("it has taken over");
+    restore(&mut copy);
+    assert!(none.yields_to(&copy.state, neighbour(&original)));
+    copy.must(Command::TakeOver { era: Era(1) });
+    assert!(!none.yields_to(&original.state, neighbour(&copy)));
 }

@@ -30,9 +30,9 @@ const KIND: Kind = Kind {
 /// Upper bounds, in bytes, for the parts of a record: one service, one pledger, and the rest. A service's bound allows
 /// for its name twice and for the longest numbers.
 const SERVICE_BYTES: u64 = 640 + MEMBERSHIP_RECORD_BYTES;
-const MEMBERSHIP_RECORD_BYTES: u64 = 384 + 21 * MEMBERSHIP_RECORD_MEMBERS_MAX as u64;
+const MEMBERSHIP_RECORD_BYTES: u64 = 464 + 21 * MEMBERSHIP_RECORD_MEMBERS_MAX as u64;
 const PLEDGER_BYTES: u64 = 320;
-const REST_BYTES: u64 = 640 + PLEDGERS_MAX as u64 * PLEDGER_BYTES;
+const REST_BYTES: u64 = 768 + PLEDGERS_MAX as u64 * PLEDGER_BYTES;
 /// Each slot begins at a multiple of this page size, so that the two slots never share a page.
 const PAGE: u64 = 4_096;
 
@@ -302,7 +302,8 @@ mod tests {
             "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{services},\
              \"pledgers\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\
              \"drift_permille\":10,\"control_loss\":\"pledge\",\"pledge_max\":0,\"lifecycle\":null}},\
-             \"membership_records\":{{}},\"high_water_mark\":{{\"restored\":0,\"term\":0,\"revision\":0}}}}"
+             \"membership_records\":{{}},\"high_water_mark\":{{\"lineage\":0,\"term\":0,\"revision\":0,\"grant\":0,\
+             \"signature\":[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]}}}}"
         );
         assert_eq!(place[..10].escape_ascii().to_string(), "TENUREAK\\x03\\x00");
         assert_eq!(

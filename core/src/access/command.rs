@@ -1,7 +1,7 @@
 //! Commands on identities, invites and CAs. A retry is harmless, so these commands have no request id.
 
 use super::{Ca, Fingerprint, JoinTokenRecord, KeyEntry, Principal, Rights};
-use crate::{Endpoint, NodeId, NodeName, Revision, ServerId};
+use crate::{Endpoint, NodeId, NodeName, Revision, ServerId, Timestamp};
 use minicbor::{Decode, Encode};
 
 /// A command about access.
@@ -36,6 +36,8 @@ pub enum AccessCommand {
     #[n(8)] Revoke { #[n(0)] of: Principal, #[n(1)] now: bool },
     /// Changes the rights of an identity that is still at the revision `expected`.
     #[n(9)] SetRights { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] rights: Rights },
-    /// Replaces an identity's key by one that the CA signed at the revision `since`, in a part of the log that is lost.
-    #[n(10)] Readmit { #[n(0)] of: Principal, #[n(1)] since: Revision, #[n(2)] key: KeyEntry },
+    /// Replaces the key `predecessor` by one that it has signed, at a renewal which the log has lost.
+    #[n(10)] Readmit { #[n(0)] of: Principal, #[n(1)] predecessor: Fingerprint, #[n(2)] key: KeyEntry },
+    /// Ends a user whose time is over although the wall clock has not reached `until`.
+    #[n(11)] Expire { #[n(0)] of: Principal, #[n(1)] until: Timestamp },
 }

@@ -119,9 +119,14 @@ pub struct Identity {
     #[n(6)] pub invite: Option<Fingerprint>,
     /// The revision that last changed the identity.
     #[n(7)] pub modified: Revision,
+    /// How long the user lasts. The leader counts this on its monotonic clock, in case `until` comes from a wrong clock.
+    #[n(8)] pub lasts: Option<Millis>,
 }
 
 impl Identity {
+    /// The value of `until` for a user who has expired whatever a wall clock says.
+    pub const EXPIRED: Timestamp = Timestamp(1);
+
     /// Whether the given key is the identity's current key or its next key.
     #[must_use]
     pub fn has_key(&self, key: &Fingerprint) -> bool {
@@ -149,6 +154,8 @@ pub struct JoinTokenRecord {
     #[n(6)] pub by: Principal,
     /// Whether the join token may take over a node that has a valid key. That key then stops working.
     #[cbor(n(7), default)] pub replaces: bool,
+    /// How long the join token is valid. The leader counts this as it does [`Identity::lasts`].
+    #[n(8)] pub valid: Option<Millis>,
 }
 
 /// A certificate authority of the cluster. Its private key is not in the state.

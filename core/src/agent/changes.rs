@@ -78,10 +78,18 @@ impl Agent {
             return false;
         }
         self.has_news = false;
-        let statuses = self.instances.iter();
-        let statuses: Vec<InstanceStatus> = statuses
-            .map(|(service, instance)| instance.status(service, now))
-            .collect();
+        let contact = self.contact.heartbeat(now);
+        let mut statuses = Vec::with_capacity(self.instances.len());
+        for (service, instance) in &self.instances {
+            let mut status = instance.status(service, now);
+            // The next leader may have an old log, and must find that out before its first directive.
+            if contact == crate::recovery::LeaderContact::Lost {
+                status
+                    .membership_record
+                    .clone_from(&instance.membership_record);
+            }
+            statuses.push(status);
+        }
         let reported = statuses.iter();
         self.reported = reported
             .map(|status| (status.service.clone(), essence(status)))
@@ -101,6 +109,7 @@ impl Agent {
             sequence,
             heard: self.heard,
             high_water_mark: self.high_water_mark,
+            contact,
             agent: self.start.agent.clone(),
             leaving: self.leaving != Leaving::No,
             statuses,
@@ -114,8 +123,10 @@ impl Agent {
     pub(super) fn has_to_keep(&mut self, scope: Option<&ServiceName>) -> bool {
         let rules = self.is_ruled.then_some(self.rules);
         let mut changed = std::mem::replace(&mut self.kept.rules, rules) != rules;
-        changed |= std::mem::replace(&mut self.kept.high_water_mark, self.high_water_mark)
-            != self.high_water_mark;
+        // The number of the grant changes with every heartbeat, which is not worth a write.
+        let mark = self.high_water_mark;
+        let earlier = std::mem::replace(&mut self.kept.high_water_mark, mark);
+        changed |= (earlier.term, earlier.revision) != (mark.term, mark.revision);
         for (service, instance) in within(&mut self.instances, scope) {
             let kept = instance.kept();
             if self.kept.services.get(service) != Some(&kept) {

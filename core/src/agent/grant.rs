@@ -24,10 +24,13 @@ impl Agent {
     pub(super) fn granted(&mut self, now: Moment, grant: Grant, done: &mut Vec<AgentOutput>) {
         let meant = grant.member == self.start.member && grant.session == self.start.session;
         let (ballot, term) = (grant.high_water_mark.ballot(), grant.high_water_mark.term);
-        if !meant || (ballot, (term, grant.number)) <= (self.high_water_mark.ballot(), self.heard) {
+        let own = self.high_water_mark.ballot();
+        let is_news =
+            ballot.supersedes(own) || (ballot == own && (term, grant.number) > self.heard);
+        if !meant || !is_news {
             return;
         }
-        if ballot > self.high_water_mark.ballot() {
+        if ballot != own {
             self.enter_era(now.after(grant.pledge_max), done);
         }
         self.high_water_mark = self.high_water_mark.further(grant.high_water_mark);
@@ -42,6 +45,7 @@ impl Agent {
         self.rules.control_loss = grant.control_loss;
         self.rules.lifecycle = Some(grant.lifecycle);
         if grant.lease > Millis(0) {
+            self.contact.leased();
             self.rules.lease = grant.lease;
             self.rules.pledge_max = grant.pledge_max;
         }
@@ -60,9 +64,11 @@ impl Agent {
             self.forget_left_out(&grant.directives, done);
         }
         for directive in grant.directives {
-            if let Some(instance) = self.instances.get_mut(&directive.service)
-                && directive.epoch >= instance.epoch
-            {
+            let Some(instance) = self.instances.get_mut(&directive.service) else {
+                continue;
+            };
+            instance.is_ahead_of_leader = directive.epoch < instance.epoch;
+            if !instance.is_ahead_of_leader {
                 if directive.orders != instance.orders {
                     instance.orders.clone_from(&directive.orders);
                     let (service, orders) = (directive.service.clone(), directive.orders.clone());

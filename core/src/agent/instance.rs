@@ -28,6 +28,8 @@ pub(super) struct Instance {
     pub(super) seen: Seen,
     /// The membership record of the latest directive. It outlasts the directive, the agent and the boot.
     pub(super) membership_record: Option<MembershipRecord>,
+    /// Whether the latest directive had an earlier epoch than `epoch`, and was therefore ignored.
+    pub(super) is_ahead_of_leader: bool,
     /// The epoch in which the instance may be taking writes. It is set before a promotion is sent, and only a proven fence
     /// or the end of the process clears it.
     pub(super) writes_in: Option<Epoch>,
@@ -51,6 +53,7 @@ impl Instance {
             epoch: kept.epoch,
             directive: None,
             membership_record: None,
+            is_ahead_of_leader: false,
             goal: None,
             report: parts::first_report(&kept),
             seen: Seen::new(&kept),

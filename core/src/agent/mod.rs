@@ -7,6 +7,7 @@
 //! expired.
 
 mod changes;
+mod contact;
 mod grant;
 mod instance;
 mod io;
@@ -48,6 +49,7 @@ pub struct Agent {
     is_ruled: bool,
     heard: (u64, u64),
     high_water_mark: HighWaterMark,
+    contact: contact::Contact,
     /// The rules of the latest grant, or the defaults before any grant.
     rules: PersistentRules,
     leaving: Leaving,
@@ -120,6 +122,7 @@ impl Agent {
             has_news: true,
             due: Due::default(),
             heard: (0, 0),
+            contact: contact::Contact::default(),
             high_water_mark: kept.high_water_mark,
             rules,
             is_ruled: kept.rules.is_some(),

@@ -169,7 +169,7 @@ impl Instance {
             membership_record: self
                 .membership_record
                 .as_ref()
-                .filter(|_| self.directive.is_none())
+                .filter(|_| self.directive.is_none() || self.is_ahead_of_leader)
                 .cloned(),
         }
     }

@@ -8,7 +8,7 @@ use crate::access::{
 };
 use crate::{
     Attributes, Detail, Endpoint, Incarnation, Key, Member, NodeId, NodeName, NodeRef, Record,
-    Reject, RejectCode, Revision, ServerId, ServerStatus, Subject, Timestamp, change::Change,
+    Reject, RejectCode, ServerId, ServerStatus, Subject, Timestamp, change::Change,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -39,7 +39,12 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
             (name.as_ref(), *was),
             addresses.as_ref(),
         ),
-        AccessCommand::Readmit { of, since, key } => readmit(change, of, *since, *key),
+        AccessCommand::Readmit {
+            of,
+            predecessor,
+            key,
+        } => readmit(change, of, predecessor, *key),
+        AccessCommand::Expire { of, until } => expire(change, of, *until),
         AccessCommand::Renew { of, expected, key } => {
             let (subject, mut identity) = changeable(change, of)?;
             if identity
@@ -77,9 +82,23 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
     }
 }
 
-fn readmit(change: &mut Change<'_>, of: &Principal, since: Revision, key: KeyEntry) -> ApplyResult {
+fn expire(change: &mut Change<'_>, of: &Principal, until: Timestamp) -> ApplyResult {
     let (subject, identity) = changeable(change, of)?;
-    if !change.state.may_have_lost_key(of, since) {
+    if identity.until != Some(until) {
+        return Err(Reject::new(RejectCode::Changed, subject));
+    }
+    let until = Some(Identity::EXPIRED);
+    put(change, Identity { until, ..identity })
+}
+
+fn readmit(
+    change: &mut Change<'_>,
+    of: &Principal,
+    predecessor: &Fingerprint,
+    key: KeyEntry,
+) -> ApplyResult {
+    let (subject, identity) = changeable(change, of)?;
+    if identity.revoked || !identity.has_key(predecessor) {
         return Err(Reject::denied(subject, Denied::UnknownKey));
     }
     put(
@@ -182,6 +201,7 @@ fn bind(change: &mut Change<'_>, id: ServerId, key: KeyEntry) -> ApplyResult {
         key,
         next: None,
         until: None,
+        lasts: None,
         revoked: false,
         invite: None,
         modified: change.revision,
@@ -265,6 +285,7 @@ fn redeem(
         until: invite
             .lasts
             .map(|lasts| Timestamp(now.0.saturating_add(lasts.0))),
+        lasts: invite.lasts,
         revoked: false,
         invite: Some(*id),
         modified: change.revision,

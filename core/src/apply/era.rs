@@ -2,6 +2,7 @@
 
 use super::{ApplyResult, assignment::assignment, failover, unchanged, within_limit};
 use crate::access::{AccessKey, Principal};
+use crate::recovery::{ERAS_AHEAD_MAX, Lineage, Recovery, RecoveryStage};
 use crate::{
     Assignment, Attributes, Command, Endpoint, Envelope, Epoch, Era, Health, Incarnation, Instance,
     Key, Lifecycle, LogIndex, Loss, Member, MembershipRecord, NodeId, NodeName, NodeRecord,
@@ -11,15 +12,73 @@ use crate::{
 };
 use std::sync::Arc;
 
+/// Begins an era by the leader's own decision.
 pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> ApplyResult {
-    let now = change.state.era();
-    if now != succeeds {
-        return Err(Reject::new(RejectCode::Changed, Subject::Cluster).values(succeeds.0, now.0));
+    let mut recovery = recovery_in(change, succeeds)?;
+    enter_era(change, above, recovery.confirmed)?;
+    if !change.state.awaits_agents() {
+        recovery.stage = RecoveryStage::Unconfirmed;
     }
-    let era = Era(now.max(above).0.saturating_add(1));
-    if era > Era::LAST {
+    put_recovery(change, recovery)
+}
+
+pub(super) fn take_over(change: &mut Change<'_>, era: Era) -> ApplyResult {
+    let mut recovery = recovery_in(change, era)?;
+    if !change.state.awaits_agents() {
+        return Ok(None);
+    }
+    recovery.stage = RecoveryStage::Complete;
+    put_recovery(change, recovery)
+}
+
+pub(super) fn confirm(change: &mut Change<'_>, era: Era, after: Option<Era>) -> ApplyResult {
+    let before = recovery_in(change, era)?;
+    let confirmed = match after {
+        // A repeated command must not begin one more era.
+        Some(after) if after >= era => enter_era(change, after, era)?,
+        Some(_) | None => era,
+    };
+    let stage = match change.state.awaits_agents() {
+        true => RecoveryStage::AwaitsRemainingAgents,
+        false => RecoveryStage::Complete,
+    };
+    let recovery = Recovery {
+        stage,
+        confirmed,
+        ..before
+    };
+    if recovery == before {
+        return Ok(None);
+    }
+    put_recovery(change, recovery)
+}
+
+/// The record of the recovery. Rejects a command that was decided in another era.
+fn recovery_in(change: &Change<'_>, era: Era) -> Result<Recovery, Reject> {
+    let now = change.state.era();
+    if now != era {
+        return Err(Reject::new(RejectCode::Changed, Subject::Cluster).values(era.0, now.0));
+    }
+    Ok(change.state.recovery())
+}
+
+fn put_recovery(change: &mut Change<'_>, recovery: Recovery) -> ApplyResult {
+    let settings = Settings {
+        recovery: Some(recovery),
+        modified: change.revision,
+        ..Settings::clone(&change.state.settings)
+    };
+    change.put(Record::Settings(Arc::new(settings)));
+    Ok(None)
+}
+
+/// Moves to an era above the present one and `above`, and returns it. `confirmed` is the latest era that an admin knows of.
+fn enter_era(change: &mut Change<'_>, above: Era, confirmed: Era) -> Result<Era, Reject> {
+    let era = Era(change.state.era().max(above).0.saturating_add(1));
+    let last = Era::LAST.min(Era(confirmed.0.saturating_add(ERAS_AHEAD_MAX)));
+    if era > last {
         let reject = Reject::new(RejectCode::LimitReached, Subject::Cluster);
-        return Err(reject.values(Era::LAST.0, era.0));
+        return Err(reject.values(last.0, era.0));
     }
     change.revision = Revision(
         era.first_revision()
@@ -38,12 +97,7 @@ pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> Apply
     for record in suspensions(change.state, modified) {
         change.put(record);
     }
-    let settings = Settings {
-        modified,
-        ..*change.state.settings
-    };
-    change.put(Record::Settings(Arc::new(settings)));
-    Ok(None)
+    Ok(era)
 }
 
 /// The records that keep the leader from acting on what the log knows of each service.
@@ -126,9 +180,11 @@ pub(super) fn adopt(
 pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeName) -> ApplyResult {
     let era = change.state.era();
     let known = change.state.nodes.get(&member.node).cloned();
-    // An earlier restore of the same backup has used this era too, and a known node may have joined again in it.
+    // An earlier restore of the same backup has used this era too, and a known node may have joined again in it. Half
+    // of the era's incarnations stay free, or a thief could claim the last one, and the node could never join again.
+    let highest = era.floor().midpoint(era.ceiling());
     let may_be_lost = match known {
-        Some(_) => era > Era(0) && member.incarnation.0 < era.ceiling(),
+        Some(_) => era > Era(0) && member.incarnation.0 < highest,
         None => member.incarnation.0 < era.floor() && member.node < era.node_floor(),
     };
     let is_another = known
@@ -211,6 +267,8 @@ fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<Node
     Ok(node)
 }
 
+/// Without the CA's key no agent can prove its era, so a restore skips more eras than ordinary restores use.
+const ERAS_SKIPPED: u64 = 50;
 const MILLIS_PER_INDEX: u64 = 4;
 /// With a wrong clock, the revisions would otherwise run into the next era.
 const INDEX_MAX: u64 = 900_000_000_000;
@@ -220,8 +278,10 @@ const INDEX_MAX: u64 = 900_000_000_000;
 pub struct Restore {
     /// The operator's name, for the history.
     pub actor: Note,
-    /// The wall clock. Of two restored clusters, agents follow the one with the later time.
+    /// The wall clock, for the history.
     pub stamp: Timestamp,
+    /// A new random number.
+    pub lineage: Lineage,
     /// What becomes of the certificate authorities and the identities.
     pub identities: RestoredIdentities,
 }
@@ -241,15 +301,8 @@ impl Restore {
     /// # Errors
     /// The reject of a step that the topology needs.
     pub fn state_of(&self, topology: &Topology) -> Result<State, Reject> {
-        // Nothing says which eras there were. The count of weeks is above those of ordinary restores.
-        const WEEK_MS: u64 = 7 * 86_400_000;
-        const WEEKS_BEFORE_2026: u64 = 2_922;
-        let weeks = (self.stamp.0 / WEEK_MS).saturating_sub(WEEKS_BEFORE_2026);
         let mut state = State::default();
-        state.resume_at(
-            LogIndex(0),
-            Era(weeks.min(Era::LAST.0 / 2)).first_revision(),
-        );
+        state.resume_at(LogIndex(0), Era(ERAS_SKIPPED).first_revision());
         for step in topology::plan(&state, topology, false).steps {
             // The file's first primary may be a replica by now.
             if !matches!(step.command, Command::SetPrimary { .. }) {
@@ -294,26 +347,27 @@ impl Restore {
             state.put(Record::Server(Arc::new(unbound)));
         }
         state.access.identities.remove(&Principal::Server(server));
+        let (succeeds, mut above) = (state.era(), state.era());
         if self.identities == RestoredIdentities::Forget {
-            state.access = Default::default();
+            let forgotten = std::mem::take(&mut state.access);
+            if !forgotten.cas.is_empty() {
+                above = Era(above.0.saturating_add(ERAS_SKIPPED));
+            }
         }
-        let after_last = state
-            .settings
-            .restored
-            .map_or(0, |it| it.0.saturating_add(1));
-        Arc::make_mut(&mut state.settings).restored = Some(self.stamp.max(Timestamp(after_last)));
-        let succeeds = state.era();
-        // An earlier restore of this backup has used the same era. A watcher must not take its cursor from there for one of
-        // this log. So the log goes on at an index that grows with time, and faster than a log does on average.
+        let settings = Arc::make_mut(&mut state.settings);
+        for (_, table) in settings.shared.iter_mut().flatten() {
+            table.is_restored = true;
+        }
+        settings.recovery = Some(Recovery {
+            lineage: self.lineage,
+            stage: RecoveryStage::AwaitsAgents,
+            confirmed: Era(above.0.saturating_add(1)),
+        });
+        // An earlier restore of this backup may have used the same era. Agents prove that, but a cluster without any agent
+        // cannot find out. For its watchers, an index that grows with time is the only chance to stay ahead of their cursors.
         let index = LogIndex((self.stamp.0 / MILLIS_PER_INDEX).min(INDEX_MAX));
         state.resume_at(state.applied.max(index), state.revision);
-        self.commit(
-            state,
-            Command::BeginEra {
-                succeeds,
-                above: Era(0),
-            },
-        )
+        self.commit(state, Command::BeginEra { succeeds, above })
     }
 
     fn commit(&self, state: &mut State, command: Command) -> Result<(), Reject> {

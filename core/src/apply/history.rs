@@ -37,7 +37,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
     };
     let instance = |service, node: &NodeRef| Subject::instance(service, named(node));
     Some(match command {
-        Command::SetSettings { .. } => Event::Changed(Subject::Settings),
+        Command::SetSettings { .. } | Command::ShareTables { .. } => Event::Changed(Subject::Settings),
         Command::SetAutomation { .. } => Event::Changed(Subject::Automation),
         Command::RaiseFeatureLevel { to, .. } => Event::LevelRaised(*to),
         Command::AdmitServer { id, raft, .. } => Event::Admitted { id: *id, raft: raft.clone() },
@@ -47,7 +47,8 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         Command::RemoveNode { node, .. } => Event::Removed(Subject::Node(named(node))),
         Command::JoinNode { node, .. } => Event::Joined(named(node)),
         Command::ReturnNode { name, .. } => Event::Joined(name.into()),
-        Command::BeginEra { .. } => Event::EraBegun(state.era().0),
+        Command::BeginEra { .. } | Command::ConfirmRecovery { after: Some(_), .. } => Event::EraBegun(state.era().0),
+        Command::ConfirmRecovery { era, after: None } => Event::RecoveryConfirmed(era.0),
         Command::Adopt { service, membership_record, .. } => Event::Recovered {
             service: service.clone(),
             primary: membership_record.primary.map(|it| state.named(it.node)),
@@ -99,6 +100,8 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         | Command::SetInSync { .. }
         | Command::SetMembers { .. }
         | Command::LimitLease { .. }
+        | Command::TakeOver { .. }
+        | Command::NoteBackup { .. }
         | Command::CompleteReceipt { .. }
         | Command::NoteDelivered { .. }
         | Command::NoteReturn { .. } => return None,
@@ -123,7 +126,9 @@ fn access_event(state: &State, what: &AccessCommand) -> Option<Event> {
         AccessCommand::Renew { .. } => return None,
         AccessCommand::Readmit { of, .. } => Event::Readmitted(state.subject(of)),
         AccessCommand::Confirm { of, .. } => Event::KeyRenewed(state.subject(of)),
-        AccessCommand::Revoke { of, .. } => Event::Revoked(state.subject(of)),
+        AccessCommand::Revoke { of, .. } | AccessCommand::Expire { of, .. } => {
+            Event::Revoked(state.subject(of))
+        }
         AccessCommand::SetRights { of, rights, .. } => Event::RightsSet {
             of: state.subject(of),
             role: rights.role,

@@ -229,9 +229,10 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         Command::CloseClient { client } => client::close(change, *client),
         Command::NoteDelivered { hook, upto } => delivery::note(change, hook, *upto),
         Command::Batch(commands) => batch(change, envelope, commands),
-        Command::SetSettings { .. } | Command::RaiseFeatureLevel { .. } => {
-            settings::run(change, command)
-        }
+        Command::SetSettings { .. }
+        | Command::RaiseFeatureLevel { .. }
+        | Command::ShareTables { .. }
+        | Command::NoteBackup { .. } => settings::run(change, command),
         Command::AdmitServer { .. } | Command::BindServer { .. } | Command::RetireServer { .. } => {
             server::run(change, command)
         }
@@ -260,6 +261,8 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         | Command::Acknowledge { .. } => failover::run(change, envelope.stamp, command),
         Command::Copies { service, what } => copies::run(change, service, what),
         Command::BeginEra { succeeds, above } => era::begin(change, *succeeds, *above),
+        Command::TakeOver { era } => era::take_over(change, *era),
+        Command::ConfirmRecovery { era, after } => era::confirm(change, *era, *after),
         Command::Adopt {
             service,
             expected,
@@ -277,6 +280,7 @@ fn batch(change: &mut Change<'_>, envelope: &Envelope, commands: &[Command]) -> 
             command,
             Command::Access(_)
                 | Command::BeginEra { .. }
+                | Command::ConfirmRecovery { .. }
                 | Command::Batch(_)
                 | Command::OpenClient
                 | Command::CloseClient { .. }

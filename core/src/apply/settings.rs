@@ -20,7 +20,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
             Settings {
                 history_max: *history_max,
                 clients_max: *clients_max,
-                ..*now
+                ..Settings::clone(&now)
             }
         }
         Command::RaiseFeatureLevel { from, to } => {
@@ -41,9 +41,20 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
             }
             Settings {
                 feature_level: *to,
-                ..*now
+                ..Settings::clone(&now)
             }
         }
+        Command::ShareTables { expected, tables } => {
+            unchanged(&Subject::Settings, *expected, now.modified)?;
+            Settings {
+                shared: Some(tables.clone()).filter(|it| !it.is_empty()),
+                ..Settings::clone(&now)
+            }
+        }
+        Command::NoteBackup { at } => Settings {
+            backed_up: Some(*at),
+            ..Settings::clone(&now)
+        },
         other => unreachable!("{other:?} is not a command on settings"),
     };
     next.validate().map_err(|why| {

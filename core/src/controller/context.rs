@@ -1,5 +1,6 @@
 //! What every part of the leader may read during one step: the time, and the replicated state.
 
+use crate::recovery::{LeaderKey, Signature};
 use crate::{
     Automation, Endpoint, HighWaterMark, Member, Millis, Moment, NodeId, NodeName, Note, PinKind,
     Scope, ServerId, ServiceKind, State, Timestamp, Zone, lease,
@@ -28,6 +29,7 @@ pub(super) struct Context<'a> {
     pub wall: Timestamp,
     pub state: &'a State,
     pub voters: &'a BTreeSet<ServerId>,
+    pub key: &'a dyn LeaderKey,
 }
 
 impl<'a> Context<'a> {
@@ -35,13 +37,22 @@ impl<'a> Context<'a> {
         self.state.automation()
     }
 
-    /// How far the log of this leader goes.
+    /// How far the log of this leader goes, without a grant's number or a signature.
     pub fn high_water_mark(&self, term: u64) -> HighWaterMark {
         HighWaterMark {
-            restored: self.state.settings().restored.unwrap_or_default(),
+            lineage: self.state.recovery().lineage,
             term,
             revision: self.state.revision(),
+            ..HighWaterMark::default()
         }
+    }
+
+    pub fn sign(&self, statement: &[u8]) -> Signature {
+        self.key.sign(self.state, statement)
+    }
+
+    pub fn verify(&self, statement: &[u8], signature: Signature) -> bool {
+        self.key.verify(self.state, statement, signature)
     }
 
     /// How long the leader must wait until a span has surely passed on a member's clock.

@@ -2,15 +2,15 @@
 
 use super::{
     Context, ControllerInput, ControllerOutput, OperatorRequest, TICK,
-    cluster::{Cluster, MemberState, Taken},
+    cluster::{AgentEvidence, Cluster, MemberState, Taken},
     copies::Copies,
     effects::{Effects, Proposal},
     reports::Reports,
     service::{RETRY_AFTER, ServiceState, View},
 };
 use crate::{
-    DesiredRole, Directive, Epoch, Grant, Heartbeat, Lifecycle, Member, Millis, Moment, NodeId,
-    Outcome, Revision, ServerId, ServiceName, decision::Blocker,
+    DesiredRole, Directive, Epoch, Grant, Heartbeat, HighWaterMark, Lifecycle, Member, Millis,
+    Moment, NodeId, Outcome, Revision, ServerId, ServiceName, decision::Blocker,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,8 +32,8 @@ pub(super) struct LeaderState {
     effects: Effects,
     ticked_at: Moment,
     ticks_until_sweep: usize,
-    /// When the leader last proposed a new era.
-    era_proposed_at: Option<Moment>,
+    /// When the leader last proposed a step of a recovery.
+    recovery_proposed_at: Option<Moment>,
     /// Nodes whose directives have changed since their latest grant.
     outdated: BTreeSet<NodeId>,
 }
@@ -48,7 +48,7 @@ impl LeaderState {
             effects: Effects::new(term),
             ticked_at: Moment(0),
             ticks_until_sweep: 0,
-            era_proposed_at: None,
+            recovery_proposed_at: None,
             outdated: BTreeSet::new(),
         }
     }
@@ -107,7 +107,6 @@ impl LeaderState {
             return;
         }
         self.ticked_at = ctx.now;
-        self.begin_era_if_due(ctx);
         if let Some(left) = self.ticks_until_sweep.checked_sub(1) {
             self.ticks_until_sweep = left;
             self.step_urgent(ctx);
@@ -124,16 +123,16 @@ impl LeaderState {
         }
     }
 
-    fn begin_era_if_due(&mut self, ctx: Context<'_>) {
+    fn recover_if_due(&mut self, ctx: Context<'_>) {
         let Cluster {
             witnesses, lease, ..
         } = &self.cluster;
         if self
-            .era_proposed_at
+            .recovery_proposed_at
             .is_none_or(|at| ctx.now.since(at) >= RETRY_AFTER)
             && let Some(command) = witnesses.decision(ctx, lease.confirmed_at())
         {
-            self.era_proposed_at = Some(ctx.now);
+            self.recovery_proposed_at = Some(ctx.now);
             self.effects.propose(Proposal::Recovery, command);
         }
     }
@@ -146,6 +145,9 @@ impl LeaderState {
             .len()
             .saturating_add(ctx.state.services().len());
         self.ticks_until_sweep = (size / SWEPT_PER_TICK).min(TICKS_UNSWEPT_MAX);
+        self.cluster.witnesses.sweep(ctx);
+        self.recover_if_due(ctx);
+        self.cluster.note_epochs(ctx);
         self.cluster.members.retain(ctx);
         self.cluster.on_tick(ctx);
         self.services
@@ -200,14 +202,25 @@ impl LeaderState {
         mut beat: Heartbeat,
     ) {
         let (session, sequence) = (beat.session, beat.sequence);
-        let term = self.cluster.term;
-        let number = self.effects.latest_number();
-        self.cluster
-            .witnesses
-            .hear(ctx, member.node, &beat, term, number);
-        // The terms of another era say nothing about this leader's grants.
-        if beat.high_water_mark.ballot() != ctx.high_water_mark(term).ballot() {
+        let own = HighWaterMark {
+            grant: self.effects.latest_number(),
+            ..ctx.high_water_mark(self.cluster.term)
+        };
+        let witnesses = &mut self.cluster.witnesses;
+        witnesses.hear(ctx, member.node, &beat, own);
+        // The agent either lies or ignores this leader. In both cases it is no better than a silent one.
+        if let Some(AgentEvidence::Unproven(_)) = witnesses.of(member.node) {
+            return;
+        }
+        let may_answer = witnesses.may_answer(ctx, member.node, &beat);
+        if beat.high_water_mark.ballot() != own.ballot() {
+            // The terms of another era say nothing about this leader's grants.
             beat.heard = (0, 0);
+            // The restored log may lack the agent's incarnation, but needs its promise all the same.
+            if may_answer && ctx.state.awaits_agents() && ctx.state.believes(member.node) {
+                let grant = self.empty_grant(ctx, member, session, sequence);
+                self.effects.grant(via, grant);
+            }
         }
         match self.cluster.on_heartbeat(ctx, via, member, beat) {
             Taken::News => {}
@@ -222,7 +235,7 @@ impl LeaderState {
             Taken::Late => return,
             Taken::Double => return self.cluster.members.double(ctx.now, member),
             // A heartbeat that confirms this grant was sent after the grant. That proves that the sender is alive.
-            Taken::Unproven if self.cluster.witnesses.of(member.node).is_some() => return,
+            Taken::Unproven if !may_answer => return,
             Taken::Unproven => {
                 let grant = self.empty_grant(ctx, member, session, sequence);
                 let id = (grant.high_water_mark.term, grant.number);
@@ -297,14 +310,15 @@ impl LeaderState {
     /// sorted list of the services that have just computed their directives.
     fn grant(&mut self, ctx: Context<'_>, node: NodeId, stepped: &[ServiceName]) {
         let known = self.cluster.members.get(node);
-        let Some(known) = known.filter(|_| self.cluster.witnesses.of(node).is_none()) else {
+        let Some(known) = known.filter(|it| self.cluster.witnesses.may_answer(ctx, node, &it.beat))
+        else {
             return;
         };
         let (member, via) = (known.member, known.via);
         let (lease, heartbeat) = if ctx.is_fast(node) {
             known.intervals(ctx)
         } else if known.beat.high_water_mark.ballot()
-            < ctx.high_water_mark(self.cluster.term).ballot()
+            != ctx.high_water_mark(self.cluster.term).ballot()
             || known.of_lost_services(ctx).next().is_some()
         {
             // The primary of a lost service lives on pledges, and at the slow pace these would run out. An agent names
@@ -326,7 +340,9 @@ impl LeaderState {
                 if let Some(limit) = state.lease_limit(&view, member) {
                     grant.lease = grant.lease.min(limit);
                 }
-                grant.directives.extend(state.issue(&view, member));
+                grant
+                    .directives
+                    .extend(state.issue(&view, member).map(|it| signed(ctx, it)));
             } else {
                 let copies = self.copies.get(service).filter(|_| may_grant);
                 grant.directives.push(Directive {
@@ -350,10 +366,13 @@ impl LeaderState {
         answers: u64,
     ) -> Grant {
         let (automation, node) = (ctx.automation(), ctx.state.nodes().get(&member.node));
+        let mut mark = ctx.high_water_mark(self.cluster.term);
+        mark.grant = self.effects.next_number();
+        mark.signature = ctx.sign(&mark.statement(member.node));
         Grant {
             server: ctx.server.server,
-            high_water_mark: ctx.high_water_mark(self.cluster.term),
-            number: self.effects.next_number(),
+            high_water_mark: mark,
+            number: mark.grant,
             member,
             session,
             answers,
@@ -366,6 +385,13 @@ impl LeaderState {
             directives: Vec::new(),
         }
     }
+}
+
+fn signed(ctx: Context<'_>, mut directive: Directive) -> Directive {
+    if let Some(record) = &mut directive.membership_record {
+        record.signature = ctx.sign(&record.statement(&directive.service));
+    }
+    directive
 }
 
 fn state_of<'a>(services: &'a mut Services, view: &View<'_>) -> &'a mut ServiceState {

@@ -36,11 +36,13 @@ pub use io::{
 };
 
 use crate::copies::ItemName;
+use crate::recovery::LeaderKey;
 use crate::{Command, Millis, Moment, NodeId, Reject, ServerId, ServiceName, State, Timestamp};
 use context::Context;
 use leader::LeaderState;
 use service::{ServiceState, View};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Interval between ticks.
 const TICK: Millis = Millis(20);
@@ -50,16 +52,18 @@ const TICK: Millis = Millis(20);
 pub struct Controller {
     server: ServerContext,
     voters: BTreeSet<ServerId>,
+    key: Arc<dyn LeaderKey>,
     leader: Option<LeaderState>,
 }
 
 impl Controller {
-    /// A controller that does not lead.
+    /// A controller that does not lead. It signs its grants with `key`.
     #[must_use]
-    pub fn new(server: ServerContext) -> Self {
+    pub fn new(server: ServerContext, key: Arc<dyn LeaderKey>) -> Self {
         Self {
             server,
             voters: BTreeSet::new(),
+            key,
             leader: None,
         }
     }
@@ -100,6 +104,7 @@ impl Controller {
                     wall,
                     state,
                     voters,
+                    key: &*self.key,
                 },
                 out,
             );
@@ -150,6 +155,7 @@ impl Controller {
             wall,
             state,
             voters: &self.voters,
+            key: &*self.key,
         };
         match &mut self.leader {
             Some(leader) => leader.handle(ctx, input, out),
@@ -236,6 +242,7 @@ impl Controller {
         let unheard = heard.iter().flat_map(|it| it.findings(state));
         Some(
             unheard
+                .chain(cluster.witnesses.findings(ctx))
                 .chain(findings::of_agents(ctx, cluster, answering))
                 .collect(),
         )
@@ -305,6 +312,7 @@ impl Controller {
             wall,
             state,
             voters: &self.voters,
+            key: &*self.key,
         };
         Some(self.leader.as_mut()?.cluster.check_join(ctx, command))
     }
@@ -360,6 +368,7 @@ impl Controller {
             wall,
             state,
             voters: &self.voters,
+            key: &*self.key,
         }
     }
 }

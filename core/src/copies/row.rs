@@ -2,6 +2,7 @@
 
 use super::item::COPIES_MAX;
 use super::{Checksum, CopyState, Stage};
+use std::sync::Arc;
 
 /// How many copies fit into the item's own memory. An item with more copies needs a separate allocation.
 const INLINE: usize = 6;
@@ -180,10 +181,10 @@ impl Row {
 }
 
 /// All items of a service by slot. They are in blocks, because a single vector would copy all items when
-/// it grows.
+/// it grows. A backup shares the blocks, so a write during the backup copies only the block that it changes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Slab {
-    blocks: Vec<Vec<Option<Row>>>,
+    blocks: Vec<Arc<Vec<Option<Row>>>>,
     free: Vec<u32>,
     end: u32,
 }
@@ -201,7 +202,9 @@ impl Slab {
 
     pub(super) fn get_mut(&mut self, slot: u32) -> Option<&mut Row> {
         let (block, at) = split(slot);
-        self.blocks.get_mut(block)?.get_mut(at)?.as_mut()
+        Arc::make_mut(self.blocks.get_mut(block)?)
+            .get_mut(at)?
+            .as_mut()
     }
 
     pub(super) fn name(&self, slot: u32) -> &[u8] {
@@ -216,15 +219,15 @@ impl Slab {
     pub(super) fn insert(&mut self, row: Row) -> u32 {
         if let Some(slot) = self.free.pop() {
             let (block, at) = split(slot);
-            self.blocks[block][at] = Some(row);
+            Arc::make_mut(&mut self.blocks[block])[at] = Some(row);
             return slot;
         }
         let slot = self.end;
         let (block, _) = split(slot);
         if self.blocks.len() == block {
-            self.blocks.push(Vec::with_capacity(BLOCK));
+            self.blocks.push(Arc::new(Vec::with_capacity(BLOCK)));
         }
-        self.blocks[block].push(Some(row));
+        Arc::make_mut(&mut self.blocks[block]).push(Some(row));
         self.end = slot.saturating_add(1);
         slot
     }
@@ -234,6 +237,7 @@ impl Slab {
         let place = self
             .blocks
             .get_mut(block)
+            .map(Arc::make_mut)
             .and_then(|block| block.get_mut(at));
         if place.is_some_and(|place| place.take().is_some()) {
             self.free.push(slot);

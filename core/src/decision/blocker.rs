@@ -47,6 +47,8 @@ pub enum Blocker {
     SetBack { node: NodeName },
     /// The agent of `node` follows servers that were restored later than these.
     Superseded { node: NodeName },
+    /// The agent of `node` claims to know of later decisions, but has no leader's signature for them.
+    ClaimUnproven { node: NodeName },
     /// The service recovers from a lost log, and these nodes have not answered. If none is missing, no instance knows
     /// the latest primary, or the result is on its way into the log.
     RollCall { service: ServiceName, missing: Vec<NodeName> },
@@ -158,6 +160,7 @@ impl Blocker {
             Self::LaterEpoch { .. }
             | Self::SetBack { .. }
             | Self::Superseded { .. }
+            | Self::ClaimUnproven { .. }
             | Self::RollCall { .. } => BlockerKind::LogIsOld,
             Self::Unguarded { .. } => BlockerKind::Unguarded,
             Self::NotThatKind { .. } => BlockerKind::NotThatKind,

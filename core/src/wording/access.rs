@@ -19,6 +19,9 @@ impl fmt::Display for Denied {
             ),
             Self::Revoked => write!(f, "an admin has revoked it. {JOIN}"),
             Self::Removed => write!(f, "it was removed from the cluster"),
+            Self::Ended { until, .. } if *until == crate::access::Identity::EXPIRED => {
+                write!(f, "it has expired. {JOIN}")
+            }
             Self::Ended { until, now } => write!(
                 f,
                 "it expired at {until}, and the server's clock says {now}. {JOIN}"

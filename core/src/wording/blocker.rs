@@ -115,6 +115,9 @@ impl Blocker {
             Self::Superseded { node } => format!(
                 "The cluster was restored on other servers, and the agent of {node} follows those."
             ),
+            Self::ClaimUnproven { node } => format!(
+                "The agent of {node} claims to remember decisions that Tenure's servers do not have, but cannot prove them."
+            ),
             Self::RollCall { missing, .. } => roll_call(missing),
             Self::NotThatKind { service } => {
                 format!("There is no service {service} of the kind that has a primary.")
@@ -308,15 +311,13 @@ fn advice(blocker: &Blocker) -> Option<String> {
         }
         Blocker::LessMemory { .. } => "Give both the same maxmemory.".to_owned(),
         Blocker::TooFewLeft { .. } => "Bring a replica back, or add one.".to_owned(),
-        Blocker::LaterEpoch { .. } => {
-            "Stop all of Tenure's servers, and run `tenure restore` on the one with the latest state. It touches no database.".to_owned()
-        }
-        Blocker::SetBack { .. } => {
-            "The leader recovers by itself once a second agent says the same. If none does, \
+        Blocker::LaterEpoch { .. } | Blocker::SetBack { .. } => {
+            "This usually ends by itself within seconds. Only if it lasts for a minute, \
              stop all of Tenure's servers, and run `tenure restore` on the one with the latest state."
                 .to_owned()
         }
-        Blocker::Superseded { .. } => "Stop the old servers that gave this answer, and use the restored ones.".to_owned(),
+        Blocker::Superseded { .. } => "Decide which servers should stay. `tenure status` shows how.".to_owned(),
+        Blocker::ClaimUnproven { .. } => "Unless the cluster has got a new CA, treat that node's key as stolen.".to_owned(),
         Blocker::RollCall { service, missing } if missing.is_empty() => format!(
             "Start the last primary's agent. Only if that machine is off for good, run `tenure failover {service} \
              --fenced`."

@@ -375,6 +375,44 @@ impl Display for Finding {
                 "Tenure's {subject} has written no scheduled backup for {age} ({why}). Check the [backup] section of \
                  its server.toml."
             ),
+            Problem::NoRecentBackup(latest) => {
+                match latest {
+                    Some(at) => write!(f, "The latest backup of Tenure's own state is from {at}.")?,
+                    None => write!(f, "Tenure's own state has never been backed up.")?,
+                }
+                write!(
+                    f,
+                    " Run `tenure backup` daily, or add a [backup] section to server.toml."
+                )
+            }
+            Problem::AwaitsAgents { available, all } => write!(
+                f,
+                "The restored server has not taken over yet. It needs more than half of the agents, and has {available} \
+                 of {all}. Start the others. Only if they and the old servers are gone for good, run `tenure cluster \
+                 confirm-recovery`."
+            ),
+            Problem::EraUnproven(crate::Era(era)) => write!(
+                f,
+                "The leader ignores {name}, whose agent claims to know of later decisions but cannot prove them. Revoke \
+                 the node if its key may be stolen. Only if you have restored the cluster with a new CA, run `tenure \
+                 cluster confirm-recovery --after-era {era}`."
+            ),
+            Problem::FollowsOtherRestore(crate::Era(era)) => write!(
+                f,
+                "The agent of {name} follows servers from another restore, and ignores these. To keep these servers, \
+                 stop the others, and run `tenure cluster confirm-recovery --after-era {era}`."
+            ),
+            Problem::RecoveredByItself(crate::Era(era)) => write!(
+                f,
+                "Tenure's servers lacked decisions that agents remembered, and have recovered by themselves in era \
+                 {era}. Changes to services, policies and revocations may be lost. Repeat those that `tenure history` \
+                 lacks, then run `tenure cluster confirm-recovery`."
+            ),
+            Problem::SettingOff { table, why } => write!(
+                f,
+                "Tenure's {subject} cannot use the cluster's setting `{table}` ({why}). Correct that, or write the \
+                 setting into its server.toml. To do without it, add `without = [\"{table}\"]` there."
+            ),
             Problem::HookFails { hook, why } => write!(
                 f,
                 "Events are not reaching the hook {hook}{}. They are queued meanwhile. Fix the program or URL that \

@@ -100,6 +100,7 @@ impl fmt::Display for HistoryEvent {
                     "after the restore, the agents of {service} knew of no primary"
                 ),
             },
+            Self::RecoveryConfirmed(era) => write!(f, "the recovery in era {era} was confirmed"),
             Self::Readmitted(subject) => write!(
                 f,
                 "{subject} came with a key that is newer than the restored log"

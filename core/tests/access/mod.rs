@@ -47,6 +47,7 @@ fn ca(number: u8) -> Access {
 fn invite(number: u8, role: AccessRole, name: &str, services: &[&str]) -> JoinTokenRecord {
     let services = services.iter().copied().map(service).collect();
     JoinTokenRecord {
+        valid: None,
         id: hash(number),
         name: name.parse().ok(),
         rights: Rights { role, services },

@@ -62,6 +62,10 @@ fn commands() -> Vec<Command> {
         Command::NoteReturn { service: git(), returned: Returned { epoch, rejoin: Rejoin::Behind, tail: none() } },
         Command::NoteDelivered { hook: "chat".parse().expect("a name"), upto: expected },
         Command::Acknowledge { service: git(), epoch },
+        Command::TakeOver { era: none() },
+        Command::ConfirmRecovery { era: none(), after: None },
+        Command::ShareTables { expected, tables: none() },
+        Command::NoteBackup { at: none() },
         Command::BeginEra { succeeds: none(), above: none() },
         Command::Adopt { service: git(), expected, membership_record: none() },
         Command::ReturnNode { member: to, name: "a".parse().expect("a name") },
@@ -85,7 +89,8 @@ fn all() -> Vec<(String, Command)> {
         Access::BindServer { id: ServerId(3), key: key(9) }, redeem(1, 1, None),
         Access::Invite(invite.clone()), Access::Withdraw(hash(1)), revoke("node/1"),
         Access::Renew { of: of(), expected, key: key(9) }, Access::Confirm { of: of(), key: hash(9) },
-        Access::Readmit { of: of(), since: expected, key: key(9) },
+        Access::Readmit { of: of(), predecessor: key(8).key, key: key(9) },
+        Access::Expire { of: of(), until: none() },
         Access::SetRights { of: of(), expected, rights: invite.rights },
     ];
     let name = |text: String| text.split([' ', '(']).next().unwrap_or_default().to_owned();

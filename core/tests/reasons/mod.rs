@@ -37,7 +37,14 @@ where
 fn finding(problem: &Problem) -> String {
     let code = problem.runbook();
     let is_about = |words: &[&str]| words.iter().any(|it| code.as_str().starts_with(it));
-    let subject = if is_about(&["node-", "agent-error", "duplicate-agent", "unknown-service"]) {
+    let subject = if is_about(&[
+        "node-",
+        "agent-error",
+        "duplicate-agent",
+        "unknown-service",
+        "claim-",
+        "servers-superseded",
+    ]) {
         Subject::from(&NodeName::new("db-1").expect("a name"))
     } else if is_about(&[
         "server-", "disk-", "data-dir", "backup-", "calls-", "clock-", "cluster-",

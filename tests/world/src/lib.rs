@@ -11,6 +11,7 @@
 
 pub mod dice;
 pub mod faults;
+pub mod key;
 pub mod model;
 pub mod store;
 pub mod world;

@@ -118,7 +118,8 @@ impl LeaderLease {
         self.may_grant(ctx) && self.hears(ctx)
     }
 
-    /// Whether this leader may grant leases, since no other leader can have been elected yet.
+    /// Whether this leader may grant leases, since no other leader can have been elected yet. After a restore, the
+    /// agents must also have accepted its log.
     ///
     /// A follower gives no vote within one Raft lease of its leader's last message. The same holds after
     /// the follower's own start. The quorum's acknowledgement counts from when the leader sent its message.
@@ -126,7 +127,7 @@ impl LeaderLease {
         let drift = ctx.automation().drift_permille;
         let drift = ctx.server.raft_lease.0.saturating_mul(drift.into()) / 1_000;
         let sure = ctx.server.raft_lease.minus(Millis(drift.saturating_add(5)));
-        self.quorum.is_some_and(|at| ctx.now < at.after(sure))
+        self.quorum.is_some_and(|at| ctx.now < at.after(sure)) && !ctx.state.awaits_agents()
     }
 
     /// Whether a majority of the voters relays heartbeats to this leader now. Only then does a member's

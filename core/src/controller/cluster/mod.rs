@@ -17,7 +17,7 @@ use super::Context;
 use crate::{Heartbeat, Member, Millis, Moment, NodeId, Revision, ServerId, Zone};
 use leader_lease::LeaderLease;
 use members::Members;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use witnesses::Witnesses;
 
 /// How long the leader sends a member's grants through a second server too, after one grant was lost.
@@ -29,6 +29,8 @@ pub(super) struct Cluster {
     pub lease: LeaderLease,
     pub members: Members,
     pub witnesses: Witnesses,
+    /// The epoch of each service, and when this leader first saw it. That bounds a wait which a wall clock would prolong.
+    pub epochs_seen: BTreeMap<crate::ServiceName, (crate::Epoch, Moment)>,
     /// The nodes that can hold a primary. A tick checks only these nodes, so thousands of peers cost it nothing.
     fast: BTreeSet<NodeId>,
     /// The members that were lost within the storm window.
@@ -48,7 +50,8 @@ impl Cluster {
             term,
             lease: LeaderLease::new(now),
             members: Members::default(),
-            witnesses: Witnesses::new(revision),
+            witnesses: Witnesses::new(now, revision),
+            epochs_seen: BTreeMap::new(),
             fast: BTreeSet::new(),
             losses: Vec::new(),
         }
@@ -147,6 +150,22 @@ impl Cluster {
                 let (at, zone) = (ctx.now, ctx.zone_of(node));
                 self.losses.push(Lost { at, node, zone });
             }
+        }
+    }
+
+    /// Brings [`Self::epochs_seen`] up to date.
+    pub fn note_epochs(&mut self, ctx: Context<'_>) {
+        let assignments = &ctx.state.assignments;
+        let seen = self.epochs_seen.iter().map(|(name, it)| (name, it.0));
+        if seen.eq(assignments.iter().map(|(name, it)| (name, it.epoch))) {
+            return;
+        }
+        self.epochs_seen
+            .retain(|name, seen| assignments.get(name).is_some_and(|it| it.epoch == seen.0));
+        for (name, assignment) in assignments {
+            self.epochs_seen
+                .entry(name.clone())
+                .or_insert((assignment.epoch, ctx.now));
         }
     }
 

@@ -99,26 +99,39 @@ pub(super) fn log_is_current(view: &View<'_>) -> Result<(), Blocker> {
     later_epoch(view).and_then(|()| no_witness(view))
 }
 
-/// Fails if the agent of an instance has heard of a later log than this leader's.
+/// Fails if the agent of an instance proves that it has heard of a later log than this leader's, or if most of them say so.
 pub(super) fn no_witness(view: &View<'_>) -> Result<(), Blocker> {
-    let evidence = |node| Some((view.cluster.witnesses.of(node)?, view.ctx.name_of(node)));
-    match view.nodes().find_map(evidence) {
-        None => Ok(()),
-        Some((AgentEvidence::Superseded, node)) => Err(Blocker::Superseded { node }),
-        Some((AgentEvidence::SetBack(_) | AgentEvidence::EraUsed(_), node)) => {
-            Err(Blocker::SetBack { node })
+    let mut unproven = 0_usize;
+    for id in view.nodes() {
+        let Some(evidence) = view.cluster.witnesses.of(id) else {
+            continue;
+        };
+        let node = view.ctx.name_of(id);
+        match evidence {
+            AgentEvidence::OtherLineage(_) => return Err(Blocker::Superseded { node }),
+            AgentEvidence::SetBack(_) => return Err(Blocker::SetBack { node }),
+            AgentEvidence::Unproven(_) => unproven = unproven.saturating_add(1),
+        }
+        if unproven > view.nodes().count() / 2 {
+            return Err(Blocker::ClaimUnproven { node });
         }
     }
+    Ok(())
 }
 
 /// Fails if an agent has seen a later epoch than the assignment's.
+///
+/// A claim without a signature must not stop a failover. It does stop a first primary, because the agent may remember an
+/// earlier cluster with the same data.
 pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Blocker> {
     let own = view.assignment.epoch;
     let seen = view.members().filter_map(|known| {
-        Some((
-            known.status(view.name)?.primary_state.epoch(),
-            known.member.node,
-        ))
+        let (node, status) = (known.member.node, known.status(view.name)?);
+        let epoch = match view.assignment.primary {
+            Some(_) => view.signed_record(status)?.epoch,
+            None => status.primary_state.epoch(),
+        };
+        view.ctx.state.believes(node).then_some((epoch, node))
     });
     match seen.max().filter(|(heard, _)| *heard > own) {
         None => Ok(()),
@@ -158,5 +171,9 @@ fn window_left(view: &View<'_>, stamp: Timestamp) -> Millis {
     if stamp.0.abs_diff(now) >= window {
         return Millis(0);
     }
-    Millis(stamp.0.saturating_add(window).saturating_sub(now))
+    // Every receipt is at least as old as the present epoch, however far the wall clock has gone back since.
+    let seen = view.cluster.epochs_seen.get(view.name);
+    let seen = seen.filter(|(epoch, _)| *epoch == view.assignment.epoch);
+    let passed = seen.map_or(0, |(_, at)| view.now.since(*at).0);
+    Millis(window.saturating_sub(passed.max(now.saturating_sub(stamp.0))))
 }

@@ -2,7 +2,7 @@
 //!
 //! 1. The leader directs no instance. A healthy primary goes on by pledges.
 //! 2. Each agent that has heard of this era ignores all earlier leaders, and reports the latest membership record
-//!    that it has received.
+//!    that it has received, with that leader's signature.
 //! 3. The latest of all membership records names the members. Every change of primary or of members needs some of them. So once all
 //!    have answered, no earlier leader can change anything, and none has made a change that all of them missed.
 //! 4. One entry adopts that membership record. If its primary does not serve, an ordinary failover follows.
@@ -10,6 +10,7 @@
 use super::{RETRY_AFTER, View};
 use crate::controller::OperatorRequest;
 use crate::controller::effects::{Effects, Proposal};
+use crate::recovery::RecoveryStage;
 use crate::{
     Command, Epoch, Era, InstanceStatus, MembershipRecord, Moment, NodeId, decision::Blocker,
     limits::CONSIDERED_MAX,
@@ -47,6 +48,13 @@ impl RollCall {
         let is_due = self
             .proposed_at
             .is_none_or(|at| view.now.since(at) >= RETRY_AFTER);
+        let state = view.ctx.state;
+        if is_due && self.vouched.is_some() && state.recovery().stage == RecoveryStage::AwaitsAgents
+        {
+            self.proposed_at = Some(view.now);
+            let (era, after) = (state.era(), None);
+            effects.propose(Proposal::Recovery, Command::ConfirmRecovery { era, after });
+        }
         if !view.may_grant() || !is_due {
             return;
         }
@@ -88,13 +96,34 @@ fn answer<'a>(view: &View<'a>, node: NodeId) -> Option<&'a InstanceStatus> {
 
 /// The membership record to adopt, or the nodes whose answers are missing.
 pub(super) fn result(view: &View<'_>, absent: Absent) -> Result<MembershipRecord, Blocker> {
-    super::restraint::no_witness(view)?;
-    let latest = latest_record(view);
-    // An agent may have heard of an epoch without keeping the record that names its primary.
-    let knows_latest_primary = latest.epoch >= latest_epoch(view);
+    // A log that awaits its agents will outbid the witnesses by itself.
+    if !view.ctx.state.awaits_agents() {
+        super::restraint::no_witness(view)?;
+    }
+    let signed = Vec::from_iter(statuses(view).filter_map(|it| view.signed_record(it)));
+    let unsigned = signed
+        .is_empty()
+        .then(|| unsigned_record(view, absent))
+        .flatten();
+    let restored = view.assignment.recovering.as_deref();
+    let latest = latest_of(signed.iter().copied().chain(unsigned).chain(restored));
+    let latest = latest.cloned().unwrap_or_default();
+    // An agent may have heard of an epoch without a record that proves its primary. Only an operator can overrule it.
+    let is_ahead = |node: &NodeId| {
+        view.status(*node)
+            .is_some_and(|it| it.primary_state.epoch() > latest.epoch)
+    };
+    let ahead = view.nodes().find(is_ahead);
+    let is_overruled = absent == Absent::AssumeOff && !signed.is_empty();
+    let knows_latest_primary =
+        latest.epoch >= view.assignment.epoch && (ahead.is_none() || is_overruled);
     match absent {
         Absent::Await => {
             let missing = missing(view, &latest);
+            if let Some(node) = ahead.filter(|_| missing.is_empty() && !signed.is_empty()) {
+                let node = view.ctx.name_of(node);
+                return Err(Blocker::ClaimUnproven { node });
+            }
             let has_instances = view.nodes().next().is_some();
             if missing.is_empty() && has_instances && knows_latest_primary {
                 return Ok(latest);
@@ -120,24 +149,28 @@ pub(super) fn result(view: &View<'_>, absent: Absent) -> Result<MembershipRecord
     }
 }
 
-/// The latest record that an agent reports, or that the restored log has.
-fn latest_record(view: &View<'_>) -> MembershipRecord {
-    let reported = statuses(view).filter_map(|it| it.membership_record.as_ref());
-    let restored = view.assignment.recovering.as_deref();
-    let latest = reported
-        .chain(restored)
-        .max_by_key(|it| (it.epoch, it.modified));
-    latest.cloned().unwrap_or_default()
+fn latest_of<'a>(
+    records: impl Iterator<Item = &'a MembershipRecord>,
+) -> Option<&'a MembershipRecord> {
+    records.max_by_key(|it| (it.epoch, it.modified))
 }
 
-/// The latest epoch that an agent or the log has heard of.
-fn latest_epoch(view: &View<'_>) -> Epoch {
-    let reported = statuses(view).map(|it| it.primary_state.epoch());
-    reported.fold(view.assignment.epoch, Ord::max)
+/// The latest record if no agent can prove one, as after a restore without the CA's key. One node's word is not enough then:
+/// all must have answered, and most of those with a record must have the same one.
+fn unsigned_record<'a>(view: &'a View<'_>, absent: Absent) -> Option<&'a MembershipRecord> {
+    let all = Vec::from_iter(statuses(view).filter_map(|it| it.membership_record.as_ref()));
+    let latest = latest_of(all.iter().copied())?;
+    let is_agreed = all.iter().filter(|it| **it == latest).count() > all.len() / 2;
+    let has_all_answers =
+        absent == Absent::AssumeOff || view.nodes().all(|it| answer(view, it).is_some());
+    (is_agreed && has_all_answers).then_some(latest)
 }
 
 fn statuses<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a InstanceStatus> {
-    view.members().filter_map(|it| it.status(view.name))
+    let believed = view
+        .members()
+        .filter(|it| view.ctx.state.believes(it.member.node));
+    believed.filter_map(|it| it.status(view.name))
 }
 
 /// Why the service has no known primary yet.
@@ -159,7 +192,10 @@ fn missing(view: &View<'_>, latest: &MembershipRecord) -> BTreeSet<NodeId> {
     let status = primary.and_then(|it| answer(view, it.node));
     let serves = status.is_some_and(|it| it.primary_state.writes_in() == Some(latest.epoch));
     let needed = latest.members().chain(view.nodes().filter(|_| !serves));
-    needed
-        .filter(|node| answer(view, *node).is_none())
-        .collect()
+    // A log that awaits its agents has not asked for their promises yet, so it blames only the silent ones.
+    let is_missing = |node: &NodeId| match view.ctx.state.awaits_agents() {
+        true => view.heard(*node).is_none(),
+        false => answer(view, *node).is_none(),
+    };
+    needed.filter(is_missing).collect()
 }

@@ -46,6 +46,17 @@ impl<'a> View<'a> {
         })
     }
 
+    /// The membership record in a status, if a leader has signed it.
+    pub fn signed_record<'s>(
+        &self,
+        status: &'s InstanceStatus,
+    ) -> Option<&'s crate::MembershipRecord> {
+        let record = status.membership_record.as_ref()?;
+        self.ctx
+            .verify(&record.statement(self.name), record.signature)
+            .then_some(record)
+    }
+
     pub fn instance(&self, node: NodeId) -> Option<&Instance> {
         self.instances?.get(&node).map(AsRef::as_ref)
     }

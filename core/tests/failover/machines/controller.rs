@@ -54,7 +54,7 @@ impl Bench {
             raft_lease,
         };
         Self {
-            controller: Controller::new(deployment),
+            controller: Controller::new(deployment, tenure_world::key::leader_key()),
             state: World::new(setup),
             now: Moment(50_000_000),
             wall: Timestamp(50_000),
@@ -168,6 +168,7 @@ pub fn is_primary(grant: &Grant) -> bool {
 pub fn beat(session: u64, sequence: u64, heard: (u64, u64), status: InstanceStatus) -> Heartbeat {
     Heartbeat {
         high_water_mark: Default::default(),
+        contact: Default::default(),
         session,
         sequence,
         heard,

@@ -61,7 +61,7 @@ pub struct Bench {
 impl Bench {
     pub fn new(items: u64, grace: u64) -> Self {
         let mut bench = Self {
-            controller: Controller::new(deployment()),
+            controller: Controller::new(deployment(), tenure_world::key::leader_key()),
             state: State::default(),
             now: Moment(50_000_000),
             sequence: 0,
@@ -214,7 +214,7 @@ impl Bench {
     }
 
     pub fn lead(&mut self, term: u64) {
-        self.controller = Controller::new(deployment());
+        self.controller = Controller::new(deployment(), tenure_world::key::leader_key());
         self.tell(ControllerInput::Lead { term });
         self.tell(ControllerInput::Voters([1, 2, 3].map(ServerId).into()));
     }
@@ -305,6 +305,7 @@ impl Bench {
             member: member(node),
             beat: Heartbeat {
                 high_water_mark: Default::default(),
+                contact: Default::default(),
                 session: 1,
                 sequence: self.sequence,
                 heard: self.granted,

@@ -2,7 +2,10 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World, service};
-use tenure_core::{Era, LossPolicy, Millis, NodeId, State, controller::Blocker};
+use tenure_core::{
+    Command, Epoch, Era, Heartbeat, LossPolicy, Millis, NodeId, PrimaryState, Problem, State,
+    controller::Blocker,
+};
 
 /// Moves the primary from n1 to n2. Returns the state from before.
 fn backup_before_a_switchover(world: &mut World) -> State {
@@ -62,12 +65,107 @@ fn one_backup_can_be_restored_twice() {
 }
 
 #[test]
-fn an_old_leader_that_lives_on_is_ignored() {
+fn an_old_leader_with_a_minority_of_the_agents_is_ignored() {
     let mut world = world(403);
     let backup = backup_before_a_switchover(&mut world);
-    world.leave_ghost([1, 2, 3].into());
+    world.leave_ghost([2].into());
     world.restore(backup);
     recovers(world, Era(1));
+}
+
+#[test]
+fn a_copy_takes_no_agent_from_a_living_cluster() {
+    let mut world = world(410);
+    let backup = backup_before_a_switchover(&mut world);
+    world.leave_ghost([1, 2].into());
+    world.restore(backup);
+    world.run(Millis(10_000));
+    assert!(world.state.awaits_agents());
+    for node in 1..=3 {
+        let agent = world.node(node).agent.as_ref().expect("an agent");
+        assert_eq!(
+            agent.ballot(),
+            tenure_core::HighWaterMark::default().ballot()
+        );
+    }
+    seamless(&world);
+}
+
+#[test]
+fn a_restore_with_a_clock_years_ahead_is_superseded_by_the_next_one() {
+    let mut world = world(411);
+    let backup = backup_before_a_switchover(&mut world);
+    world.wall_ahead += 100_000_000_000;
+    world.restore(backup.clone());
+    world.run_until(Millis(5_000), World::is_whole);
+    world.wall_ahead -= 100_000_000_000;
+    world.restore(backup);
+    recovers(world, Era(2));
+}
+
+#[test]
+fn a_minority_of_the_agents_is_enough_only_by_an_operators_word() {
+    let mut world = begun(&Setup::new(412, LossPolicy::Available));
+    let backup = world.state.clone();
+    (1..=2).for_each(|node| world.power_off(node));
+    world.restore(backup);
+    world.run(Millis(10_000));
+    assert!(world.state.awaits_agents());
+    world.failover(None, true, true);
+    world.run_until(Millis(10_000), |it| it.epoch() == Era(1).floor());
+}
+
+fn claim_a_later_era(beat: &mut Heartbeat) {
+    beat.high_water_mark.revision = Era(90).first_revision();
+}
+
+fn claim_to_be_a_later_primary(beat: &mut Heartbeat) {
+    for status in &mut beat.statuses {
+        status.primary_state = PrimaryState::Idle(Epoch(50));
+        if let Some(record) = &mut status.membership_record {
+            record.epoch = Epoch(50);
+            record.in_sync = [NodeId(3)].into();
+            record.primary.iter_mut().for_each(|it| it.node = NodeId(3));
+        }
+    }
+}
+
+#[test]
+fn nodes_that_lie_begin_no_era() {
+    let mut world = world(413);
+    let backup = backup_before_a_switchover(&mut world);
+    for era in [Era(0), Era(1)] {
+        for lie in [Some(claim_a_later_era as fn(&mut Heartbeat)), None] {
+            (world.node_mut(1).lie, world.node_mut(3).lie) = (lie, lie);
+            world.run(Millis(5_000));
+            assert_eq!(world.state.era(), era);
+        }
+        world.run_until(Millis(10_000), World::is_whole);
+        world.restore(backup.clone());
+    }
+}
+
+#[test]
+fn a_replica_that_lies_delays_the_roll_call_but_cannot_become_primary() {
+    let mut world = world(414);
+    let backup = backup_before_a_switchover(&mut world);
+    world.node_mut(3).lie = Some(claim_to_be_a_later_primary);
+    world.restore(backup);
+    world.run(Millis(5_000));
+    let node = crate::fixture::node_name("n3");
+    assert_eq!(world.blocked(), Some(Blocker::ClaimUnproven { node }));
+    world.failover(None, false, true);
+    world.run(Millis(1_000));
+    assert_eq!((world.primary(), world.epoch()), (2, 2));
+    seamless(&world);
+}
+
+#[test]
+fn an_epoch_without_a_signature_stops_no_failover() {
+    let mut world = world(415);
+    world.node_mut(3).lie = Some(claim_to_be_a_later_primary);
+    world.power_off(1);
+    world.run_until(Millis(5_000), |it| it.epoch() == 2);
 }
 
 #[test]
@@ -80,6 +178,18 @@ fn servers_that_went_back_to_snapshots_notice_it_and_recover() {
         world.run(Millis(2_000));
         let snapshot = backup_before_a_switchover(&mut world);
         world.set_servers_back(snapshot, term);
+        let warns = |it: &World| {
+            it.state
+                .findings()
+                .iter()
+                .any(|it| it.what == Problem::RecoveredByItself(Era(1)))
+        };
+        world.run_until(Millis(5_000), warns);
+        let _ = world.commit(Command::ConfirmRecovery {
+            era: Era(1),
+            after: None,
+        });
+        assert!(!warns(&world));
         recovers(world, Era(1));
     }
 }

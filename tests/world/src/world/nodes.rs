@@ -12,6 +12,8 @@ use tenure_core::{
 
 #[derive(Clone)]
 pub struct Node {
+    /// What a thief of the node's key changes in each heartbeat.
+    pub lie: Option<fn(&mut tenure_core::Heartbeat)>,
     pub agent: Option<Agent>,
     /// The agent's session. Events for an earlier session are dropped.
     pub session: u64,
@@ -47,6 +49,7 @@ pub struct Node {
 impl Node {
     pub fn new(services: usize) -> Self {
         Self {
+            lie: None,
             agent: None,
             session: 0,
             kept: Some(PersistentState::default()),
@@ -246,7 +249,10 @@ impl World {
 
     fn carry_out(&mut self, id: u64, output: AgentOutput) {
         match output {
-            AgentOutput::Heartbeat(beat) => {
+            AgentOutput::Heartbeat(mut beat) => {
+                if let Some(lie) = self.node(id).lie {
+                    lie(&mut beat);
+                }
                 let (member, beat) = (self.member(id), Rc::new(beat));
                 self.tell_ghost_of(member, &beat);
                 for server in 1..=3 {

@@ -233,6 +233,7 @@ impl World {
         });
         Heartbeat {
             high_water_mark: Default::default(),
+            contact: Default::default(),
             session,
             sequence: u64::MAX / 2,
             heard: (0, 0),

@@ -31,12 +31,10 @@ impl World {
 
     /// An operator restores `state`, and two more servers join.
     pub fn restore(&mut self, mut state: State) {
-        // The faults set the wall clock back, but no operator restores twice within a minute.
-        let last = self.state.settings().restored.unwrap_or_default();
-        self.wall_ahead += (last.0 + 60_000).saturating_sub(self.wall().0);
         let restore = Restore {
             actor: Note::default(),
             stamp: self.wall(),
+            lineage: tenure_core::recovery::Lineage(self.state.recovery().lineage.0 + 1),
             identities: tenure_core::RestoredIdentities::Keep,
         };
         let at = |port| Endpoint::new(&format!("s1:{port}")).expect("a valid value");

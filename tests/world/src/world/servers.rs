@@ -40,7 +40,7 @@ impl Server {
             raft_lease: RAFT_LEASE,
         };
         Self {
-            controller: Controller::new(deployment),
+            controller: Controller::new(deployment, crate::key::leader_key()),
             up: true,
             stalled_until: Moment(0),
             drift: 0,

@@ -1,0 +1,90 @@
+//! How a cluster recovers from a lost log, and how one log is chosen among several.
+//!
+//! A restore creates a new *lineage* of the log, while the old servers or other restores may still run. No clock orders
+//! them. The agents do, as the acceptors in the first phase of Paxos (Lamport, 1998):
+//!
+//! 1. A restored leader waits until most agents have lost their own leader. So a copy cannot displace a living cluster.
+//! 2. It moves to an era above every era that an agent can prove with a [`Signature`].
+//! 3. It asks the agents to follow it. An agent follows at most one lineage in each era, and never returns to an earlier era.
+//! 4. Once most agents follow, the leader takes over, and begins the roll call of each service.
+//!
+//! Every server counts the agents in a [`Census`], and stops if they have chosen another lineage.
+
+mod census;
+mod signature;
+
+pub use census::{AgentCounts, Census, Neighbour, Supersession};
+pub use signature::{LeaderKey, Signature};
+
+use crate::{Era, State};
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+/// How many eras a cluster may advance for one decision of an admin. Without this limit, a thief of the CA's key could use
+/// up all eras, and no restore would be possible afterwards.
+pub const ERAS_AHEAD_MAX: u64 = 500;
+
+/// The random number that tells one restore's log from another's. It is 0 for a cluster that was never restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[cbor(transparent)]
+#[rustfmt::skip]
+pub struct Lineage(#[n(0)] pub u64);
+
+/// What the state records about the latest recovery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Recovery {
+    /// The lineage of this log.
+    #[n(0)] pub lineage: Lineage,
+    /// What the recovery is waiting for.
+    #[n(1)] pub stage: RecoveryStage,
+    /// The latest era that an admin has begun or confirmed.
+    #[n(2)] pub confirmed: Era,
+}
+
+/// What a recovery is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum RecoveryStage {
+    /// Nothing.
+    #[default]
+    #[n(0)] Complete,
+    /// The log was restored, and needs a majority of all agents before it takes over.
+    #[n(1)] AwaitsAgents,
+    /// An operator has said that the silent agents are gone, so a majority of the others is enough.
+    #[n(2)] AwaitsRemainingAgents,
+    /// The leader has begun an era by itself. The cluster works, but an admin must learn that changes may be lost.
+    #[n(3)] Unconfirmed,
+}
+
+/// Whether an agent gets grants from any leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum LeaderContact {
+    /// The agent has only just started.
+    #[default]
+    Unknown,
+    /// A leader answers its heartbeats with leases.
+    Present,
+    /// No leader has done so for longer than an election takes.
+    Lost,
+}
+
+impl State {
+    /// The latest recovery. A cluster that never needed one has the default.
+    #[must_use]
+    pub fn recovery(&self) -> Recovery {
+        self.settings.recovery.unwrap_or_default()
+    }
+
+    /// Whether this log was restored, and the agents have not accepted it yet. Until then it may be a mere copy of a living
+    /// cluster, so it grants no lease, and its servers tell no client where to go.
+    #[must_use]
+    pub fn awaits_agents(&self) -> bool {
+        match self.recovery().stage {
+            RecoveryStage::AwaitsAgents | RecoveryStage::AwaitsRemainingAgents => true,
+            RecoveryStage::Complete | RecoveryStage::Unconfirmed => false,
+        }
+    }
+}

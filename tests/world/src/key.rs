@@ -1,0 +1,24 @@
+//! A leader's key for tests. No modelled node knows how to forge a digest.
+
+use std::sync::Arc;
+use tenure_core::recovery::{LeaderKey, Signature};
+use tenure_core::{Digest, State};
+
+#[derive(Debug)]
+struct TestKey;
+
+pub fn leader_key() -> Arc<dyn LeaderKey> {
+    Arc::new(TestKey)
+}
+
+impl LeaderKey for TestKey {
+    fn sign(&self, _: &State, statement: &[u8]) -> Signature {
+        let mut digest = Digest::new();
+        digest.update(statement);
+        Signature(u128::from(digest.value()).to_le_bytes())
+    }
+
+    fn verify(&self, state: &State, statement: &[u8], signature: Signature) -> bool {
+        self.sign(state, statement) == signature
+    }
+}
