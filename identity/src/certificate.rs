@@ -8,6 +8,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use super::fingerprint;
+use super::succession::{SUCCESSIONS_MAX, Succession};
 
 /// The date at which every certificate is verified, in seconds since 1970.
 const ALWAYS: Duration = Duration::from_secs(1_000_000_000);
@@ -25,6 +26,8 @@ pub struct Presented {
     pub since: Revision,
     /// Whether a trusted CA signed the certificate, itself or through endorsements.
     pub vouched: bool,
+    /// The latest renewals that have led to this key, unchecked: see [`Self::predecessors`].
+    pub successions: Vec<Succession>,
 }
 
 impl Presented {
@@ -49,6 +52,11 @@ impl Presented {
             key: fingerprint(&own.subject_public_key_info()),
             since: Revision(u64::from_be_bytes(*own.serial().get(1..)?.first_chunk()?)),
             vouched: path.is_ok(),
+            successions: own
+                .valid_uri_names()
+                .filter_map(Succession::from_uri)
+                .take(SUCCESSIONS_MAX)
+                .collect(),
         })
     }
 }

@@ -7,6 +7,7 @@ mod encrypted;
 mod file;
 mod key;
 mod signer;
+mod succession;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -18,6 +19,7 @@ pub use encrypted::{decrypt, encrypt};
 pub use file::CredentialsFile;
 pub use key::{PrivateKey, PublicKey, fingerprint};
 pub use signer::Signer;
+pub use succession::Succession;
 pub use token::JoinToken;
 
 fn fill_random(bytes: &mut [u8]) -> std::io::Result<()> {

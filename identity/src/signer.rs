@@ -9,6 +9,7 @@ use rcgen::{
 use tenure_core::Revision;
 use tenure_core::access::{Ca, Fingerprint, Principal};
 
+use super::succession::{SUCCESSIONS_MAX, Succession};
 use super::{PrivateKey, PublicKey, invalid};
 
 /// Signs the certificates of one cluster.
@@ -58,6 +59,36 @@ impl Signer {
         since: Revision,
         hosts: &[String],
     ) -> io::Result<Vec<u8>> {
+        self.sign(&self.params_of(to, key, since, hosts)?, key)
+    }
+
+    /// As [`Self::issue`], for a node or a user. The certificate also carries the first of `successions`, which begin with the
+    /// latest renewal.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn issue_successor(
+        &self,
+        to: &Principal,
+        key: &PublicKey,
+        since: Revision,
+        successions: &[Succession],
+    ) -> io::Result<Vec<u8>> {
+        let mut params = self.params_of(to, key, since, &[])?;
+        for succession in successions.iter().take(SUCCESSIONS_MAX) {
+            let uri = succession.to_uri().try_into().map_err(invalid)?;
+            params.subject_alt_names.push(SanType::URI(uri));
+        }
+        self.sign(&params, key)
+    }
+
+    fn params_of(
+        &self,
+        to: &Principal,
+        key: &PublicKey,
+        since: Revision,
+        hosts: &[String],
+    ) -> io::Result<CertificateParams> {
         let mut params = undated(&to.to_string());
         params.subject_alt_names = CertificateParams::new(hosts)
             .map_err(invalid)?
@@ -78,7 +109,7 @@ impl Signer {
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        self.sign(&params, key)
+        Ok(params)
     }
 
     fn sign(&self, params: &CertificateParams, key: &PublicKey) -> io::Result<Vec<u8>> {

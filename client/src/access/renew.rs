@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_core::access::Principal;
 use tenure_host::file_lock::FileLock;
-use tenure_identity::{CredentialsFile, PrivateKey};
+use tenure_identity::{CredentialsFile, PrivateKey, Succession};
 use tenure_proto::v1;
 use tokio::time::sleep;
 
@@ -103,7 +103,14 @@ impl Access {
                 return Ok(false);
             }
             let key = PrivateKey::generate().map_err(local)?;
+            let (old, next) = (
+                credentials.tls_identity().file().key,
+                key.public().fingerprint(),
+            );
+            let succession =
+                Succession::sign(&old, &credentials.principal(), next).map_err(local)?;
             let request = v1::RenewRequest {
+                succession: succession.0.into(),
                 public_key: key.public().into_point().into(),
                 expected: standing.modified,
             };
