@@ -53,9 +53,13 @@ pub fn refusal(status: &tonic::Status) -> Option<v1::Refusal> {
 /// A refusal with a sentence and nothing else.
 #[must_use]
 pub fn because(reason: Reason, detail: impl Into<String>) -> v1::Refusal {
+    // A detail may quote the request, which may have megabytes.
+    const DETAIL_BYTES_MAX: usize = 4 << 10;
+    let mut detail = detail.into();
+    detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
     v1::Refusal {
         reason: reason.into(),
-        detail: detail.into(),
+        detail,
         leader: None,
         reject: None,
         age_ms: 0,
