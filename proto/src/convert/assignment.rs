@@ -48,6 +48,7 @@ impl TryFrom<v1::MembershipRecord> for MembershipRecord {
             in_sync: nodes("in_sync", wire.in_sync)?,
             syncing: nodes("syncing", wire.syncing)?,
             write_acks: wire.write_acks,
+            signature: field::signature(&wire.signature),
             modified: Revision(wire.modified),
         })
     }
@@ -63,6 +64,7 @@ impl From<&MembershipRecord> for v1::MembershipRecord {
             syncing: nodes_to_wire(&membership_record.syncing),
             write_acks: membership_record.write_acks,
             modified: membership_record.modified.0,
+            signature: field::signature_to_wire(membership_record.signature),
         }
     }
 }

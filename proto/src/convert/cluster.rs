@@ -65,7 +65,9 @@ impl From<&ServerRecord> for v1::ServerRecord {
 impl From<v1::Settings> for Settings {
     fn from(wire: v1::Settings) -> Self {
         Self {
-            restored: None,
+            recovery: None,
+            backed_up: None,
+            shared: None,
             history_max: wire.history_max,
             clients_max: wire.clients_max,
             feature_level: wire.feature_level,

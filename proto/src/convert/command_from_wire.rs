@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{ParseError, v1, v1::command::Kind};
 use tenure_core::{
-    ClientId, Command, Epoch, Incarnation, Revision,
+    ClientId, Command, Epoch, Era, Incarnation, Revision,
     limits::{BATCH_COMMANDS_MAX, WEIGHT_MAX},
 };
 
@@ -42,6 +42,7 @@ fn single(kind: Option<Kind>) -> Parsed {
         Kind::AddNode(wire) => ("add_node", add_node(wire)),
         Kind::UpdateNode(wire) => ("update_node", update_node(wire)),
         Kind::JoinNode(wire) => ("join_node", join_node(wire)),
+        Kind::ConfirmRecovery(wire) => ("confirm_recovery", Ok(confirm_recovery(wire))),
         Kind::ReturnNode(wire) => ("return_node", return_node(wire)),
         Kind::SetLifecycle(wire) => ("set_lifecycle", set_lifecycle(wire)),
         Kind::RemoveNode(wire) => ("remove_node", remove_node(wire)),
@@ -130,6 +131,13 @@ fn join_node(wire: v1::JoinNode) -> Parsed {
         node: field::message("node", wire.node)?,
         last: Incarnation(wire.last),
     })
+}
+
+fn confirm_recovery(wire: v1::ConfirmRecovery) -> Command {
+    Command::ConfirmRecovery {
+        era: Era(wire.era),
+        after: wire.after.map(Era),
+    }
 }
 
 fn return_node(wire: v1::ReturnNode) -> Parsed {

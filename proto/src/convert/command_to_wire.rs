@@ -7,8 +7,9 @@ use super::{
 use crate::{NotOnWire, v1, v1::command::Kind};
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    Attributes, Automation, ClientId, Command, Endpoint, Epoch, Incarnation, Lifecycle, Member,
-    NodeId, NodeName, NodeRef, Note, PinKind, Policy, Report, Revision, Scope, ServiceName, Zone,
+    Attributes, Automation, ClientId, Command, Endpoint, Epoch, Era, Incarnation, Lifecycle,
+    Member, NodeId, NodeName, NodeRef, Note, PinKind, Policy, Report, Revision, Scope, ServiceName,
+    Zone,
 };
 
 impl TryFrom<&Command> for v1::Command {
@@ -58,6 +59,7 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
             UpdateNode { node, expected, zone, labels, weight }
             JoinNode { node, last }
             ReturnNode { member, name }
+            ConfirmRecovery { era, after }
             SetLifecycle { node, expected, to, reason, accept_loss }
             RemoveNode { node, expected, reason }
             AddService { name, policy }
@@ -93,7 +95,10 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
         Command::CompleteReceipt { .. } => Err(NotOnWire("the command that completes a receipt")),
         Command::NoteDelivered { .. } => Err(NotOnWire("the command that notes a delivery")),
         Command::NoteReturn { .. } => Err(NotOnWire("the command that notes a return")),
-        Command::BeginEra { .. } | Command::Adopt { .. } => Err(NotOnWire("a command that recovers from a lost log")),
+        Command::BeginEra { .. } | Command::Adopt { .. } | Command::TakeOver { .. } =>
+            Err(NotOnWire("a command that recovers from a lost log")),
+        Command::ShareTables { .. } => Err(NotOnWire("the command that shares settings")),
+        Command::NoteBackup { .. } => Err(NotOnWire("the command that notes a backup")),
         Command::AdmitServer { .. } => Err(NotOnWire("the command that admits a server")),
         Command::BindServer { .. } => Err(NotOnWire("the command that binds a server to its directory")),
         Command::RetireServer { .. } => Err(NotOnWire("the command that retires a server")),
@@ -129,6 +134,8 @@ to_wire! {
     ClientId => u64: |id| id.0;
     Revision => u64: |revision| revision.0;
     Option<Revision> => Option<u64>: |revision| revision.map(|revision| revision.0);
+    Era => u64: |era| era.0;
+    Option<Era> => Option<u64>: |era| era.map(|era| era.0);
     Epoch => u64: |epoch| epoch.0;
     Incarnation => u64: |incarnation| incarnation.0;
     BTreeSet<NodeId> => Vec<u64>: |nodes| nodes_to_wire(nodes);

@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
 };
+use tenure_core::recovery::Signature;
 use tenure_core::{Attributes, Endpoint, HistoryId, NodeName, Note, ServiceName, Zone};
 
 /// Parses a required message.
@@ -181,4 +182,16 @@ pub(super) fn attributes_to_wire(attributes: &Attributes) -> BTreeMap<String, St
 pub(super) fn zone_to_wire(zone: Option<&Zone>) -> String {
     zone.map(|zone| zone.as_str().to_owned())
         .unwrap_or_default()
+}
+
+/// A signature of another length is as invalid as any other wrong one.
+pub(crate) fn signature(wire: &[u8]) -> Signature {
+    wire.try_into().map(Signature).unwrap_or_default()
+}
+
+pub(crate) fn signature_to_wire(signature: Signature) -> prost::bytes::Bytes {
+    if signature == Signature::default() {
+        return prost::bytes::Bytes::new();
+    }
+    prost::bytes::Bytes::copy_from_slice(&signature.0)
 }

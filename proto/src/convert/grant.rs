@@ -13,8 +13,9 @@ use crate::{ParseError, v1};
 use std::collections::BTreeMap;
 use tenure_core::{
     DesiredRole, Directive, Epoch, Grant, HighWaterMark, Incarnation, Member, Millis, NodeId,
-    PledgeRequest, Pledger, ReplicaKind, Revision, Timestamp,
+    PledgeRequest, Pledger, ReplicaKind, Revision,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
+    recovery::Lineage,
 };
 
 impl TryFrom<v1::Grant> for Grant {
@@ -27,7 +28,9 @@ impl TryFrom<v1::Grant> for Grant {
         Ok(Self {
             server: server_id("server", wire.server)?,
             high_water_mark: HighWaterMark {
-                restored: Timestamp(wire.restored_ms),
+                lineage: Lineage(wire.lineage),
+                grant: wire.number,
+                signature: field::signature(&wire.signature),
                 term: wire.term,
                 revision: Revision(wire.revision),
             },
@@ -50,7 +53,8 @@ impl From<&Grant> for v1::Grant {
     fn from(grant: &Grant) -> Self {
         Self {
             server: grant.server.0,
-            restored_ms: grant.high_water_mark.restored.0,
+            lineage: grant.high_water_mark.lineage.0,
+            signature: field::signature_to_wire(grant.high_water_mark.signature),
             term: grant.high_water_mark.term,
             revision: grant.high_water_mark.revision.0,
             number: grant.number,

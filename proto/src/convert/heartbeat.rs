@@ -5,8 +5,9 @@ use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
     Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState, RebuildAnswer,
-    Rejoin, Returned, Revision, SelfTests, Surveyed, Timestamp, Writes,
+    Rejoin, Returned, Revision, SelfTests, Surveyed, Writes,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
+    recovery::{LeaderContact, Lineage},
 };
 
 impl TryFrom<v1::Heartbeat> for Heartbeat {
@@ -21,9 +22,16 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
             sequence: wire.sequence,
             heard: (wire.heard_term, wire.heard_number),
             high_water_mark: HighWaterMark {
-                restored: Timestamp(wire.furthest_restored_ms),
+                lineage: Lineage(wire.furthest_lineage),
                 term: wire.furthest_term,
                 revision: Revision(wire.furthest_revision),
+                grant: wire.furthest_number,
+                signature: field::signature(&wire.furthest_signature),
+            },
+            contact: match wire.has_leader {
+                None => LeaderContact::Unknown,
+                Some(true) => LeaderContact::Present,
+                Some(false) => LeaderContact::Lost,
             },
             agent: field::optional_endpoint("agent", &wire.agent)?,
             leaving: wire.leaving,
@@ -46,7 +54,14 @@ impl From<&Heartbeat> for v1::Heartbeat {
             heard_term,
             heard_number,
             agent: field::optional_endpoint_to_wire(beat.agent.as_ref()),
-            furthest_restored_ms: beat.high_water_mark.restored.0,
+            has_leader: match beat.contact {
+                LeaderContact::Unknown => None,
+                LeaderContact::Present => Some(true),
+                LeaderContact::Lost => Some(false),
+            },
+            furthest_lineage: beat.high_water_mark.lineage.0,
+            furthest_number: beat.high_water_mark.grant,
+            furthest_signature: field::signature_to_wire(beat.high_water_mark.signature),
             furthest_term: beat.high_water_mark.term,
             furthest_revision: beat.high_water_mark.revision.0,
             leaving: beat.leaving,

@@ -65,9 +65,6 @@ pub struct Identity {
     /// sender confirms that its data directory is no old copy.
     #[prost(message, optional, tag = "7")]
     pub vouched: ::core::option::Option<Reached>,
-    /// Only for a removed server: when an operator restored the caller's cluster, in milliseconds since 1970.
-    #[prost(uint64, tag = "8")]
-    pub restored_ms: u64,
     /// The highest feature level that the sender supports.
     #[prost(uint32, tag = "9")]
     pub feature_level: u32,
@@ -123,6 +120,25 @@ pub struct HelloResponse {
     /// reach this position, it is an old copy, and the caller stops.
     #[prost(message, optional, tag = "9")]
     pub seen: ::core::option::Option<Seen>,
+    /// Set if the caller was retired and has left the Raft membership. The value is the lineage of this server's log.
+    #[prost(uint64, optional, tag = "10")]
+    pub removed_from: ::core::option::Option<u64>,
+}
+/// What the leader records for the whole cluster.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServerSettings {
+    /// The shared tables in this server's own server.toml, as TOML.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub tables: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The tables that this server does without.
+    #[prost(string, repeated, tag = "2")]
+    pub without: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How long ago this server last gave out a backup.
+    #[prost(uint64, optional, tag = "3")]
+    pub backup_age_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaderId {
@@ -295,7 +311,7 @@ pub struct LinkRequest {
     /// Matches answers to requests. All appends of one replication stream have the same number.
     #[prost(uint64, tag = "2")]
     pub call: u64,
-    #[prost(oneof = "link_request::Body", tags = "3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "link_request::Body", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub body: ::core::option::Option<link_request::Body>,
 }
 /// Nested message and enum types in `LinkRequest`.
@@ -322,18 +338,21 @@ pub mod link_request {
         /// Asks for the log position of the server. Sent to every server each second.
         #[prost(bool, tag = "10")]
         Reached(bool),
+        /// The leader asks every server for this each second.
+        #[prost(bool, tag = "11")]
+        Settings(bool),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LinkResponse {
     #[prost(uint64, tag = "1")]
     pub call: u64,
-    #[prost(oneof = "link_response::Body", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "link_response::Body", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub body: ::core::option::Option<link_response::Body>,
 }
 /// Nested message and enum types in `LinkResponse`.
 pub mod link_response {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Body {
         #[prost(message, tag = "2")]
         Append(super::AppendResponse),
@@ -349,6 +368,8 @@ pub mod link_response {
         /// The log position of the answering server.
         #[prost(message, tag = "7")]
         Reached(super::Reached),
+        #[prost(message, tag = "8")]
+        Settings(super::ServerSettings),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -445,6 +445,9 @@ pub struct MembershipRecord {
     pub write_acks: u32,
     #[prost(uint64, tag = "7")]
     pub modified: u64,
+    /// In a directive: the leader's signature of the service and the other fields. The member hands it back unchanged.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub signature: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pin {
@@ -2490,7 +2493,7 @@ pub mod execute_response {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -2550,10 +2553,22 @@ pub mod command {
         Acknowledge(super::Acknowledge),
         #[prost(message, tag = "26")]
         ReturnNode(super::ReturnNode),
+        #[prost(message, tag = "27")]
+        ConfirmRecovery(super::ConfirmRecovery),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenClient {}
+/// Gives an admin's word where a recovery has no proof: see `tenure cluster confirm-recovery`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmRecovery {
+    /// The present era, which is the revision divided by 10^12.
+    #[prost(uint64, tag = "1")]
+    pub era: u64,
+    /// Also begins a new era above this one.
+    #[prost(uint64, optional, tag = "2")]
+    pub after: ::core::option::Option<u64>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseClient {
     #[prost(uint64, tag = "1")]
@@ -3032,6 +3047,12 @@ pub struct RaftStatusResponse {
     /// Why the test writes to the disk of the data directory fail. Empty if they do not.
     #[prost(string, tag = "24")]
     pub disk_error: ::prost::alloc::string::String,
+    /// The cluster's tables of server.toml that this server cannot use, each with the reason.
+    #[prost(btree_map = "string, string", tag = "25")]
+    pub settings_off: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupRequest {
@@ -4693,11 +4714,18 @@ pub struct Heartbeat {
     pub statuses: ::prost::alloc::vec::Vec<InstanceStatus>,
     /// The furthest log that an agent of this node has heard of, in any boot. The fields are those of `Grant`.
     #[prost(uint64, tag = "8")]
-    pub furthest_restored_ms: u64,
+    pub furthest_lineage: u64,
     #[prost(uint64, tag = "9")]
     pub furthest_term: u64,
     #[prost(uint64, tag = "10")]
     pub furthest_revision: u64,
+    #[prost(uint64, tag = "13")]
+    pub furthest_number: u64,
+    #[prost(bytes = "bytes", tag = "14")]
+    pub furthest_signature: ::prost::bytes::Bytes,
+    /// Whether any leader answers the agent's heartbeats with leases. Unset while the agent has only just started.
+    #[prost(bool, optional, tag = "15")]
+    pub has_leader: ::core::option::Option<bool>,
     /// What the agent's tests find to fail now; at most 64.
     #[prost(message, repeated, tag = "11")]
     pub faults: ::prost::alloc::vec::Vec<Fault>,
@@ -4945,9 +4973,12 @@ pub struct Grant {
     /// The lifecycle of the member's node.
     #[prost(enumeration = "Lifecycle", tag = "13")]
     pub lifecycle: i32,
-    /// When an operator last restored the leader's log, in milliseconds since 1970. 0 for never.
+    /// The random number of the restore that has made the leader's log. 0 if there was none.
     #[prost(uint64, tag = "14")]
-    pub restored_ms: u64,
+    pub lineage: u64,
+    /// The leader's signature of the node, lineage, term, revision and number. The member hands it back unchanged.
+    #[prost(bytes = "bytes", tag = "16")]
+    pub signature: ::prost::bytes::Bytes,
     /// The revision of the leader's state.
     #[prost(uint64, tag = "15")]
     pub revision: u64,
@@ -7657,6 +7688,10 @@ pub struct RenewRequest {
     /// The value of StandingResponse.modified that the caller has read.
     #[prost(uint64, tag = "2")]
     pub expected: u64,
+    /// The caller's present public key, followed by its signature of the next key. With this, a cluster that is restored from
+    /// an earlier backup still accepts the next key. May be empty.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub succession: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmRequest {}

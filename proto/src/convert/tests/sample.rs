@@ -345,6 +345,10 @@ pub(super) fn commands() -> Vec<Command> {
             clients_max: 3,
         },
         Command::RaiseFeatureLevel { from: 1, to: 2 },
+        Command::ConfirmRecovery {
+            era: tenure_core::Era(1),
+            after: Some(tenure_core::Era(2)),
+        },
         Command::Batch(vec![]),
     ];
     all.extend(commands_of_nodes());

@@ -190,6 +190,7 @@ pub(super) fn beat() -> Heartbeat {
     let statuses = statuses().into_iter().enumerate();
     Heartbeat {
         high_water_mark: Default::default(),
+        contact: Default::default(),
         session: u64::MAX,
         sequence: 2,
         heard: (3, 4),
@@ -258,6 +259,9 @@ pub(super) fn grant(control_loss: ControlLoss) -> Grant {
         server: ServerId(1),
         high_water_mark: tenure_core::HighWaterMark {
             term: 2,
+            grant: 3,
+            lineage: tenure_core::recovery::Lineage(9),
+            signature: tenure_core::recovery::Signature([7; 16]),
             ..Default::default()
         },
         number: 3,
