@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Each chunk has a number and a checksum, and the snapshot counts its rows. So the reader notices a file that is
-//! damaged, cut or mixed with another.
+//! damaged, cut or mixed with another. Against a deliberate change, the label has proofs of a digest of the whole content.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
@@ -14,22 +14,21 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, stream};
 use minicbor::{Decode, Encode};
 use tenure_core::{LogIndex, Record, Settings, State, Timestamp};
 
 use crate::format::Meta;
-use crate::image::{Entries, part};
+use crate::image::{Entries, part, push};
 use crate::snapshot::chunk::{self, Kind};
-use crate::{SnapshotData, SnapshotError, directory};
+use crate::{directory, snapshot::CHUNK_BYTES, types::log_id};
 
 const MAGIC: [u8; 8] = *b"TENUREBK";
-const VERSION: u16 = 1;
+const VERSION: u16 = 2;
 /// A wrong length must not take the machine's memory.
 const FRAME_BYTES_MAX: u32 = 4 << 20;
 
 /// What a backup says of itself.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Label {
     /// The cluster's name.
@@ -38,25 +37,92 @@ pub struct Label {
     #[n(1)] pub server: u64,
     /// The backup has every change from before this time. None if the server never had a quorum since its start.
     #[n(2)] pub current_at: Option<Timestamp>,
-    /// The keys of the CAs, encrypted. Empty if they were left out.
+    /// The cluster's tables of `server.toml`, encrypted, because they may contain secrets. Empty if there are none.
     #[cbor(with = "minicbor::bytes")]
-    #[n(3)] pub keys: Vec<u8>,
+    #[n(3)] pub tables: Vec<u8>,
+    /// The backup's digest and the keys of the CAs, encrypted with a passphrase. Empty if none was given.
+    #[cbor(with = "minicbor::bytes")]
+    #[n(4)] pub keys: Vec<u8>,
+    /// A signature of the backup's digest for the key of each CA.
+    #[n(5)] pub signatures: Vec<[u8; 16]>,
+    /// Whether the server had no quorum, so that the backup may lack the latest changes.
+    #[n(6)] pub may_be_stale: bool,
 }
 
+/// The BLAKE3 hash of everything in a backup but [`Label::keys`] and [`Label::signatures`], which prove it.
+pub type BackupDigest = [u8; 32];
+
 impl Label {
-    /// The bytes of the file of a backup with this label. Must be called inside a tokio runtime.
-    pub fn file(
-        &self,
-        snapshot: SnapshotData,
-    ) -> impl Stream<Item = Result<Bytes, SnapshotError>> + Send + Unpin + use<> {
-        let frame = |chunk: &[u8]| [&(chunk.len() as u32).to_le_bytes(), chunk].concat();
-        let label = chunk::encode(Kind::Meta, 0, &crate::format::encode(self));
-        let head = [&MAGIC[..], &VERSION.to_le_bytes(), &frame(&label)].concat();
-        let frames = snapshot
-            .chunks()
-            .map(move |chunk| Ok(frame(&chunk?).into()));
-        stream::iter([Ok(head.into())]).chain(frames)
+    /// `chunks` is the hash of the frames that follow the label.
+    fn digest(&self, chunks: blake3::Hash) -> BackupDigest {
+        let proven = Self {
+            keys: Vec::new(),
+            signatures: Vec::new(),
+            ..self.clone()
+        };
+        blake3::hash(&[&chunks.as_bytes()[..], &crate::format::encode(&proven)].concat()).into()
     }
+
+    /// Encodes a backup of `state` in memory, and returns the bytes of its file in pieces. `prove` adds the proofs of the
+    /// digest to the label. This touches no disk, but blocks the thread for about a second per million records.
+    ///
+    /// # Errors
+    /// The error of `prove`.
+    pub fn encode_backup(
+        mut self,
+        state: State,
+        prove: impl FnOnce(&mut Self, BackupDigest) -> io::Result<()>,
+    ) -> io::Result<Vec<Bytes>> {
+        let mut frames = frames_of(state);
+        let mut hasher = blake3::Hasher::new();
+        for frame in &frames {
+            hasher.update(frame);
+        }
+        let digest = self.digest(hasher.finalize());
+        prove(&mut self, digest)?;
+        let label = frame(Kind::Meta, 0, &crate::format::encode(&self));
+        frames.insert(
+            0,
+            [&MAGIC[..], &VERSION.to_le_bytes(), &label].concat().into(),
+        );
+        Ok(frames)
+    }
+}
+
+fn frames_of(state: State) -> Vec<Bytes> {
+    // The first frame counts the rows, so it is filled in last.
+    let mut frames = vec![Bytes::new()];
+    let (mut rows, mut tally) = (Vec::new(), part::Tally::default());
+    for part in state.records().flat_map(|it| part::split(&it.key(), &it)) {
+        if rows.len() >= CHUNK_BYTES {
+            frames.push(frame(Kind::Rows, frames.len(), &rows));
+            rows.clear();
+        }
+        tally.add(
+            part::open(&part.key, &part.value)
+                .expect("the part was just encoded")
+                .crc,
+        );
+        push(&mut rows, &part.key, Some(&part.value));
+    }
+    frames.push(frame(Kind::Rows, frames.len(), &rows));
+    frames.push(frame(Kind::End, frames.len(), &[]));
+    let meta = Meta {
+        applied: Some(log_id(0, state.applied().0)),
+        revision: state.revision(),
+        parts: tally.parts,
+        sum: tally.sum,
+        ..Meta::default()
+    };
+    frames[0] = frame(Kind::Meta, 0, &meta.encode());
+    frames
+}
+
+fn frame(kind: Kind, number: usize, body: &[u8]) -> Bytes {
+    let chunk = chunk::encode(kind, number as u32, body);
+    [&(chunk.len() as u32).to_le_bytes(), &chunk[..]]
+        .concat()
+        .into()
 }
 
 /// A backup in memory.
@@ -66,21 +132,27 @@ pub struct Backup {
     pub label: Label,
     /// All that it holds.
     pub state: State,
+    /// What the proofs in the label must match. None if the state does not come from a backup file.
+    pub digest: Option<BackupDigest>,
 }
 
 impl Backup {
-    /// Reads a file, and checks every byte. Blocks the thread.
+    /// Reads a file, and checks every byte for damage, but does not authenticate it. Blocks the thread.
     ///
     /// # Errors
     /// The file cannot be read, is damaged, is no backup, or is from a newer version. The error names the file.
     pub fn read(path: &Path) -> io::Result<Self> {
         let mut state = State::default();
-        let (label, meta) = read(path, |record| state.put(record))?;
+        let (label, meta, digest) = read(path, |record| state.put(record))?;
         state.resume_at(
             LogIndex(meta.applied.map_or(0, |it| it.index)),
             meta.revision,
         );
-        Ok(Self { label, state })
+        Ok(Self {
+            label,
+            state,
+            digest: Some(digest),
+        })
     }
 }
 
@@ -141,10 +213,18 @@ impl NewBackup {
     /// Syncs the file, reads it back, and lets it replace an earlier backup. `take` gets each record.
     ///
     /// # Errors
-    /// As for [`Backup::read`]. An earlier backup stays as it is.
+    /// As for [`Backup::read`], or if a server without a quorum would replace a newer backup. An earlier backup stays as it is.
     pub fn finish(self, take: impl FnMut(Record)) -> io::Result<Label> {
         self.file.sync_all().map_err(|why| named(&self.path, why))?;
-        let (label, _) = read(&self.partial, take)?;
+        let (label, meta, _) = read(&self.partial, take)?;
+        // A daily job must not replace the last good backup on the day when only a lagging server answers.
+        if label.may_be_stale
+            && read(&self.path, drop).is_ok_and(|(_, earlier, _)| earlier.revision > meta.revision)
+        {
+            let why = "this file is newer than the state of the server that answered, which has no quorum. The file was \
+                       kept. To save that server's state too, choose another file name";
+            return Err(named(&self.path, invalid(why)));
+        }
         fs::rename(&self.partial, &self.path).map_err(|why| named(&self.path, why))?;
         directory::sync_directory(directory::parent(&self.path)).map_err(io::Error::other)?;
         Ok(label)
@@ -175,20 +255,27 @@ fn newer(what: impl std::fmt::Display) -> io::Error {
     ))
 }
 
-fn read(path: &Path, take: impl FnMut(Record)) -> io::Result<(Label, Meta)> {
-    let read = File::open(path).and_then(|file| Frames(BufReader::new(file)).all(take));
+fn read(path: &Path, take: impl FnMut(Record)) -> io::Result<(Label, Meta, BackupDigest)> {
+    let read = File::open(path).and_then(|file| {
+        let (file, hasher) = (BufReader::new(file), blake3::Hasher::new());
+        Frames { file, hasher }.all(take)
+    });
     read.map_err(|why| match why.kind() == io::ErrorKind::UnexpectedEof {
         true => named(path, damaged("the file is truncated")),
         false => named(path, why),
     })
 }
 
-struct Frames<R>(R);
+struct Frames<R> {
+    file: R,
+    /// Takes each frame that is read.
+    hasher: blake3::Hasher,
+}
 
 impl<R: Read> Frames<R> {
     fn bytes<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
-        self.0.read_exact(&mut bytes).map(|()| bytes)
+        self.file.read_exact(&mut bytes).map(|()| bytes)
     }
 
     fn chunk(&mut self, number: u32) -> io::Result<(Kind, Vec<u8>)> {
@@ -199,7 +286,8 @@ impl<R: Read> Frames<R> {
             )));
         }
         let mut bytes = vec![0; length as usize];
-        self.0.read_exact(&mut bytes)?;
+        self.file.read_exact(&mut bytes)?;
+        self.hasher.update(&length.to_le_bytes()).update(&bytes);
         match chunk::decode(&bytes) {
             Ok(it) if it.number == number => Ok((it.kind, it.body.to_vec())),
             Ok(it) => Err(damaged(format!(
@@ -210,7 +298,7 @@ impl<R: Read> Frames<R> {
         }
     }
 
-    fn all(mut self, mut take: impl FnMut(Record)) -> io::Result<(Label, Meta)> {
+    fn all(mut self, mut take: impl FnMut(Record)) -> io::Result<(Label, Meta, BackupDigest)> {
         if self.bytes()? != MAGIC {
             return Err(invalid(
                 "this file is not a Tenure backup. Use a file that `tenure backup` wrote",
@@ -224,7 +312,8 @@ impl<R: Read> Frames<R> {
                 )));
             }
         }
-        let label = crate::format::open(&self.chunk(0)?.1).map_err(newer)?;
+        let label: Label = crate::format::open(&self.chunk(0)?.1).map_err(newer)?;
+        self.hasher.reset();
         let meta = Meta::decode(&self.chunk(0)?.1).map_err(newer)?;
         let (mut joiner, mut tally) = (part::Joiner::default(), part::Tally::default());
         for number in 1..u32::MAX {
@@ -248,8 +337,9 @@ impl<R: Read> Frames<R> {
         if !joiner.is_done() || (tally.parts, tally.sum) != (meta.parts, meta.sum) {
             return Err(damaged("its contents do not match its header"));
         }
-        match self.0.read(&mut [0])? {
-            0 => Ok((label, meta)),
+        let digest = label.digest(self.hasher.finalize());
+        match self.file.read(&mut [0])? {
+            0 => Ok((label, meta, digest)),
             _ => Err(damaged("there is extra data after its end")),
         }
     }

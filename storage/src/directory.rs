@@ -5,6 +5,9 @@
 //! past       each start of the server, and the log positions seen of other servers
 //! log/       the write-ahead log
 //! image/     state, snapshots and history
+//! access/    the server's keys
+//! has-key    shows that the server needs those keys
+//! out        why the server is no longer part of its cluster
 //! ```
 
 use std::fs::{self, File, TryLockError};
@@ -29,8 +32,15 @@ use identity::FILE as IDENTITY;
 
 const LOG: &str = "log";
 const IMAGE: &str = "image";
-/// All that makes a directory that of one server, the identity first.
-pub(crate) const CONTENT: [&str; 4] = [IDENTITY.name, history::FILE.name, LOG, IMAGE];
+pub(crate) const KEYS: &str = "access";
+/// The name of the file that shows that the server has run with a key of its own.
+pub const KEY_MARK: &str = "has-key";
+/// The name of the file that says why the server is no longer part of its cluster.
+pub const OUT_MARK: &str = "out";
+/// What a restore replaces, if it brings a new one.
+pub(crate) const REPLACED: [&str; 4] = [KEYS, LOG, IMAGE, IDENTITY.name];
+/// What describes only the server from before a restore.
+pub(crate) const OUTDATED: [&str; 3] = [history::FILE.name, KEY_MARK, OUT_MARK];
 
 /// The server that a directory belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +61,7 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Opens the directory of `identity`. Creates it when it is missing or empty.
+    /// Opens the directory of `identity`. Creates it when it is missing or empty, and finishes an interrupted restore.
     ///
     /// # Errors
     ///
@@ -64,6 +74,7 @@ impl DataDirectory {
         let path = path.as_ref();
         create_directories(path)?;
         let lock = lock_directory(path)?;
+        crate::restore::finish_locked(path)?;
         let stored = match IDENTITY.read(path)? {
             Some(stored) => {
                 identity::check(&path.join(IDENTITY.name), &stored, &identity)?;
@@ -219,7 +230,7 @@ fn check_unused(path: &Path) -> Result<(), OpenError> {
         let unused = match name.as_str() {
             name if name == IDENTITY.new => true,
             // `tenure init` and `tenure join` put the server's keys there before its first start.
-            "access" => true,
+            KEYS | KEY_MARK => true,
             LOG => is_unused_log(&path.join(&name))?,
             IMAGE => names_in(&path.join(&name))?.is_empty(),
             _ => false,

@@ -45,15 +45,16 @@ pub mod types;
 mod wal;
 pub mod work;
 
-pub use backup::{Backup, Label, NewBackup};
+pub use backup::{Backup, BackupDigest, Label, NewBackup};
 pub use directory::{
-    DataDirectory, DirectoryHistory, DirectoryOwner, Reached, Seen, accept_directory,
+    DataDirectory, DirectoryHistory, DirectoryOwner, KEY_MARK, OUT_MARK, Reached, Seen,
+    accept_directory,
 };
 pub use error::{Damage, DiskError, OpenError};
 pub use image::{ImageError, ImageProbe, probe_image};
 pub use live::Progress;
 pub use log_store::{LogReader, LogStore};
-pub use restore::restore;
+pub use restore::{finish_restore, restore, restore_keeps_in};
 pub use snapshot::{SnapshotData, SnapshotError, SnapshotInbox, SnapshotReceiver};
 pub use state_machine::StateMachine;
 pub use state_reader::{StateDigest, StateReader};

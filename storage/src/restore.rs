@@ -1,25 +1,33 @@
 //! Reads the state of a stopped server, and gives a data directory a new state.
+//!
+//! A restore builds the new content in a subdirectory, and commits it with one rename. Before that rename the old content is
+//! untouched. After it, whoever opens the directory next moves the new content into place, by steps that can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
 use tenure_core::{LogIndex, State};
 
-use crate::directory::{self, CONTENT};
+use crate::directory::{self, OUTDATED, REPLACED};
 use crate::format::decode_command;
 use crate::image::{Changes, Image};
 use crate::types::{Membership, ServerAddr, StoredMembership, Vote, log_id};
 use crate::{
-    Backup, DataDirectory, DirectoryOwner, ImageProbe, Label, LogOptions, LogStore, Storage,
-    StorageOptions,
+    Backup, DataDirectory, DirectoryOwner, DiskError, ImageProbe, Label, LogOptions, LogStore,
+    OpenError, Storage, StorageOptions,
 };
 
 /// Entries that are in memory at once.
 const ENTRIES_AT_ONCE: u64 = 1_000;
+/// The subdirectory for the new content, before and after the commit.
+const BUILDING: &str = "restoring";
+const COMMITTED: &str = "restored";
+/// Collects the old content, inside [`COMMITTED`].
+const EARLIER: &str = "earlier";
 
 impl Backup {
     /// Reads the state in the data directory of a stopped server, or in a copy of one. Blocks the thread.
@@ -29,6 +37,7 @@ impl Backup {
     /// # Errors
     /// The directory is in use, damaged, or no data directory.
     pub async fn of_directory(path: &Path) -> io::Result<Self> {
+        finish_restore(path)?;
         let directory = DataDirectory::open_any(path).map_err(io::Error::other)?;
         let mut store =
             Storage::open(&directory, StorageOptions::default()).map_err(io::Error::other)?;
@@ -50,30 +59,33 @@ impl Backup {
         let label = Label {
             cluster,
             server,
-            current_at: None,
-            keys: Vec::new(),
+            ..Label::default()
         };
-        Ok(Self { label, state })
+        Ok(Self {
+            label,
+            state,
+            digest: None,
+        })
     }
 }
 
 /// Makes the data directory at `path` that of a cluster's only server, with this state. Blocks the thread.
 ///
-/// The earlier content moves into the new directory `aside`, on the same disk. `prepare` runs before any of it moves. After a
-/// crash in between, the directory has no identity: no server starts with it, and the call can be repeated.
+/// The earlier content moves to [`restore_keeps_in`]. `add_keys` gets the path of the new data directory while that is being
+/// built. The server keeps its earlier keys unless `add_keys` writes others there.
 ///
 /// # Errors
-/// The directory is in use, or the disk fails.
+/// The directory is in use, or the disk fails. A retry is safe, also after a crash at any point.
 pub async fn restore(
     path: &Path,
-    aside: &Path,
     (identity, address): (DirectoryOwner, ServerAddr),
     state: &State,
-    prepare: impl FnOnce() -> io::Result<()>,
+    add_keys: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
     directory::create_directories(path).map_err(io::Error::other)?;
     let _lock = directory::lock_directory(path).map_err(io::Error::other)?;
-    let new = path.join("restoring");
+    finish_locked(path).map_err(io::Error::other)?;
+    let new = path.join(BUILDING);
     if new.exists() {
         fs::remove_dir_all(&new)?;
     }
@@ -83,22 +95,59 @@ pub async fn restore(
         state,
     )
     .await?;
-    prepare()?;
-    shift(path, aside, CONTENT)?;
-    shift(&new, path, CONTENT.into_iter().rev())?;
-    fs::remove_dir(&new)
+    add_keys(&new)?;
+    directory::sync_directory(&new).map_err(io::Error::other)?;
+    move_if_present(&new, &path.join(COMMITTED)).map_err(io::Error::other)?;
+    finish_locked(path).map_err(io::Error::other)
 }
 
-fn shift(from: &Path, to: &Path, names: impl IntoIterator<Item = &'static str>) -> io::Result<()> {
-    for name in names.into_iter().filter(|it| from.join(it).exists()) {
-        directory::create_directories(to).map_err(io::Error::other)?;
-        fs::rename(from.join(name), to.join(name))?;
-        [to, from]
-            .into_iter()
-            .try_for_each(directory::sync_directory)
-            .map_err(io::Error::other)?;
+/// The directory in which the next restore of the data directory at `path` keeps its earlier content.
+#[must_use]
+pub fn restore_keeps_in(path: &Path) -> PathBuf {
+    let mut all = (1_u64..).map(|number| path.join(format!("before-restore-{number}")));
+    all.find(|it| !it.exists())
+        .expect("a directory has fewer entries than there are numbers")
+}
+
+/// Finishes a restore of the data directory at `path` that was interrupted after its commit. Does nothing otherwise.
+///
+/// # Errors
+/// The directory is in use, or the disk fails. A retry is safe.
+pub fn finish_restore(path: &Path) -> io::Result<()> {
+    if !path.join(COMMITTED).exists() {
+        return Ok(());
     }
-    Ok(())
+    let _lock = directory::lock_directory(path).map_err(io::Error::other)?;
+    finish_locked(path).map_err(io::Error::other)
+}
+
+/// As [`finish_restore`], for a caller that holds the directory's lock.
+pub(crate) fn finish_locked(path: &Path) -> Result<(), OpenError> {
+    let new = path.join(COMMITTED);
+    if !new.exists() {
+        return Ok(());
+    }
+    let earlier = new.join(EARLIER);
+    for name in OUTDATED {
+        move_if_present(&path.join(name), &earlier.join(name))?;
+    }
+    for name in REPLACED.into_iter().filter(|it| new.join(it).exists()) {
+        move_if_present(&path.join(name), &earlier.join(name))?;
+        move_if_present(&new.join(name), &path.join(name))?;
+    }
+    move_if_present(&earlier, &restore_keeps_in(path))?;
+    fs::remove_dir(&new).map_err(|why| DiskError::new("remove directory", &new, why))?;
+    Ok(directory::sync_directory(path)?)
+}
+
+fn move_if_present(from: &Path, to: &Path) -> Result<(), OpenError> {
+    if !from.exists() {
+        return Ok(());
+    }
+    directory::create_directories(directory::parent(to))?;
+    fs::rename(from, to).map_err(|why| DiskError::new("rename", from, why))?;
+    directory::sync_directory(directory::parent(to))?;
+    Ok(directory::sync_directory(directory::parent(from))?)
 }
 
 async fn fill(directory: &DataDirectory, address: ServerAddr, state: &State) -> io::Result<()> {

@@ -26,7 +26,7 @@ pub(crate) mod chunk;
 use chunk::{Chunk, Kind};
 
 /// Approximate size of the rows in one chunk, in bytes.
-const CHUNK_BYTES: usize = 256 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
 /// Chunks that are read ahead of the receiver.
 const CHUNKS_AHEAD: usize = 2;
 

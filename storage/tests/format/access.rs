@@ -42,6 +42,7 @@ fn invite() -> JoinTokenRecord {
         until: Timestamp(7),
         by: Principal::User("ann".parse().expect("a name")),
         replaces: false,
+        valid: Some(Millis(5)),
     }
 }
 
@@ -58,6 +59,8 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         ("redeem", AccessCommand::Redeem { was: None, invite: HASH, key: KEY, name: "a".parse().ok(), addresses }),
         ("renew key", AccessCommand::Renew { of: of(), expected, key: KEY }),
         ("confirm key", AccessCommand::Confirm { of: of(), key: HASH }),
+        ("readmit", AccessCommand::Readmit { of: of(), predecessor: HASH, key: KEY }),
+        ("expire", AccessCommand::Expire { of: of(), until: Timestamp(8) }),
         ("revoke", AccessCommand::Revoke { of: of(), now: true }),
         ("set rights", AccessCommand::SetRights { of: of(), expected, rights: invite().rights }),
     ].map(|(name, what)| (name, Command::Access(Box::new(what)))).into()
@@ -71,6 +74,7 @@ pub fn records() -> Vec<Record> {
             key: KEY,
             next: Some(KEY),
             until: Some(Timestamp(8)),
+            lasts: Some(Millis(6)),
             revoked: true,
             invite: Some(HASH),
             modified: Revision(9),
