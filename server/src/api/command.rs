@@ -3,7 +3,7 @@
 use super::refusal;
 use crate::{caller::Author, clock, consensus::Consensus};
 use tenure_core::{
-    Ask, Command, Done, Envelope, Outcome, Problem, RequestId, ServiceName, copies::CopiesCommand,
+    Ask, Command, Done, Envelope, Outcome, RequestId, ServiceName, copies::CopiesCommand,
 };
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
@@ -55,12 +55,8 @@ pub(super) fn permit(
 
 /// Keeps the reserve of a full disk for failovers, and for the commands that end the trouble. A server whose disk runs
 /// out stops, and cannot start again.
-fn check_space(consensus: &Consensus, command: &Command) -> Result<(), Status> {
-    let Some(disk) = consensus
-        .disk()
-        .ok()
-        .filter(|it| it.is_full() && consensus.leads())
-    else {
+fn check_space(consensus: &Consensus, author: &Author, command: &Command) -> Result<(), Status> {
+    let Some(shortage) = consensus.disk_shortage().filter(|_| consensus.leads()) else {
         return Ok(());
     };
     let helps = matches!(
@@ -75,22 +71,10 @@ fn check_space(consensus: &Consensus, command: &Command) -> Result<(), Status> {
             | Command::RemovePin { .. }
             | Command::RemovePause { .. }
     );
-    let (id, what) = (
-        consensus.id(),
-        Problem::DiskFull {
-            free: disk.free,
-            total: disk.total,
-        },
-    );
-    if helps {
-        Ok(())
-    } else {
-        let finding = what.of(
-            tenure_core::Subject::Server(id),
-            tenure_core::Severity::Critical,
-        );
-        Err(refusal::overloaded(finding.to_string()))
+    if helps && consensus.take_from_reserve(author.by.as_ref()) {
+        return Ok(());
     }
+    Err(refusal::overloaded(shortage.to_string()))
 }
 
 /// Commits a command. `field` is the field of the request that has its content.
@@ -102,7 +86,7 @@ pub(super) async fn commit(
     command: Command,
 ) -> Result<Outcome, Status> {
     permit(consensus, author, &command)?;
-    check_space(consensus, &command)?;
+    check_space(consensus, author, &command)?;
     let payload = encode_command(&Envelope {
         by: author.by.clone(),
         request,

@@ -2,11 +2,12 @@
 //!
 //! The Raft core counts only entries, and one entry may have 1 MiB. So by itself it would let the log fill any disk.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{DiskUsage, Millis};
+use tenure_core::{DiskUsage, Finding, Millis, Problem, Severity, Subject, access::Principal};
 use tenure_host::disk_probe::DiskProbe;
 use tenure_storage::{LogReader, work};
 use tokio::time::{sleep, timeout};
@@ -19,11 +20,16 @@ const EVERY: Duration = Duration::from_millis(250);
 /// the segment that it writes.
 const LOG_BYTES: (u64, u64) = (33 << 20, 512 << 20);
 
+/// How many commands each identity may write into the reserve of a full disk.
+const RESERVE_COMMANDS: u32 = 1_000;
+
 /// The disk of this server's data directory.
 pub(crate) struct Space {
     log: LogReader,
     /// The free and the total bytes at the latest measurement, or why it failed.
-    measured: Mutex<Result<(u64, u64), String>>,
+    measured: Mutex<io::Result<(u64, u64)>>,
+    /// How many commands each identity has written since the disk became full.
+    reserve_used: Mutex<BTreeMap<Option<Principal>, u32>>,
     /// None in a simulation.
     probe: Option<DiskProbe>,
 }
@@ -36,13 +42,18 @@ impl Space {
         Self {
             log,
             measured,
+            reserve_used: Mutex::default(),
             probe,
         }
     }
 
     /// The latest measurement. The error says why the data directory cannot be found.
     pub(crate) fn disk(&self) -> Result<DiskUsage, String> {
-        let (free, total) = self.measured.lock().clone()?;
+        let (free, total) = *self
+            .measured
+            .lock()
+            .as_ref()
+            .map_err(|why| format!("{}: {why}", self.log.dir().display()))?;
         let sync = Millis(
             self.log
                 .sync_least()
@@ -55,6 +66,47 @@ impl Space {
 }
 
 impl Consensus {
+    /// Why a request must not make this server write: its disk is full, or its data directory is gone. A failed write would
+    /// end the server, whose memory may hold the last copy of the state.
+    pub(crate) fn disk_shortage(&self) -> Option<Finding> {
+        let is_gone = self
+            .0
+            .space
+            .measured
+            .lock()
+            .as_ref()
+            .is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+        let problem = match self.disk() {
+            Ok(disk) if disk.is_full() => Problem::DiskFull {
+                free: disk.free,
+                total: disk.total,
+            },
+            Err(why) if is_gone => Problem::DirectoryLost(why),
+            Ok(_) | Err(_) => return None,
+        };
+        Some(problem.of(Subject::Server(self.id()), Severity::Critical))
+    }
+
+    /// Counts one command of `by` against the disk's reserve. Returns false once that identity has had its share.
+    pub(crate) fn take_from_reserve(&self, by: Option<&Principal>) -> bool {
+        let mut all = self.0.space.reserve_used.lock();
+        let used = all.entry(by.cloned()).or_default();
+        *used = used.saturating_add(1);
+        *used <= RESERVE_COMMANDS
+    }
+
+    /// Measures the disk now, and says why a checkpoint could fail.
+    pub(super) async fn check_writable(&self) -> Result<(), String> {
+        let log = self.0.space.log.clone();
+        let Ok(Ok(measured)) = timeout(super::SHORT, work::blocking(move || measure(&log))).await
+        else {
+            return Err("the disk of the data directory does not answer".to_owned());
+        };
+        *self.0.space.measured.lock() = measured;
+        let shortage = self.disk_shortage().map(|it| it.to_string());
+        shortage.or_else(|| self.disk_error()).map_or(Ok(()), Err)
+    }
+
     /// Why the disk takes no writes now. An idle log would not show that.
     pub(crate) fn disk_error(&self) -> Option<String> {
         self.0.space.probe.as_ref()?.error()
@@ -62,14 +114,11 @@ impl Consensus {
 }
 
 /// Looks the directory up by its path. Open files would go on working after somebody has deleted the directory.
-fn measure(log: &LogReader) -> Result<(u64, u64), String> {
-    let failed = |why: io::Error| format!("{}: {why}", log.dir().display());
-    let mut files = std::fs::read_dir(log.dir()).map_err(failed)?;
-    files
+fn measure(log: &LogReader) -> io::Result<(u64, u64)> {
+    std::fs::read_dir(log.dir())?
         .next()
-        .ok_or_else(|| failed(io::ErrorKind::NotFound.into()))?
-        .map_err(failed)?;
-    let disk = rustix::fs::statvfs(log.dir()).map_err(|why| failed(why.into()))?;
+        .ok_or(io::ErrorKind::NotFound)??;
+    let disk = rustix::fs::statvfs(log.dir())?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     Ok((bytes(disk.f_bavail), bytes(disk.f_blocks)))
 }
@@ -86,7 +135,9 @@ pub(crate) async fn keep(consensus: Consensus) {
         };
         let total = measured.as_ref().map_or(u64::MAX, |(_, total)| *total);
         *space.measured.lock() = measured;
-        if consensus.leads() && space.disk().is_ok_and(|it| it.is_full()) {
+        if consensus.disk_shortage().is_none() {
+            space.reserve_used.lock().clear();
+        } else if consensus.leads() {
             make_way(&consensus).await;
         }
         if bytes > (total / 4).clamp(LOG_BYTES.0, LOG_BYTES.1)
@@ -98,7 +149,7 @@ pub(crate) async fn keep(consensus: Consensus) {
     }
 }
 
-/// A leader with a full disk refuses most changes. So it hands over to a voter that has room, if there is one.
+/// A leader with a full or missing disk refuses most changes. So it hands over to a voter that has room, if there is one.
 async fn make_way(consensus: &Consensus) {
     let servers = consensus.group().servers;
     for other in servers.iter().filter(|it| it.voter && !it.leader) {
@@ -115,12 +166,12 @@ async fn make_way(consensus: &Consensus) {
             let server = consensus.id();
             match consensus.transfer_leader(Some(other.peer.id)).await {
                 Ok(to) => {
-                    tracing::warn!(%server, %to, "handed leadership over, because this server's disk is full. Free \
-                        some space on the disk of its data directory");
+                    tracing::warn!(%server, %to, "handed leadership over, because this server's disk is full or its data \
+                        directory is gone. `tenure status` says what to do");
                 }
                 Err(error) => {
-                    tracing::warn!(%server, %error, "this server's disk is full, but it could not hand leadership \
-                        over, so the cluster refuses most changes. Free some space on the disk of its data directory");
+                    tracing::warn!(%server, %error, "this server's disk is full or its data directory is gone, but it could \
+                        not hand leadership over, so the cluster refuses most changes. `tenure status` says what to do");
                 }
             }
             return;

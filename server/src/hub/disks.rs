@@ -32,9 +32,9 @@ impl DiskReport {
     }
 }
 
-/// The last reports of all storage nodes, by service and node.
+/// The last reports of all storage nodes. Each heartbeat replaces its node's, so invented services do not pile up.
 #[derive(Default)]
-pub(crate) struct DiskReports(Mutex<BTreeMap<ServiceName, BTreeMap<NodeId, DiskReport>>>);
+pub(crate) struct DiskReports(Mutex<BTreeMap<NodeId, BTreeMap<ServiceName, DiskReport>>>);
 
 impl DiskReports {
     /// Takes the reports from a member's heartbeat.
@@ -47,7 +47,7 @@ impl DiskReports {
             return;
         }
         let at = Instant::now();
-        let mut all = self.0.lock();
+        let mut reports = BTreeMap::new();
         for status in &beat.statuses {
             if let Some(storage_node) = &status.storage_node {
                 let (free, total, load) =
@@ -58,23 +58,22 @@ impl DiskReports {
                     total,
                     load,
                 };
-                let of = all.entry(status.service.clone()).or_default();
-                of.insert(node, report);
+                reports.insert(status.service.clone(), report);
             }
         }
+        self.0.lock().insert(node, reports);
     }
 
     /// The recent reports of one service's storage nodes. Drops old ones.
     pub(crate) fn of(&self, service: &ServiceName) -> BTreeMap<NodeId, DiskReport> {
         let mut all = self.0.lock();
-        let Some(of) = all.get_mut(service) else {
-            return BTreeMap::new();
-        };
-        of.retain(|_, report| report.at.elapsed() <= REPORTED_WITHIN);
-        let lately = of.clone();
-        if lately.is_empty() {
-            all.remove(service);
-        }
-        lately
+        all.retain(|_, reports| {
+            reports
+                .values()
+                .any(|it| it.at.elapsed() <= REPORTED_WITHIN)
+        });
+        all.iter()
+            .filter_map(|(node, reports)| Some((*node, *reports.get(service)?)))
+            .collect()
     }
 }
