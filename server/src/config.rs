@@ -15,6 +15,7 @@ mod check;
 mod file;
 pub(crate) mod hooks;
 pub(crate) mod ports;
+pub(crate) mod shared;
 
 pub(crate) use access::Surface;
 
@@ -111,7 +112,10 @@ pub struct ServerConfig {
     pub(crate) keeping: Retention,
     pub(crate) access: access::AccessConfig,
     pub(crate) backup: Option<backup::Schedule>,
+    pub(crate) tables: shared::OwnTables,
     pub(crate) probe: Option<PathBuf>,
+    /// Whether this is the server of a drill, which must have no effect on anything else.
+    pub(crate) is_isolated: bool,
 }
 
 impl ServerConfig {
@@ -141,7 +145,7 @@ impl ServerConfig {
                 error.message(),
             ),
         })?;
-        check::check(path, file)
+        check::check(path, file, shared::texts_in(text))
     }
 
     /// Opens the image in a separate process first, so that a corrupt image cannot crash the server.

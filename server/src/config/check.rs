@@ -7,6 +7,7 @@ use std::path::Path;
 use tenure_core::{Endpoint, NodeName, Period, ServerId};
 
 use super::file::{self, File};
+use super::shared::{NAMES, OwnTables, TEXT_BYTES_MAX};
 use super::{Address, Retention, ServerConfig, ServerConfigError, Timing};
 use crate::error::Peer;
 
@@ -35,7 +36,11 @@ impl Checker<'_> {
     }
 }
 
-pub(super) fn check(path: &Path, file: File) -> Checked<ServerConfig> {
+pub(super) fn check(
+    path: &Path,
+    file: File,
+    texts: BTreeMap<String, String>,
+) -> Checked<ServerConfig> {
     let checker = Checker { path };
     checker.identity(&file)?;
     checker.servers(&file)?;
@@ -87,7 +92,9 @@ pub(super) fn check(path: &Path, file: File) -> Checked<ServerConfig> {
         keeping,
         access: file.access,
         backup: file.backup,
+        tables: checker.tables(texts, file.without)?,
         probe: None,
+        is_isolated: false,
     })
 }
 
@@ -194,6 +201,26 @@ impl Checker<'_> {
             );
         }
         Ok(Address { listen, advertise })
+    }
+
+    fn tables(&self, texts: BTreeMap<String, String>, without: Vec<String>) -> Checked<OwnTables> {
+        let is_wrong =
+            |name: &&String| !NAMES.contains(&name.as_str()) || texts.contains_key(*name);
+        if let Some(name) = without.iter().find(is_wrong) {
+            let why = format!(
+                "choose from {}, and name no table that this file has",
+                NAMES.join(", ")
+            );
+            return self.wrong("without", format!("{name:?}"), why);
+        }
+        if let Some((name, _)) = texts.iter().find(|(_, text)| text.len() > TEXT_BYTES_MAX) {
+            return self.wrong(
+                name,
+                "(not shown)",
+                format!("shorten the table to {TEXT_BYTES_MAX} bytes"),
+            );
+        }
+        Ok(OwnTables { texts, without })
     }
 
     fn ports(&self, config: ServerConfig) -> Checked<ServerConfig> {

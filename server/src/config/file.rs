@@ -15,6 +15,8 @@ pub(super) struct File {
     pub(super) join: bool,
     #[serde(default)]
     pub(super) ui_hosts: Vec<String>,
+    #[serde(default)]
+    pub(super) without: Vec<String>,
     pub(super) raft: Address,
     pub(super) api: Address,
     #[serde(default)]

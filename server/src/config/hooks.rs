@@ -14,7 +14,7 @@ const KINDS: &[&str] = &[
     "failover", "switchover", "promoted", "added", "changed", "removed", "level_raised", "admitted", "retired",
     "joined", "lifecycle", "pinned", "unpinned", "paused", "resumed", "emptied", "destroyed", "acknowledged",
     "invited", "enrolled", "revoked", "rights_set", "key_renewed", "rotation_finished",
-    "era_begun", "recovered", "readmitted", "accepted",
+    "era_begun", "recovered", "readmitted", "recovery_confirmed", "accepted",
 ];
 /// The name of the hook that exports traces.
 const TRACES: &str = "traces";

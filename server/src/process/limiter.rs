@@ -70,13 +70,6 @@ impl Limit {
         (api.known / 3).clamp(16, 1_024)
     }
 
-    /// Gives `wanted` connection slots to another port, but at most half of the unreserved ones. Returns their number.
-    pub(super) fn cede(&mut self, wanted: usize) -> usize {
-        let ceded = wanted.min(self.most / 2);
-        self.most -= ceded;
-        ceded
-    }
-
     /// The limits of the port for other servers, which need a few connections each.
     pub(super) fn raft() -> Limit {
         let api = Limit::api();
@@ -99,9 +92,8 @@ fn reserve(files: usize) -> usize {
 /// Accepts the connections of a port within its limits.
 pub(super) fn limited(
     incoming: Incoming,
-    limit: Limit,
+    limiter: ConnectionLimiter,
 ) -> impl Stream<Item = io::Result<LimitedConnection<Connection>>> {
-    let limiter = ConnectionLimiter::new(limit);
     futures::stream::unfold(
         (incoming, limiter),
         |(mut incoming, mut limiter)| async move {
@@ -121,10 +113,10 @@ pub(super) fn limited(
     )
 }
 
-struct ConnectionLimiter {
+pub(super) struct ConnectionLimiter {
     limit: Limit,
-    /// The free slots for anybody.
-    open: Arc<Semaphore>,
+    /// The free slots for anybody. The optional ports take their share from these.
+    pub(super) open: Arc<Semaphore>,
     /// The free slots for known callers.
     known: Arc<Semaphore>,
     temporary: TemporarySlots,
@@ -132,7 +124,7 @@ struct ConnectionLimiter {
 }
 
 impl ConnectionLimiter {
-    fn new(limit: Limit) -> ConnectionLimiter {
+    pub(super) fn new(limit: Limit) -> ConnectionLimiter {
         let places = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
         ConnectionLimiter {
             limit,
@@ -163,7 +155,7 @@ impl ConnectionLimiter {
         } = self.limit;
         if most > 0 {
             self.log(&format!(
-                "{port}.listen has reached its limit of {most} connections, so new ones are closed after {}. \
+                "{port}.listen has reached its limit of at most {most} connections, so new ones are closed after {}. \
                  Close idle clients, or raise `LimitNOFILE` in the server's systemd unit",
                 tenure_core::Millis::from(TEMPORARY_LASTS)
             ));

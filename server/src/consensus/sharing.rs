@@ -1,0 +1,162 @@
+//! Records in the replicated state what would otherwise be lost with a server: its shared tables of `server.toml`, and when
+//! it last gave out a backup. The leader asks every server, so that neither a backup nor a reload has to wait for the log.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tenure_core::{
+    Command, Millis, ServerId, ServerStatus, SharedTable, SharedTables, State, Timestamp,
+};
+use tenure_proto::raft as pb;
+use tokio::time::{Instant, sleep};
+
+use super::{Consensus, own};
+use crate::clock;
+use crate::config::shared::{NAMES, OwnTables};
+
+const ASK_EVERY: Duration = Duration::from_millis(500);
+/// The state's time of the latest backup may be off by this much, so that frequent backups do not fill the log.
+const BACKUP_NOTED_WITHIN: Millis = Millis(3_600_000);
+
+type Answers = BTreeMap<ServerId, pb::ServerSettings>;
+
+/// What this server tells the leader and the status about its settings.
+#[derive(Default)]
+pub(crate) struct OwnSettings {
+    /// None until the server has read its file. An empty answer would make the leader drop its tables.
+    tables: Mutex<Option<OwnTables>>,
+    backed_up: Mutex<Option<Instant>>,
+    /// Why each table that is not in effect cannot be used.
+    off: Mutex<BTreeMap<String, String>>,
+}
+
+impl OwnSettings {
+    pub(crate) fn set_tables(&self, tables: OwnTables) {
+        *self.tables.lock() = Some(tables);
+    }
+
+    pub(crate) fn note_backup(&self) {
+        *self.backed_up.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn set_off(&self, off: BTreeMap<String, String>) {
+        *self.off.lock() = off;
+    }
+
+    pub(crate) fn off(&self) -> BTreeMap<String, String> {
+        self.off.lock().clone()
+    }
+
+    pub(crate) fn answer(&self) -> Option<pb::ServerSettings> {
+        let OwnTables { texts, without } = self.tables.lock().clone()?;
+        Some(pb::ServerSettings {
+            tables: texts,
+            without,
+            backup_age_ms: self.backed_up.lock().map(|it| Millis::from(it.elapsed()).0),
+        })
+    }
+}
+
+impl Consensus {
+    pub(crate) fn own_settings(&self) -> &OwnSettings {
+        &self.links().peers.own_settings
+    }
+}
+
+/// Runs until the server stops.
+pub(crate) async fn run(consensus: Consensus) {
+    while !consensus.is_shutting_down() {
+        sleep(ASK_EVERY).await;
+        if !consensus.leads() || consensus.disk_shortage().is_some() {
+            continue;
+        }
+        let ids = Vec::from_iter(consensus.group().servers.iter().map(|it| it.peer.id));
+        let answers = join_all(ids.iter().map(|id| consensus.links().settings(id.0))).await;
+        let answers = Answers::from_iter(
+            ids.into_iter()
+                .zip(answers)
+                .filter_map(|(id, it)| Some((id, it?))),
+        );
+        let due = |state: &State| share(state, &answers).or_else(|| note_backup(state, &answers));
+        if let Some(command) = consensus.reader().read_aside(due)
+            && let Err(error) = own::commit(&consensus, command).await
+        {
+            tracing::debug!(%error, "the servers' settings were not recorded; retrying");
+        }
+    }
+}
+
+fn share(state: &State, answers: &Answers) -> Option<Command> {
+    let recorded = state.settings().shared.clone().unwrap_or_default();
+    let table = |name: &&str| {
+        Some((
+            (*name).to_owned(),
+            choose(state, answers, name, recorded.get(*name))?,
+        ))
+    };
+    let tables: SharedTables = NAMES.iter().filter_map(table).collect();
+    let expected = state.settings().modified;
+    (tables != recorded).then_some(Command::ShareTables { expected, tables })
+}
+
+/// A table follows the file of its source for as long as that server belongs to the cluster. Afterwards it stays as it was,
+/// until another server's file replaces it, or all servers do without it.
+fn choose(
+    state: &State,
+    answers: &Answers,
+    name: &str,
+    recorded: Option<&SharedTable>,
+) -> Option<SharedTable> {
+    let of = |source: &ServerId| {
+        let text = answers.get(source)?.tables.get(name)?.clone();
+        Some(SharedTable {
+            source: *source,
+            text: Some(text),
+            is_restored: false,
+        })
+    };
+    let of_any = || answers.keys().find_map(of);
+    let Some(recorded) = recorded else {
+        return of_any();
+    };
+    let source = state
+        .servers()
+        .get(&recorded.source)
+        .filter(|_| !recorded.is_restored);
+    if source.is_some_and(|it| it.status == ServerStatus::Admitted) {
+        return match answers.contains_key(&recorded.source) {
+            true => of(&recorded.source).or_else(of_any),
+            false => Some(recorded.clone()),
+        };
+    }
+    // The same table in a file changes nothing, and the other servers go on using it.
+    if recorded.is_restored && of_any().is_some_and(|it| it.text == recorded.text) {
+        return Some(recorded.clone());
+    }
+    let is_wanted = answers
+        .values()
+        .any(|it| it.without.iter().all(|other| other != name));
+    of_any().or_else(|| (is_wanted || answers.len() < admitted(state)).then(|| recorded.clone()))
+}
+
+fn admitted(state: &State) -> usize {
+    state
+        .servers()
+        .values()
+        .filter(|it| it.status == ServerStatus::Admitted)
+        .count()
+}
+
+fn note_backup(state: &State, answers: &Answers) -> Option<Command> {
+    let age = answers.values().filter_map(|it| it.backup_age_ms).min()?;
+    let (now, slack) = (clock::wall().0, BACKUP_NOTED_WITHIN.0);
+    let at = Timestamp(now.saturating_sub(age));
+    let plausible = at.0.saturating_sub(slack)..now.saturating_add(slack);
+    let is_noted = state
+        .settings()
+        .backed_up
+        .is_some_and(|it| plausible.contains(&it.0));
+    (!is_noted).then_some(Command::NoteBackup { at })
+}
