@@ -4,6 +4,7 @@
 
 mod audit;
 mod keyring;
+mod secret;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use crate::config::Surface;
 use audit::Audit;
 pub use keyring::new_ca;
 pub(crate) use keyring::{Keyring, trust};
+pub(crate) use secret::{ClusterSecret, GrantKey};
 
 /// Maximum connections of one key to the API. Beyond this limit, the server closes the key's oldest connection.
 const API_PER_KEY: usize = 4_096;

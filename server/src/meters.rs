@@ -101,6 +101,10 @@ impl Meters {
         self.rare.lock().backups = standing;
     }
 
+    pub(crate) fn has_backup_schedule(&self) -> bool {
+        self.rare.lock().backups.is_some()
+    }
+
     /// The age of the latest scheduled backup, and why the next one is missing. None while all is well.
     pub(crate) fn late_backup(&self) -> Option<(tenure_core::Millis, String)> {
         self.rare.lock().backups.as_ref()?.late()

@@ -1,37 +1,41 @@
 //! Makes a stopped server the only one of its cluster, with a state from a backup, a data directory or a topology.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::time::Duration;
-use std::{fs, io};
+mod drill;
+pub(crate) mod neighbours;
+pub(crate) mod sealing;
 
-use futures::future::join_all;
-use hyper::{Request, StatusCode, Version};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
 use tenure_core::access::Fingerprint;
-use tenure_core::{
-    Endpoint, Note, Restore, RestoredIdentities, ServerStatus, State, Timestamp, Topology,
-};
+use tenure_core::recovery::Lineage;
+use tenure_core::{Endpoint, Note, Restore, RestoredIdentities, ServerStatus, State, Topology};
 use tenure_host::secret;
-use tenure_identity::{PrivateKey, decrypt};
-use tenure_proto::net::{self, Security};
+use tenure_identity::PrivateKey;
 use tenure_storage::{Backup, DirectoryOwner, Label, types::ServerAddr};
-use tokio::time::timeout;
 
 use crate::config::Address;
 use crate::{ServerConfig, clock};
 
-/// How long an old server may take to say whether it has a quorum.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-
 /// Where the keys of the CAs come from, if the server's directory lacks them.
 #[derive(Debug, Clone, Default)]
 pub struct KeySource {
-    /// Decrypts the keys in the backup.
+    /// Authenticates the backup, and decrypts the keys in it.
     pub passphrase: Option<String>,
-    /// The file of keys in the data directory that is restored.
+    /// The file of keys in the data directory that is restored, or in that of another server.
     pub file: Option<PathBuf>,
     /// Whether to begin a new CA instead. Every node and user must then join again.
     pub is_new: bool,
+}
+
+/// Whether the source of a restore can have been forged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Authenticity {
+    /// The passphrase or the CA's key proves the backup, or the source is a directory or a topology file of the operator.
+    Trusted,
+    /// Nothing proves the backup, so neither its identities nor its tables of `server.toml` are restored.
+    Unproven,
 }
 
 /// A restore that was checked. Nothing is written yet.
@@ -43,6 +47,8 @@ pub struct RestorePlan {
     pub old_servers: BTreeSet<String>,
     /// Where the earlier content of the data directory will be.
     pub aside: PathBuf,
+    /// Whether the source can have been forged.
+    pub authenticity: Authenticity,
     /// The keys of CAs to write. Empty if the server has what it needs.
     keys: Vec<PrivateKey>,
     config: ServerConfig,
@@ -55,35 +61,42 @@ impl RestorePlan {
     /// # Errors
     /// The topology is invalid.
     pub fn of_topology(cluster: &str, topology: &Topology) -> io::Result<Backup> {
-        let state = restore(Note::default(), RestoredIdentities::Keep)
+        let state = restore(Note::default(), RestoredIdentities::Keep)?
             .state_of(topology)
             .map_err(io::Error::other)?;
         let label = Label {
             cluster: cluster.to_owned(),
-            server: 0,
-            current_at: None,
-            keys: Vec::new(),
+            ..Label::default()
         };
-        Ok(Backup { label, state })
+        Ok(Backup {
+            label,
+            state,
+            digest: None,
+        })
     }
 
-    /// Checks that the server of `config` can go on with this backup. `actor` goes into the history.
+    /// Checks that the server of `config` can go on with this backup. `actor` goes into the history. This changes
+    /// nothing, except that it finishes an earlier restore which was interrupted.
     ///
     /// # Errors
-    /// The backup is of another cluster, a key is missing, or an old server still has a quorum.
+    /// The backup is forged or of another cluster, a key is missing, or an old server still has a quorum.
     pub async fn plan(
         config: ServerConfig,
-        backup: Backup,
+        mut backup: Backup,
         keys: &KeySource,
         actor: Note,
     ) -> io::Result<Self> {
-        let Backup { label, mut state } = backup;
-        check_source(&config, &label, &state)?;
+        check_source(&config, &backup.label, &backup.state)?;
+        tenure_storage::finish_restore(&config.data_dir)?;
+        let own_keys = own_keys(&config)?;
+        let (found, authenticity) = authenticate(&mut backup, keys, &own_keys)?;
+        let mut state = backup.state;
         let trusted = trusted_cas(&state);
         let old_servers = old_servers(&config, &state);
-        let own_cas: Vec<Fingerprint> = own_keys(&config)?.iter().map(fingerprint).collect();
-        let known_cas = [trusted.as_slice(), own_cas.as_slice()].concat();
-        check_none_leads(&old_servers, &known_cas).await?;
+        let own_cas: Vec<Fingerprint> = own_keys.iter().map(fingerprint).collect();
+        if !config.is_isolated {
+            check_none_leads(&old_servers, &state, own_cas.last()).await?;
+        }
 
         let was_open = trusted.is_empty();
         let has_trusted_key = own_cas.iter().any(|ca| trusted.contains(ca));
@@ -92,7 +105,7 @@ impl RestorePlan {
         } else if was_open || has_trusted_key {
             Vec::new()
         } else {
-            find_keys(&label, keys, &trusted)?
+            only_trusted(found, &trusted)?
         };
         let identities = if keys.is_new {
             RestoredIdentities::Forget
@@ -106,17 +119,14 @@ impl RestorePlan {
         };
         let raft = Endpoint::new(&address.raft).map_err(io::Error::other)?;
         let api = Endpoint::new(&address.api).map_err(io::Error::other)?;
-        let restore = restore(actor, identities);
-        restore
+        restore(actor, identities)?
             .apply(&mut state, config.server, raft, api)
             .map_err(io::Error::other)?;
-        let aside = config
-            .data_dir
-            .join(format!("before-restore-{}", restore.stamp.0));
         Ok(Self {
             state,
             old_servers,
-            aside,
+            aside: tenure_storage::restore_keeps_in(&config.data_dir),
+            authenticity,
             keys: new_keys,
             config,
             address,
@@ -127,6 +137,15 @@ impl RestorePlan {
     #[must_use]
     pub fn api(&self) -> &str {
         &self.address.api
+    }
+
+    /// The programs that the restored hooks run, and the files that they send. The operator must see these before the restore.
+    #[must_use]
+    pub fn used_by_hooks(&self) -> Vec<PathBuf> {
+        let tables = self.state.settings().shared.iter().flatten();
+        tables
+            .flat_map(|(_, table)| crate::config::shared::reach_of_hooks(table))
+            .collect()
     }
 
     /// Writes the data directory. Blocks the thread.
@@ -140,27 +159,20 @@ impl RestorePlan {
         };
         tenure_storage::restore(
             &self.config.data_dir,
-            &self.aside,
             (owner, self.address.clone()),
             &self.state,
-            || self.write_keys(),
+            |directory| self.write_keys(directory),
         )
         .await
     }
 
-    /// Moves the server's earlier secrets aside, and writes the keys of the CAs. Does nothing without new keys.
-    fn write_keys(&self) -> io::Result<()> {
+    /// Writes the keys of the CAs into a new data directory. Does nothing without new keys.
+    fn write_keys(&self, directory: &Path) -> io::Result<()> {
         if self.keys.is_empty() {
             return Ok(());
         }
-        let file = self.config.ca_keys_file();
-        let directory = file.with_file_name("");
-        if directory.exists() {
-            fs::create_dir_all(&self.aside)?;
-            fs::rename(directory, self.aside.join("access"))?;
-        }
         let text: String = self.keys.iter().map(PrivateKey::pem).collect();
-        secret::write(&file, text.as_bytes())
+        secret::write(&ServerConfig::ca_keys_file_in(directory), text.as_bytes())
     }
 }
 
@@ -179,6 +191,22 @@ enum RestoreRefusal {
     NeverJoined,
     #[error("the CA's key in this backup is encrypted. Give its passphrase with --passphrase-file")]
     KeyEncrypted,
+    #[error(
+        "this backup was changed after it was written, and its checksums were corrected to hide that. Use another \
+         backup, and find out who could write to this file"
+    )]
+    Forged,
+    #[error(
+        "this backup has no passphrase. If it was written with one, somebody has changed it, so use another backup. \
+         Otherwise leave --passphrase-file out"
+    )]
+    NoPassphrase,
+    #[error(
+        "this backup was not signed with the newest key in `access/ca.pem`. It was changed, or belongs to another key. \
+         Give its passphrase with --passphrase-file. If this server was set up anew, move its directory `access` away, and \
+         copy `access/ca.pem` from an old server"
+    )]
+    NotSigned,
     #[error(
         "the CA's key is missing. Copy `access/ca.pem` from the data directory of any old server to the same place \
          on this server. If the key is lost, use --new-ca; every node and user must then join again"
@@ -240,13 +268,17 @@ fn advertised(address: &Address) -> String {
     }
 }
 
-fn restore(actor: Note, identities: RestoredIdentities) -> Restore {
-    let stamp: Timestamp = clock::wall();
-    Restore {
+fn restore(actor: Note, identities: RestoredIdentities) -> io::Result<Restore> {
+    Ok(Restore {
         actor,
-        stamp,
+        stamp: clock::wall(),
+        lineage: Lineage(random()?.max(1)),
         identities,
-    }
+    })
+}
+
+fn random() -> io::Result<u64> {
+    getrandom::u64().map_err(|why| io::Error::other(why.to_string()))
 }
 
 fn fingerprint(key: &PrivateKey) -> Fingerprint {
@@ -255,9 +287,10 @@ fn fingerprint(key: &PrivateKey) -> Fingerprint {
 
 /// The keys of CAs with which the server would start.
 fn own_keys(config: &ServerConfig) -> io::Result<Vec<PrivateKey>> {
-    // A server reads `access.ca_file` only until it has a credentials file.
+    // A server reads `access.ca_file` only until it has keys of its own.
     if let Some(file) = &config.access.ca_file
         && !config.credentials_file().exists()
+        && !config.ca_keys_file().exists()
     {
         return PrivateKey::all_in(&secret::read(file)?);
     }
@@ -268,78 +301,61 @@ fn own_keys(config: &ServerConfig) -> io::Result<Vec<PrivateKey>> {
     PrivateKey::all_in(&secret::read(&file)?)
 }
 
-/// The keys of the trusted CAs that the source has. There is at least one.
-fn find_keys(
-    label: &Label,
+/// Proves a backup by the passphrase, or else by the keys at hand, and decrypts its tables. Returns the keys of its CAs.
+fn authenticate(
+    backup: &mut Backup,
     source: &KeySource,
+    own_keys: &[PrivateKey],
+) -> io::Result<(Vec<PrivateKey>, Authenticity)> {
+    let at_hand = match source.file.as_ref().filter(|it| it.exists()) {
+        Some(file) => PrivateKey::all_in(&secret::read(file)?)?,
+        None => own_keys.to_vec(),
+    };
+    if backup.digest.is_none() {
+        return Ok((at_hand, Authenticity::Trusted));
+    }
+    let is_open = at_hand.is_empty() && backup.state.access() == &Default::default();
+    let keys = match &source.passphrase {
+        Some(passphrase) => sealing::authenticate_backup(backup, passphrase)?,
+        None if sealing::is_signed(backup, &at_hand) => at_hand,
+        None if source.is_new || is_open => {
+            sealing::drop_tables(backup);
+            return Ok((Vec::new(), Authenticity::Unproven));
+        }
+        None if !at_hand.is_empty() => return Err(RestoreRefusal::NotSigned.into()),
+        None if backup.label.keys.is_empty() => return Err(RestoreRefusal::KeyMissing.into()),
+        None => return Err(RestoreRefusal::KeyEncrypted.into()),
+    };
+    sealing::open_tables(backup, &keys);
+    Ok((keys, Authenticity::Trusted))
+}
+
+/// Those of the keys that belong to trusted CAs. There is at least one.
+fn only_trusted(
+    mut keys: Vec<PrivateKey>,
     trusted: &[Fingerprint],
-) -> io::Result<Vec<PrivateKey>> {
-    let pem = read_keys(label, source)?;
-    let mut keys = PrivateKey::all_in(&pem).unwrap_or_default();
+) -> Result<Vec<PrivateKey>, RestoreRefusal> {
     keys.retain(|key| trusted.contains(&fingerprint(key)));
     if keys.is_empty() {
-        return Err(RestoreRefusal::KeyMissing.into());
+        return Err(RestoreRefusal::KeyMissing);
     }
     Ok(keys)
 }
 
-/// The keys in the restored data directory, or else those in the backup, as PEM. Empty if neither has any.
-fn read_keys(label: &Label, source: &KeySource) -> io::Result<Vec<u8>> {
-    if let Some(file) = &source.file
-        && file.exists()
-    {
-        return secret::read(file);
-    }
-    if label.keys.is_empty() {
-        return Ok(Vec::new());
-    }
-    match &source.passphrase {
-        Some(passphrase) => decrypt(&label.keys, passphrase),
-        None => Err(RestoreRefusal::KeyEncrypted.into()),
-    }
-}
-
-/// Refuses if one of the old servers still has a quorum. Each is asked under every CA, and also without TLS.
+/// Refuses if one of the old servers still has a quorum. They may have moved on to the CA `newest` since the backup.
 async fn check_none_leads(
     servers: &BTreeSet<String>,
-    cas: &[Fingerprint],
+    state: &State,
+    newest: Option<&Fingerprint>,
 ) -> Result<(), RestoreRefusal> {
-    let mut securities = Vec::new();
-    for ca in cas {
-        if let Some(pin) = ca.0.first_chunk() {
-            securities.push(Security::Pinned(*pin));
-        }
-    }
-    securities.push(Security::Plain);
-
-    let mut questions = Vec::new();
-    for server in servers {
-        for security in &securities {
-            questions.push(async move {
-                let answer = timeout(ANSWER_WITHIN, has_quorum(server, security)).await;
-                matches!(answer, Ok(Ok(true))).then_some(server)
-            });
-        }
-    }
-    let answers = join_all(questions).await;
-    match answers.into_iter().flatten().next() {
-        Some(server) => Err(RestoreRefusal::StillHasQuorum {
-            server: server.clone(),
-        }),
+    let mut securities = neighbours::securities(state);
+    securities.extend(newest.and_then(neighbours::pinned));
+    match neighbours::with_quorum(servers, &securities)
+        .await
+        .into_iter()
+        .next()
+    {
+        Some(ready) => Err(RestoreRefusal::StillHasQuorum { server: ready.api }),
         None => Ok(()),
     }
-}
-
-/// Whether the server answers `GET /ready` with the status 200.
-async fn has_quorum(server: &str, security: &Security) -> io::Result<bool> {
-    let connection = security.open(server).await?;
-    // HTTP/1.0 needs no `Host` header, which the server could refuse.
-    let request = Request::get("/ready")
-        .version(Version::HTTP_10)
-        .body(String::new())
-        .map_err(io::Error::other)?;
-    let answer = net::request(connection, request)
-        .await
-        .map_err(io::Error::other)?;
-    Ok(answer.status == StatusCode::OK)
 }

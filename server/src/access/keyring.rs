@@ -13,6 +13,7 @@ use tenure_identity::{CredentialsFile, PrivateKey, Signer};
 use tenure_proto::net::TlsIdentity;
 use tenure_proto::v1;
 
+use super::ClusterSecret;
 use crate::config::ServerConfig;
 
 /// Writes the key of a new CA to a file that does not exist yet.
@@ -49,9 +50,28 @@ pub(crate) struct Keyring {
     credentials_file: PathBuf,
     keys_file: PathBuf,
     /// The keys of CAs that are on disk.
-    keys: Mutex<Vec<PrivateKey>>,
+    keys: Mutex<Vec<CaKey>>,
     /// Locked during a write to disk. `keys` stays unlocked meanwhile, so that a slow disk delays no request.
     writing: Mutex<()>,
+}
+
+/// A CA's key, with what is derived from it. Each grant needs these, so they are computed once.
+#[derive(Clone)]
+struct CaKey {
+    key: PrivateKey,
+    fingerprint: Fingerprint,
+    secret: ClusterSecret,
+}
+
+impl CaKey {
+    fn new(key: PrivateKey) -> Self {
+        let (fingerprint, secret) = (key.public().fingerprint(), ClusterSecret::of_ca(&key));
+        Self {
+            key,
+            fingerprint,
+            secret,
+        }
+    }
 }
 
 impl Keyring {
@@ -59,7 +79,12 @@ impl Keyring {
     pub(crate) fn open(config: &ServerConfig, api: &str) -> io::Result<Keyring> {
         let (credentials_file, keys_file) = (config.credentials_file(), config.ca_keys_file());
         let is_new = !credentials_file.exists();
-        let given = config.access.ca_file.as_ref().filter(|_| is_new);
+        // The keys that a restore has written may replace a stolen one in `access.ca_file`.
+        let given = config
+            .access
+            .ca_file
+            .as_ref()
+            .filter(|_| is_new && !keys_file.exists());
         let source = given.or(keys_file.exists().then_some(&keys_file));
         let keys = source
             .map(|it| read_keys(it))
@@ -72,7 +97,9 @@ impl Keyring {
         let hosts = vec![format!("{}.tenure", config.cluster), host.to_owned()];
         let (cluster, own) = (config.cluster.clone(), Principal::Server(config.server));
         if let Some(key) = keys.last().filter(|_| is_new) {
-            secret::write(&keys_file, key.pem().as_bytes())?;
+            // During a rotation, the agents' proofs are signed with the earlier key.
+            let all: String = keys.iter().map(PrivateKey::pem).collect();
+            secret::write(&keys_file, all.as_bytes())?;
             let signer = Signer {
                 cluster: cluster.clone(),
                 key: key.clone(),
@@ -106,18 +133,32 @@ impl Keyring {
             hosts,
             credentials_file,
             keys_file,
-            keys: Mutex::new(keys),
+            keys: Mutex::new(keys.into_iter().map(CaKey::new).collect()),
             writing: Mutex::new(()),
         })
     }
 
     /// The CAs whose keys this server has, oldest first.
     pub(crate) fn signers(&self) -> Vec<Signer> {
-        let signer = |key: &PrivateKey| Signer {
+        let signer = |it: &CaKey| Signer {
             cluster: self.cluster.clone(),
-            key: key.clone(),
+            key: it.key.clone(),
         };
         self.keys.lock().iter().map(signer).collect()
+    }
+
+    /// The secrets of the trusted CAs whose keys this server has, oldest first.
+    pub(super) fn secrets(&self, cas: &[Ca]) -> impl Iterator<Item = ClusterSecret> {
+        let secret = |ca: &Ca| {
+            Some(
+                self.keys
+                    .lock()
+                    .iter()
+                    .find(|it| it.fingerprint == ca.key)?
+                    .secret,
+            )
+        };
+        cas.iter().filter(|it| it.trusted).filter_map(secret)
     }
 
     pub(crate) fn holds(&self, ca: Fingerprint) -> Option<Signer> {
@@ -134,8 +175,8 @@ impl Keyring {
     pub(crate) fn add(&self, key: PrivateKey) -> io::Result<()> {
         let _writing = self.writing.lock();
         let mut keys = self.keys.lock().clone();
-        keys.push(key);
-        let text: String = keys.iter().map(PrivateKey::pem).collect();
+        keys.push(CaKey::new(key));
+        let text: String = keys.iter().map(|it| it.key.pem()).collect();
         secret::write(&self.keys_file, text.as_bytes())?;
         *self.keys.lock() = keys;
         Ok(())

@@ -1,48 +1,113 @@
-//! Backups, on request and by schedule. They are read from the image on disk, so they do not delay the log.
+//! Backups, on request and by schedule. A backup is encoded from the state in memory, so it works whatever has become of
+//! the data directory.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, future::OptionFuture, stream::BoxStream};
-use tenure_core::{Millis, Timestamp};
+use futures::{Stream, future::OptionFuture};
+use tenure_core::{Millis, State, Timestamp};
 use tenure_host::secret;
 use tenure_storage::{Label, NewBackup, work};
-use tokio::{sync::watch, time::sleep};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::{Instant, sleep};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
 
-use super::read::Reads;
+use super::{read::Reads, refusal};
 use crate::clock;
 use crate::config::backup::Schedule;
 use crate::consensus::Consensus;
 use crate::meters::backups::{BackupStatus, LOOK_EVERY};
+use crate::recovery::sealing;
 
-/// The bytes of a backup's file. Checkpoints wait until the stream is dropped.
-pub(super) async fn file(
+/// Each download holds a whole backup in memory, so more of them at once could exhaust it.
+const DOWNLOADS_MAX: usize = 4;
+/// How long a caller may take to read the next piece.
+const READ_WITHIN: Duration = Duration::from_secs(30);
+
+/// A state that no quorum has confirmed for this long may lack changes.
+const STALE_AFTER: Duration = Duration::from_secs(1);
+
+/// Gives backups to callers.
+pub(super) struct Downloads(Arc<Semaphore>);
+
+impl Default for Downloads {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(DOWNLOADS_MAX)))
+    }
+}
+
+impl Downloads {
+    pub(super) fn begin(
+        &self,
+        consensus: Consensus,
+        reads: Reads,
+        passphrase: Option<String>,
+    ) -> Result<impl Stream<Item = io::Result<Bytes>> + use<>, Status> {
+        let turn = self.0.clone().try_acquire_owned();
+        let turn = turn.map_err(|_| {
+            refusal::overloaded("this server is sending other backups; try again shortly")
+        })?;
+        let lacks_keys = consensus
+            .access()
+            .is_some_and(|it| it.keyring.signers().is_empty());
+        if lacks_keys || consensus.reader().read(|it| it.servers().is_empty()) {
+            return Err(refusal::no_quorum(
+                "this server has not loaded the cluster's state yet; ask another server",
+            ));
+        }
+        let (sender, pieces) = mpsc::channel(1);
+        tokio::spawn(async move {
+            let _turn = turn;
+            // Without a quorum, the state at hand is the best that there is, and the label says how old it is.
+            let is_current = reads.read(None, |_| ()).await.is_ok();
+            let file = match encode(&consensus, &reads, passphrase).await {
+                Ok(file) => file,
+                Err(why) => return drop(sender.send(Err(why)).await),
+            };
+            for piece in file {
+                if sender.send_timeout(Ok(piece), READ_WITHIN).await.is_err() {
+                    return;
+                }
+            }
+            if is_current {
+                consensus.own_settings().note_backup();
+            }
+        });
+        Ok(ReceiverStream::new(pieces))
+    }
+}
+
+/// The bytes of a backup's file.
+async fn encode(
     consensus: &Consensus,
     reads: &Reads,
     passphrase: Option<String>,
-) -> io::Result<BoxStream<'static, io::Result<Bytes>>> {
-    let mut keys = Vec::new();
-    if let Some((access, passphrase)) = consensus.access().zip(passphrase) {
-        let pem: String = access
-            .keyring
-            .signers()
-            .iter()
-            .map(|it| it.key.pem())
-            .collect();
-        keys =
-            work::blocking(move || tenure_identity::encrypt(pem.as_bytes(), &passphrase)).await??;
+) -> io::Result<Vec<Bytes>> {
+    let signers = consensus
+        .access()
+        .map(|it| it.keyring.signers())
+        .unwrap_or_default();
+    if consensus.is_secure() && signers.is_empty() {
+        return Err(io::Error::other(
+            "this server has not received the CA's key yet",
+        ));
     }
+    let cas = Vec::from_iter(signers.into_iter().map(|it| it.key));
     let age = u64::try_from(reads.age().as_millis()).ok();
     let label = Label {
         cluster: consensus.cluster().to_owned(),
         server: consensus.id().0,
         current_at: age.map(|age| Timestamp(clock::wall().0.saturating_sub(age))),
-        keys,
+        may_be_stale: reads.age() > STALE_AFTER,
+        ..Label::default()
     };
-    let snapshot = consensus.snapshot().await.map_err(io::Error::other)?;
-    Ok(label.file(snapshot).map_err(io::Error::from).boxed())
+    // The copy shares all records and catalogs with the state, so the log goes on while it is encoded.
+    let state = consensus.reader().read(State::clone);
+    work::blocking(move || sealing::seal(label, state, &cas, passphrase.as_deref())).await?
 }
 
 /// Writes backups by the latest schedule, until the server stops.
@@ -82,7 +147,8 @@ impl Writer {
     async fn run(&self) {
         let every = Duration::from(self.schedule.every);
         let mut standing = BackupStatus {
-            latest: clock::wall(),
+            since: Instant::now(),
+            latest: None,
             every: Millis(every.as_millis() as u64),
             error: None,
         };
@@ -125,21 +191,30 @@ impl Writer {
     async fn write_if_due(&self, standing: &mut BackupStatus) -> io::Result<()> {
         let (dir, prefix, now) = (self.schedule.dir.clone(), self.prefix(), clock::wall());
         let mut known = work::blocking(move || list(&dir, &prefix)).await??;
-        // A file from the future must neither stop the schedule nor push the real ones out.
-        known.retain(|it| it.0 <= now);
-        if let Some((latest, _)) = known.last() {
-            standing.latest = *latest;
-            if now.0 - latest.0 < standing.every.0 {
-                return Ok(());
-            }
+        let named = known.last().map(|it| it.0.0);
+        if standing.latest.is_none() {
+            // Only the age of a backup from before the server's start has to be taken from its name.
+            let age = named.and_then(|it| now.0.checked_sub(it));
+            standing.latest =
+                age.and_then(|it| Instant::now().checked_sub(Duration::from_millis(it)));
         }
+        if named.is_some()
+            && standing
+                .latest
+                .is_some_and(|it| it.elapsed() < Duration::from(self.schedule.every))
+        {
+            return Ok(());
+        }
+        // The numbers grow even if the clock has gone back. Otherwise the newest backups would be deleted first.
+        let number = now.0.max(named.map_or(0, |it| it.saturating_add(1)));
         self.write(
             self.schedule
                 .dir
-                .join(format!("{}{}.backup", self.prefix(), now.0)),
+                .join(format!("{}{number}.backup", self.prefix())),
         )
         .await?;
-        standing.latest = now;
+        standing.latest = Some(Instant::now());
+        self.consensus.own_settings().note_backup();
         known.truncate(known.len().saturating_sub(self.schedule.keep.get() - 1));
         work::blocking(move || known.into_iter().try_for_each(|it| fs::remove_file(it.1))).await?
     }
@@ -153,11 +228,12 @@ impl Writer {
             ))
         };
         let (passphrase, mut backup) = work::blocking(begin).await??;
-        let mut chunks = file(&self.consensus, &self.reads, passphrase).await?;
-        while let Some(bytes) = chunks.try_next().await? {
-            backup = work::blocking(move || backup.write(&bytes).map(|()| backup)).await??;
-        }
-        work::blocking(move || backup.finish(drop)).await?.map(drop)
+        let file = encode(&self.consensus, &self.reads, passphrase).await?;
+        work::blocking(move || {
+            file.iter().try_for_each(|piece| backup.write(piece))?;
+            backup.finish(drop).map(drop)
+        })
+        .await?
     }
 }
 
