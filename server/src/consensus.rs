@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::access::Access;
+use crate::access::{Access, ClusterSecret, GrantKey};
 use crate::caller::Author;
 pub use crate::error::{MembershipError, Peer, ProposeError, ReadError};
 use crate::meters::Meters;
@@ -22,6 +22,7 @@ use crate::raft::{Leadership, Links, Raft, publish};
 
 mod checkpoint;
 pub(crate) mod duties;
+mod expiry;
 mod group;
 mod leadership;
 mod level;
@@ -29,6 +30,7 @@ mod membership;
 mod own;
 mod read;
 mod relocation;
+pub(crate) mod sharing;
 pub(crate) mod space;
 mod write;
 
@@ -275,6 +277,8 @@ impl Consensus {
     /// # Errors
     /// The reason why there is no new checkpoint, as a sentence. A retry is safe.
     pub async fn checkpoint(&self) -> Result<LogIndex, String> {
+        // A checkpoint that fails ends the server.
+        self.check_writable().await?;
         checkpoint::write(self).await
     }
 
@@ -290,16 +294,12 @@ impl Consensus {
         self.0.space.disk()
     }
 
-    pub(crate) async fn snapshot(&self) -> Result<tenure_storage::SnapshotData, String> {
-        self.checkpoint().await?;
-        let snapshot = self
-            .raft()
-            .get_snapshot()
-            .await
-            .map_err(|why| why.to_string())?;
-        Ok(snapshot
-            .ok_or("this server has no checkpoint yet")?
-            .snapshot)
+    /// What signs grants, and checks them when agents hand them back.
+    pub(crate) fn grant_key(&self) -> GrantKey {
+        match self.access() {
+            Some(access) => GrantKey::Secure(access.clone()),
+            None => GrantKey::Open(ClusterSecret::of_open_cluster(self.cluster())),
+        }
     }
 
     pub(crate) fn meters(&self) -> &Arc<Meters> {

@@ -81,8 +81,11 @@ impl Control {
             raft_lease: Millis(u64::try_from(raft_lease.as_millis()).unwrap_or(u64::MAX)),
         };
         let (requests, asked) = mpsc::channel(REQUESTS_MAX);
-        let driver =
-            driver::ControlDriver::new(consensus.clone(), hub.clone(), Controller::new(server));
+        let driver = driver::ControlDriver::new(
+            consensus.clone(),
+            hub.clone(),
+            Controller::new(server, Arc::new(consensus.grant_key())),
+        );
         let task = runtime.spawn(driver.run(asked));
         (Control { requests }, task)
     }

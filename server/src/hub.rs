@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tenure_core::controller::ControllerInput;
+use tenure_core::recovery::Census;
 use tenure_core::{Heartbeat, Member, ServerId};
 use tenure_proto::v1;
 
@@ -58,7 +59,8 @@ pub(crate) struct HeartbeatHub {
     grants: Mutex<BTreeMap<ServerId, Arc<GrantQueue>>>,
     /// What storage nodes reported about their disks.
     pub(crate) disks: DiskReports,
-    pub(crate) dismissal: crate::raft::dismissal::Dismissal,
+    /// Which log each agent follows.
+    pub(crate) census: Mutex<Census>,
 }
 
 impl HeartbeatHub {
@@ -70,14 +72,16 @@ impl HeartbeatHub {
             outbox: CoalescingQueue::closed(),
             grants: Mutex::default(),
             disks: DiskReports::default(),
-            dismissal: Default::default(),
+            census: Mutex::default(),
         })
     }
 
     /// Takes a member's heartbeat from its session with this server.
     pub(crate) fn beat(&self, member: Member, beat: Heartbeat) {
         self.disks.hear(member.node, &beat);
-        self.dismissal.hear(beat.high_water_mark.restored);
+        self.census
+            .lock()
+            .hear(crate::clock::now(), member.node, &beat);
         let urgent = !is_routine(&beat) || self.sessions.count() < CROWD;
         let (session, sequence) = (beat.session, beat.sequence);
         self.outbox.insert_with(member, urgent, || beat.clone());
@@ -106,6 +110,9 @@ impl HeartbeatHub {
     /// Takes a member's heartbeat that another server relayed.
     pub(crate) fn relayed(&self, via: ServerId, member: Member, beat: Heartbeat) {
         self.disks.hear(member.node, &beat);
+        self.census
+            .lock()
+            .hear(crate::clock::now(), member.node, &beat);
         let input = ControllerInput::Heartbeat { via, member, beat };
         self.heard.insert(Source::Relay(via, member), input);
     }

@@ -31,9 +31,8 @@ pub use config::{ServerConfig, ServerConfigError};
 pub use consensus::{Consensus, GroupStatus, PeerStatus, ServerRole};
 pub use error::{MembershipError, Peer, ProposeError, ReadError};
 pub use process::{Running, Server, StartError};
-pub use recovery::{KeySource, RestorePlan};
+pub use recovery::{Authenticity, KeySource, RestorePlan, sealing::authenticate_backup};
 pub use tenure_host::secret::passphrase;
-pub use tenure_identity::decrypt;
 pub use tenure_storage::{Backup, Label, NewBackup};
 
 /// Tries to open and read the state's image in `directory`. A damaged image may crash the process, so run this

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tenure_proto::net::{self, Listener};
 use tenure_storage::{
     Checkpoints, DataDirectory, DirectoryHistory, DirectoryOwner, ImageProbe, LogOptions,
@@ -24,6 +25,7 @@ use crate::error::Peer;
 
 mod assemble;
 mod limiter;
+mod out;
 mod ports;
 mod reload;
 mod secure;
@@ -72,6 +74,12 @@ pub enum StartError {
          Install the newer version again"
     )]
     Sealed(u32),
+    /// The server was removed or superseded, for this reason.
+    #[error(
+        "this server is no longer part of the cluster, because {0}. Its data directory is unchanged. Run `tenure status` \
+         on another machine, and see \"A server is out\" in docs/guides/disaster-recovery.md"
+    )]
+    Out(String),
     /// Consensus did not start.
     #[error("Raft did not start: {0}")]
     Consensus(String),
@@ -93,6 +101,14 @@ impl Server {
         // Opening the directory locks it, and checks that it belongs to this server.
         let directory = DataDirectory::open(&config.data_dir, identity)?;
         Ok(accept_directory(directory.path())?)
+    }
+
+    /// Checks that the server was not removed or superseded, as far as its data directory says.
+    ///
+    /// # Errors
+    /// [`StartError::Out`]; a retry does not help.
+    pub fn check_not_out(config: &ServerConfig) -> Result<(), StartError> {
+        out::check(&config.data_dir)
     }
 
     /// Opens the data directory, joins the group and serves. Returns once the ports are open. A new cluster
@@ -129,11 +145,16 @@ impl Server {
         let parts = assemble(config.clone(), own, opened, raft_listener);
         let parts = raft_threads.handle().spawn(parts).await;
         let parts = parts.unwrap_or_else(|error| Err(StartError::Consensus(error.to_string())))?;
-        let mut in_effect = InEffect::new(config.clone());
-        in_effect.set_hooks(&parts.consensus, &api_threads.handle(), started);
+        let in_effect = InEffect::start(
+            config.clone(),
+            parts.consensus.clone(),
+            api_threads.handle(),
+            started,
+        );
+        let in_effect = Arc::new(Mutex::new(in_effect));
         let stop_api = CancellationToken::new();
         let web = web.map(|web| (web, addresses.api));
-        let (api, port_threads) = start_api(
+        let (api, ports) = start_api(
             &in_effect,
             &parts,
             web,
@@ -155,12 +176,12 @@ impl Server {
             control: parts.control,
             consensus: parts.consensus,
             checkpoints: parts.checkpoints,
-            ended: parts.ended,
+            ended: parts.ended.subscribe(),
             control_thread: parts.control_thread,
             stop_api: stop_api.drop_guard(),
             api,
             api_threads,
-            port_threads,
+            ports,
             raft_threads,
             _directory: directory,
         })
@@ -168,30 +189,47 @@ impl Server {
 }
 
 /// Serves the API on its own threads. Tasks that its handlers start run there too.
-/// Also opens the optional ports, and returns their threads.
+/// Also opens the optional ports, and returns the task that keeps them.
 async fn start_api(
-    in_effect: &InEffect,
+    in_effect: &Arc<Mutex<InEffect>>,
     parts: &Parts,
     web: api::http::Mounted,
     listener: Listener,
     stop: CancellationToken,
     threads: &Threads,
-) -> Result<(JoinHandle<()>, Option<Threads>), StartError> {
+) -> Result<(JoinHandle<()>, JoinHandle<()>), StartError> {
     let consensus = parts.consensus.clone();
     let (control, hub) = (parts.control.clone(), parts.hub.clone());
     let acceptor = consensus.access().map(|it| it.api_acceptor());
-    let (handle, backups) = (threads.handle(), in_effect.backups.subscribe());
-    let routes =
-        handle.spawn(async move { api::routes(consensus, control, hub, web, backups).await });
-    let (routes, listings) = routes
+    let config = in_effect.lock().config.clone();
+    let (handle, backups) = (threads.handle(), in_effect.lock().backups.subscribe());
+    let api = handle
+        .spawn(api::routes(
+            consensus,
+            control,
+            hub,
+            web,
+            backups,
+            config.is_isolated,
+        ))
         .await
         .map_err(|error| StartError::Consensus(error.to_string()))?
         .map_err(|error| StartError::Consensus(error.to_string()))?;
-    let mut limit = limiter::Limit::api();
-    let port_threads = ports::start(&in_effect.config, listings, &mut limit).await?;
+    let limiter = limiter::ConnectionLimiter::new(limiter::Limit::api());
+    let mut ports = ports::Ports::new(&api.listings, &limiter.open);
+    if let Some((_, error)) = ports.set(&config).await.into_iter().next() {
+        return Err(error);
+    }
+    let (consensus, end) = (parts.consensus.clone(), parts.ended.clone());
+    handle.spawn(out::stop_when_out(
+        api.standing.clone(),
+        consensus,
+        config.data_dir,
+        end,
+    ));
     Ok((
-        handle.spawn(serve_api(routes, listener, acceptor, limit, stop)),
-        port_threads,
+        handle.spawn(serve_api(api.routes, listener, acceptor, limiter, stop)),
+        handle.spawn(reload::follow(in_effect.clone(), ports, api.standing)),
     ))
 }
 
@@ -209,6 +247,7 @@ async fn open(config: &ServerConfig) -> Result<Opened, StartError> {
             server: config.server.0,
         };
         let directory = DataDirectory::open(&config.data_dir, identity)?;
+        out::check(directory.path())?;
         let mut past = DirectoryHistory::open(&directory)?;
         let probe = config
             .probe
@@ -279,7 +318,7 @@ fn advertised(config: &ServerConfig, bound: Addresses) -> Peer {
 /// crash.
 pub struct Running {
     addresses: Addresses,
-    in_effect: InEffect,
+    in_effect: Arc<Mutex<InEffect>>,
     control: Control,
     consensus: Consensus,
     checkpoints: Checkpoints,
@@ -288,7 +327,8 @@ pub struct Running {
     stop_api: DropGuard,
     api: JoinHandle<()>,
     api_threads: Threads,
-    port_threads: Option<Threads>,
+    /// Ends once it has closed the optional ports.
+    ports: JoinHandle<()>,
     control_thread: Threads,
     raft_threads: Threads,
     /// Holds the directory's lock. Dropped last, so that no other process opens the directory while this server uses it.
@@ -314,8 +354,7 @@ impl Running {
     /// Takes the hooks, the traces and the backups of another configuration. Returns each key that differs, with
     /// whether it is in effect now. The others need a restart.
     pub fn reload(&mut self, config: ServerConfig) -> Vec<(&'static str, bool)> {
-        let runtime = self.api_threads.handle();
-        self.in_effect.reload(config, &self.consensus, &runtime)
+        self.in_effect.lock().reload(config)
     }
 
     /// Whether the loop that grants leases answers within two seconds. This needs neither a leader nor a quorum.
@@ -352,7 +391,7 @@ impl Running {
             stop_api,
             mut api,
             api_threads,
-            port_threads,
+            ports,
             control_thread,
             raft_threads,
             _directory,
@@ -364,9 +403,7 @@ impl Running {
         }
         consensus.close();
         drop(stop_api);
-        if let Some(threads) = port_threads {
-            threads.end(DRAIN_TIMEOUT).await;
-        }
+        let _closed = timeout(DRAIN_TIMEOUT, ports).await;
         if timeout(DRAIN_TIMEOUT, &mut api).await.is_err() {
             api.abort();
         }

@@ -16,10 +16,9 @@ pub(super) use status::HealthRounds;
 /// Entries of history in an answer: the default and the maximum.
 const HISTORY_DEFAULT: usize = 100;
 const HISTORY_MAX: usize = 10_000;
-/// How long the reader of a backup may pause.
-const BACKUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub(super) struct Service {
+    downloads: backup::Downloads,
     consensus: Consensus,
     control: Control,
     reads: Reads,
@@ -34,6 +33,7 @@ impl Service {
         health_rounds: std::sync::Arc<HealthRounds>,
     ) -> Self {
         Self {
+            downloads: backup::Downloads::default(),
             health_rounds,
             consensus,
             control,
@@ -200,7 +200,7 @@ impl v1::admin_server::Admin for Service {
     ) -> Result<Response<v1::CheckpointResponse>, Status> {
         let applied = self.consensus.checkpoint().await;
         let applied = applied
-            .map_err(|why| Status::internal(format!("the checkpoint was not written: {why}")))?;
+            .map_err(|why| refusal::invalid(format!("the checkpoint was not written: {why}")))?;
         Ok(Response::new(v1::CheckpointResponse { applied: applied.0 }))
     }
 
@@ -212,17 +212,9 @@ impl v1::admin_server::Admin for Service {
     ) -> Result<Response<Self::BackupStream>, Status> {
         let failed = |why| Status::internal(format!("the backup failed: {why}"));
         let passphrase = Some(request.into_inner().passphrase).filter(|it| !it.is_empty());
-        let mut file = backup::file(&self.consensus, &self.reads, passphrase)
-            .await
-            .map_err(failed)?;
-        // The file holds checkpoints up. So a caller that stops reading must not keep it.
-        let (send, mut chunks) = tokio::sync::mpsc::channel(1);
-        tokio::spawn(async move {
-            while let Some(chunk) = file.next().await
-                && send.send_timeout(chunk, BACKUP_TIMEOUT).await.is_ok()
-            {}
-        });
-        let chunks = futures::stream::poll_fn(move |context| chunks.poll_recv(context));
+        let chunks =
+            self.downloads
+                .begin(self.consensus.clone(), self.reads.clone(), passphrase)?;
         Ok(Response::new(
             chunks
                 .map_ok(|data| v1::BackupChunk { data })

@@ -48,7 +48,8 @@ impl Authorizer {
             authorizer: authorizer.clone(),
             route,
         });
-        routes.into_axum_router().layer(layer).into()
+        let charge = axum::middleware::from_fn_with_state(Arc::default(), super::memory::charge);
+        routes.into_axum_router().layer(charge).layer(layer).into()
     }
 
     /// Admits a caller to a surface that `anonymous_may_see` can open. Use the returned caller for the request.
@@ -89,9 +90,6 @@ impl Authorizer {
             return Err(refuse(Subject::Caller, Denied::Anonymous));
         };
         let mut decision = self.judge(caller, who, ask);
-        if decision == Err(Denied::UnknownKey) && Box::pin(self.readmit(who)).await? {
-            decision = self.judge(caller, who, ask);
-        }
         if decision.as_ref().is_err_and(is_unknown) && self.may_be_behind(who) {
             let caught_up = Box::pin(timeout(CATCH_UP_WITHIN, self.reads.read(None, |_| ()))).await;
             decision = self.judge(caller, who, ask);
@@ -106,6 +104,9 @@ impl Authorizer {
                     "this server does not know the caller's key yet; try again shortly, or ask another server",
                 ));
             }
+        }
+        if decision == Err(Denied::UnknownKey) && Box::pin(self.readmit(who)).await? {
+            decision = self.judge(caller, who, ask);
         }
         let Err(why) = decision else { return Ok(()) };
         if why == Denied::UnknownKey
@@ -149,28 +150,30 @@ impl Authorizer {
     }
 
     /// Takes back a key that was renewed after the backup from which the cluster was restored. Returns whether it tried.
+    ///
+    /// The CA's signature is not enough for that, or a thief of the CA's key could log in as anybody.
     async fn readmit(&self, who: &Presented) -> Result<bool, Status> {
-        let ca = self.consensus.reader().read(|state| {
-            let is_lost = who.vouched && state.may_have_lost_key(&who.principal, who.since);
-            state
-                .access()
-                .cas
-                .last()
-                .map(|it| it.key)
-                .filter(|_| is_lost)
-        });
-        let Some(ca) = ca else {
+        let known = self
+            .consensus
+            .reader()
+            .read(|state| state.identity(&who.principal, clock::wall()).ok().cloned());
+        // Two keys can sign each other. Without the order, their owner could fill the log by using them in turn.
+        let Some(identity) = known.filter(|it| who.vouched && it.modified < who.since) else {
+            return Ok(false);
+        };
+        let Some(predecessor) = who.predecessors().find(|it| identity.has_key(it)) else {
             return Ok(false);
         };
         refusal::unless_leading(&self.consensus)?;
         let key = KeyEntry {
             key: who.key,
-            ca,
+            // The issuer may be a newer CA. With the earlier one on record, a rotation waits for another renewal.
+            ca: identity.key.ca,
             since: clock::wall(),
         };
         let readmit = AccessCommand::Readmit {
             of: who.principal.clone(),
-            since: who.since,
+            predecessor,
             key,
         };
         let later = |why: String| refusal::no_quorum(&why);

@@ -118,6 +118,16 @@ impl v1::discovery_server::Discovery for Service {
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<Self::WatchStream> {
         let request = request.into_inner();
         let filter = parse_filter(&request.kinds, &request.services).map_err(refusal::invalid)?;
+        // A watch never goes back. So a client of a mere copy could not return to the living cluster.
+        if self
+            .consensus
+            .reader()
+            .read(tenure_core::State::awaits_agents)
+        {
+            return Err(refusal::no_quorum(
+                "this server was restored, and the agents have not accepted it yet; `tenure status` says what it needs",
+            ));
+        }
         let watcher = watch::Watcher::new(
             &self.consensus,
             self.reads.clone(),

@@ -37,6 +37,8 @@ pub(crate) struct ListingCache {
     progress: watch::Receiver<Progress>,
     listings: watch::Sender<Listings>,
     started: Arc<Once>,
+    /// The runtime of the API. That of a port ends when the port is closed.
+    runtime: tokio::runtime::Handle,
 }
 
 impl ListingCache {
@@ -47,13 +49,14 @@ impl ListingCache {
             reads,
             listings: watch::Sender::default(),
             started: Arc::new(Once::new()),
+            runtime: tokio::runtime::Handle::current(),
         }
     }
 
     /// The listings, with all that this server has applied. The receiver wakes when a listing changes.
     pub(crate) fn listings(&self) -> watch::Receiver<Listings> {
         self.started
-            .call_once(|| drop(tokio::spawn(self.clone().follow())));
+            .call_once(|| drop(self.runtime.spawn(self.clone().follow())));
         self.update();
         self.listings.subscribe()
     }

@@ -14,11 +14,13 @@ mod envoy;
 pub(crate) mod http;
 mod interests;
 pub(crate) mod listings;
+mod memory;
 mod metrics;
 mod parse;
 mod portion;
 mod read;
 pub(crate) mod refusal;
+pub(crate) mod standing;
 mod watch;
 
 use crate::{consensus::Consensus, control::Control, hub::HeartbeatHub, session};
@@ -35,21 +37,30 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 /// Largest request that the server accepts, in bytes: a topology of some ten thousand instances.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
+/// The routes of the API, and what the rest of the server needs from the tasks behind them.
+pub(crate) struct Api {
+    pub(crate) routes: Routes,
+    pub(crate) listings: listings::ListingCache,
+    pub(crate) standing: tokio::sync::watch::Receiver<standing::ServerStanding>,
+}
+
 /// The services of the API, with the standard health and reflection services for generic clients.
 ///
 /// Also starts the task that refreshes the age of this server's state. The task ends with `consensus`.
 ///
 /// # Errors
 /// The compiled-in descriptors cannot be read: the build is broken.
-pub async fn routes(
+pub(crate) async fn routes(
     consensus: Consensus,
     control: Control,
     hub: Arc<HeartbeatHub>,
     web: http::Mounted,
     backups: tokio::sync::watch::Receiver<Option<crate::config::backup::Schedule>>,
-) -> Result<(Routes, listings::ListingCache), tonic_reflection::server::Error> {
+    is_isolated: bool,
+) -> Result<Api, tonic_reflection::server::Error> {
     let reads = Reads::start(consensus.clone());
     backup::start(consensus.clone(), reads.clone(), backups);
+    let standing = standing::start(consensus.clone(), reads.clone(), hub.clone(), is_isolated);
     let authorizer = authorizer::Authorizer::new(consensus.clone(), reads.clone());
     access::reconcile::start(consensus.clone(), reads.clone());
     let access = AccessServer::new(access::Service {
@@ -98,9 +109,19 @@ pub async fn routes(
     .add_service(reflection().build_v1()?)
     // Python's client, and many older ones, speak only this version.
     .add_service(reflection().build_v1alpha()?);
-    let routes = http::beside(authorizer.around(grpc), consensus, reads, web);
+    let routes = http::beside(
+        authorizer.around(grpc),
+        consensus,
+        reads,
+        standing.clone(),
+        web,
+    );
     let routes = routes.into_axum_router().route("/metrics", scrape);
-    Ok((routes.layer(count).into(), listings))
+    Ok(Api {
+        routes: routes.layer(count).into(),
+        listings,
+        standing,
+    })
 }
 
 async fn health() -> HealthServer<impl Health> {

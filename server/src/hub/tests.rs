@@ -14,6 +14,7 @@ fn member(node: u64) -> Member {
 fn beat(sequence: u64) -> Heartbeat {
     Heartbeat {
         high_water_mark: Default::default(),
+        contact: Default::default(),
         session: 7,
         sequence,
         heard: (0, 0),

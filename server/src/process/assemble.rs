@@ -12,16 +12,15 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::StartError;
-use super::limiter::{Limit, limited};
+use super::limiter::{ConnectionLimiter, Limit, limited};
 use super::threads::Threads;
 use crate::config::ServerConfig;
-use crate::consensus::{Consensus, duties, space};
+use crate::consensus::{Consensus, duties, sharing, space};
 use crate::control::Control;
 use crate::error::Peer;
 use crate::formation;
 use crate::hub::HeartbeatHub;
 use crate::meters::Meters;
-use crate::raft::dismissal::dismiss_old_servers;
 use crate::raft::{Links, Network, Peers, Raft, RollbackGuard, Service, positions, relay};
 
 /// How a server has ended. None while it runs.
@@ -41,7 +40,7 @@ pub(super) struct Parts {
     pub(super) control_thread: Threads,
     pub(super) hub: Arc<HeartbeatHub>,
     pub(super) checkpoints: Checkpoints,
-    pub(super) ended: watch::Receiver<Ended>,
+    pub(super) ended: watch::Sender<Ended>,
 }
 
 pub(super) async fn assemble(
@@ -81,11 +80,11 @@ pub(super) async fn assemble(
     peers.attach(raft.clone());
     let service = Service::new(peers.clone(), raft.clone(), store.inbox, hub.clone());
     tokio::spawn(serve_raft(service, listener, acceptor));
-    let (end, ended) = watch::channel(None);
+    let end = watch::Sender::new(None);
+    let ended = end.clone();
     tokio::spawn(watch_end(raft.clone(), end.clone()));
     tokio::spawn(positions(links.clone(), raft.clone()));
-    tokio::spawn(watch_past(directory, peers, hub.clone(), end.clone()));
-    tokio::spawn(dismiss_old_servers(links.clone(), store.reader.clone()));
+    tokio::spawn(watch_past(directory, peers, end.clone()));
     let consensus = Consensus::new(
         config.cluster.clone(),
         raft.clone(),
@@ -95,6 +94,7 @@ pub(super) async fn assemble(
         tokio::runtime::Handle::current(),
     );
     tokio::spawn(duties::run(consensus.clone()));
+    tokio::spawn(sharing::run(consensus.clone()));
     tokio::spawn(space::keep(consensus.clone()));
     let leadership = consensus.leadership();
     tokio::spawn(relay(raft.clone(), links.clone(), hub.clone(), leadership));
@@ -180,7 +180,7 @@ async fn serve_raft(service: Service, listener: Listener, acceptor: Option<Accep
         .add_service(service.into_server())
         .serve_with_incoming(limited(
             listener.incoming().through(acceptor),
-            Limit::raft(),
+            ConnectionLimiter::new(Limit::raft()),
         ))
         .await;
     if let Err(error) = served {
@@ -192,7 +192,7 @@ pub(super) async fn serve_api(
     routes: tonic::service::Routes,
     listener: Listener,
     acceptor: Option<Acceptor>,
-    limit: Limit,
+    limiter: ConnectionLimiter,
     stop: CancellationToken,
 ) {
     let listener = match adopt(listener) {
@@ -209,7 +209,7 @@ pub(super) async fn serve_api(
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
         .add_routes(routes)
         .serve_with_incoming_shutdown(
-            limited(listener.incoming().through(acceptor), limit),
+            limited(listener.incoming().through(acceptor), limiter),
             stop.cancelled_owned(),
         )
         .await;
@@ -231,23 +231,14 @@ async fn watch_control(task: JoinHandle<()>, end: watch::Sender<Ended>) {
     }
 }
 
-/// Ends the server when another server has seen a log position that this data directory does not contain, or when a restore
-/// has replaced it.
-async fn watch_past(
-    directory: DataDirectory,
-    peers: Arc<Peers>,
-    hub: Arc<HeartbeatHub>,
-    end: watch::Sender<Ended>,
-) {
-    let why = tokio::select! {
-        why = hub.dismissal.reason() => why,
-        why = peers.rollback.outdated() => {
-            let (path, server) = (directory.path().to_owned(), peers.id());
-            OpenError::Outdated { path, server, why }.to_string()
-        }
-    };
+/// Ends the server when another server has seen a log position that this data directory does not contain.
+async fn watch_past(directory: DataDirectory, peers: Arc<Peers>, end: watch::Sender<Ended>) {
+    let why = peers.rollback.outdated().await;
+    let (path, server) = (directory.path().to_owned(), peers.id());
     peers.closing.cancel();
-    end.send_replace(Some(Err(why)));
+    end.send_replace(Some(Err(
+        OpenError::Outdated { path, server, why }.to_string()
+    )));
 }
 
 /// Reports how the Raft core has ended.

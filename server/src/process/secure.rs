@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tenure_storage::{StateReader, work};
+use tenure_storage::{KEY_MARK, StateReader, work};
 
 use super::StartError;
 use super::limiter::Limit;
@@ -16,9 +16,11 @@ pub(super) async fn access(
     reader: &StateReader,
 ) -> Result<Option<Arc<Access>>, StartError> {
     let file = config.credentials_file();
+    // The state may not show the key yet, because the log is applied later. With a new key, the others would refuse this server.
+    let has_lost_key = config.data_dir.join(KEY_MARK).exists() && !file.exists();
     let file = file.display();
     let was_secure = reader.read(|state| !state.access().cas.is_empty());
-    let why = match (config.is_secure(), config.access.open) {
+    let why = match (config.is_secure() && !has_lost_key, config.access.open) {
         (true, false) => {
             return open(config.clone(), api.to_owned(), reader.clone())
                 .await
@@ -29,7 +31,7 @@ pub(super) async fn access(
              belongs to a secure cluster. Remove access.open"
                 .to_owned()
         }
-        (false, _) if was_secure => format!(
+        (false, _) if was_secure || has_lost_key => format!(
             "the cluster is secure, but this server's credentials file {file} is missing. Put it back. If it is lost, \
              replace the server as docs/guides/servers.md describes"
         ),
@@ -50,7 +52,15 @@ async fn open(
     reader: StateReader,
 ) -> Result<Arc<Access>, StartError> {
     let surfaces = config.access.anonymous_may_see.clone();
-    let keyring = work::blocking(move || Keyring::open(&config, &api)).await;
+    let keyring = work::blocking(move || {
+        let keyring = Keyring::open(&config, &api)?;
+        let mark = config.data_dir.join(KEY_MARK);
+        if !mark.exists() {
+            tenure_host::secret::write(&mark, b"")?;
+        }
+        Ok::<_, std::io::Error>(keyring)
+    })
+    .await;
     let keyring = keyring.map_err(|why| StartError::Access(why.to_string()))?;
     let keyring = keyring.map_err(|why| StartError::Access(why.to_string()))?;
     Ok(Access::new(

@@ -31,6 +31,7 @@ impl LinkError {
             | Answer::Vote(_)
             | Answer::ReadIndex(_)
             | Answer::Transfer(_)
+            | Answer::Settings(_)
             | Answer::Reached(_) => {
                 LinkError::Failed("the answer does not match the request".into())
             }

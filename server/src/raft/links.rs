@@ -9,7 +9,7 @@ use tenure_core::Settings;
 use tenure_core::access::Fingerprint;
 use tenure_proto::raft::link_request::Body as Ask;
 use tenure_proto::raft::link_response::Body as Answer;
-use tenure_proto::raft::{KeysRequest, KeysResponse, ReadIndexRequest};
+use tenure_proto::raft::{KeysRequest, KeysResponse, ReadIndexRequest, ServerSettings};
 
 use super::dial;
 use super::error::LinkError;
@@ -66,7 +66,23 @@ impl Links {
             | Answer::Vote(_)
             | Answer::Transfer(_)
             | Answer::Failed(_)
+            | Answer::Settings(_)
             | Answer::Reached(_)) => Err(LinkError::unexpected(&other)),
+        }
+    }
+
+    /// Asks a server of the group, which may be this one, for its settings. None if it does not answer.
+    pub(crate) async fn settings(&self, of: u64) -> Option<ServerSettings> {
+        if of == self.peers.id() {
+            return self.peers.own_settings.answer();
+        }
+        match self
+            .link_to(of)?
+            .call(Ask::Settings(true), READ_TIMEOUT)
+            .await
+        {
+            Ok(Answer::Settings(settings)) => Some(settings),
+            Ok(_) | Err(_) => None,
         }
     }
 

@@ -19,7 +19,6 @@
 mod backoff;
 mod connection;
 mod dial;
-pub(crate) mod dismissal;
 mod ends;
 mod error;
 #[cfg(test)]

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
-use tenure_core::access::{Denied, Principal};
+use tenure_core::access::Denied;
+use tenure_core::recovery::Lineage;
 use tenure_core::{ServerId, ServerRecord, ServerStatus, Settings};
 use tenure_identity::Presented;
 use tenure_proto::raft as pb;
@@ -36,6 +37,8 @@ pub(crate) struct Hello {
     pub(crate) known_directory_id: Option<u128>,
     /// Whether the server's state says that this server was removed.
     pub(crate) retired: bool,
+    /// The lineage of the server's log, if this server has also left its Raft membership.
+    pub(crate) removed_from: Option<Lineage>,
     /// The highest feature level that the server supports.
     pub(crate) feature_level: u32,
 }
@@ -72,6 +75,7 @@ pub(crate) struct Peers {
     pub(crate) access: Option<Arc<Access>>,
     /// Whether other machines can reach this server.
     pub(crate) is_exposed: bool,
+    pub(crate) own_settings: crate::consensus::sharing::OwnSettings,
 }
 
 impl Peers {
@@ -107,6 +111,7 @@ impl Peers {
             closing: CancellationToken::new(),
             access: None,
             is_exposed: false,
+            own_settings: Default::default(),
         }
     }
 
@@ -214,37 +219,16 @@ impl Peers {
             reached: Some(self.rollback.reached()),
             seen: self.rollback.seen(target),
             vouched: self.rollback.vouched(target),
-            restored_ms: self
-                .record(target)
-                .filter(|it| it.status == ServerStatus::Retired)
-                .map_or(0, |_| self.restored()),
         }
-    }
-
-    fn restored(&self) -> u64 {
-        self.reader
-            .read_aside(|state| state.settings().restored.map_or(0, |it| it.0))
-    }
-
-    /// Whether the caller is a server of this cluster that was restored later than this one.
-    pub(super) fn is_successor(&self, identity: &pb::Identity, who: Option<&Presented>) -> bool {
-        let is_server = |access: &Arc<Access>| {
-            who.is_some_and(|it| {
-                it.vouched
-                    && it.principal == Principal::Server(ServerId(identity.from))
-                    && access.identify(it) != Err(Denied::Removed)
-            })
-        };
-        (identity.cluster == self.cluster && identity.to == self.id)
-            && identity.restored_ms > self.restored()
-            && self.access.as_ref().is_none_or(is_server)
     }
 
     /// Answers another server's hello.
     pub(crate) fn describe(&self, asker: u64, formed: bool) -> pb::HelloResponse {
         let known = self.record(asker);
         let known_directory_id = known.as_ref().and_then(|record| record.directory_id);
+        let has_left = self.check_known(asker, None) == Err(PeerRefusal::Retired(asker));
         pb::HelloResponse {
+            removed_from: has_left.then(|| self.reader.read_aside(|it| it.recovery().lineage.0)),
             cluster: self.cluster.clone(),
             server: self.id,
             directory_id: directory_id_to_wire(self.directory_id),
@@ -342,6 +326,7 @@ impl Peers {
             formed: answer.formed,
             known_directory_id: parse_directory_id(&answer.known_directory_id),
             retired: answer.retired,
+            removed_from: answer.removed_from.map(Lineage),
             feature_level: answer.feature_level,
         })
     }

@@ -99,11 +99,6 @@ impl Rpc for Service {
         let caller = Caller::of(&request);
         let identity = request.into_inner().identity;
         let identity = identity.ok_or_else(|| self.refuse(0, &PeerRefusal::Nameless))?;
-        if self.peers.is_successor(&identity, caller.presented()) {
-            self.hub
-                .dismissal
-                .record(identity.from, tenure_core::Timestamp(identity.restored_ms));
-        }
         // A removed or fake server must not change which log position this server confirms to others.
         // So answer such a caller, but ignore the position that it reports.
         let proven = self
@@ -236,6 +231,7 @@ impl Session {
             | Ask::PreVote(_)
             | Ask::Transfer(_)
             | Ask::ReadIndex(_)
+            | Ask::Settings(_)
             | Ask::Reached(_)) => {
                 self.service
                     .peers
@@ -328,6 +324,12 @@ async fn heartbeat(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> An
 impl Service {
     async fn answer_call(&self, body: Ask) -> Result<Answer, String> {
         match body {
+            Ask::Settings(_) => {
+                let settings = self.peers.own_settings.answer();
+                settings
+                    .map(Answer::Settings)
+                    .ok_or_else(|| "it is starting".to_owned())
+            }
             Ask::Reached(_) => Ok(Answer::Reached(self.peers.rollback.reached())),
             Ask::Vote(request) => {
                 let request = wire::vote_request(request).map_err(|error| error.to_string())?;

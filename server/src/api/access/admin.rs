@@ -50,6 +50,7 @@ impl Service {
             rights: Rights { role, services },
             lasts: (request.lasts_ms > 0).then_some(Millis(request.lasts_ms)),
             uses: request.uses,
+            valid: Some(Millis(request.valid_ms)),
             replaces: request.replaces,
             until: Timestamp(clock::wall().0.saturating_add(request.valid_ms)),
             by: author

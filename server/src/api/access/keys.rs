@@ -2,7 +2,7 @@
 
 use tenure_core::access::{AccessCommand, AccessRole, Denied, Fingerprint, KeyEntry, Principal};
 use tenure_core::{Ask, Endpoint, NodeId, NodeName, Note, Revision, State, Subject};
-use tenure_identity::{Presented, PublicKey, Signer, fingerprint};
+use tenure_identity::{Presented, PublicKey, Signer, Succession, fingerprint};
 use tenure_proto::v1;
 use tonic::Status;
 
@@ -61,7 +61,7 @@ impl Service {
             .await?;
         let identity = reader.read(|state| state.access().redeemed(&invite, &key.key).cloned());
         let identity = identity.ok_or_else(|| refuse(Denied::JoinTokenUsed))?;
-        self.issue(&signer, &identity.principal, &public, since)
+        self.issue(&signer, &identity.principal, &public, since, &[])
     }
 
     /// The certificate of a caller who asks about its own key.
@@ -81,14 +81,16 @@ impl Service {
             let newest = state.access().cas.last()?.key;
             let is_rotated = identity.key.ca != newest && keyring.holds(newest).is_some();
             let is_due = is_rotated || identity.key.is_due(clock::wall());
+            // A mere copy of the cluster must not change anybody's credentials file.
+            let has_taken_over = !state.awaits_agents();
             Some(v1::StandingResponse {
-                trust: Some(trust(state)),
+                trust: has_taken_over.then(|| trust(state)),
                 may_operate: state
                     .may(&who.principal, Ask::Operate, clock::wall())
                     .is_ok(),
                 ask_again_ms: STANDING_EVERY_MS * state.access().identities.len() as u64,
                 modified: identity.modified.0,
-                due: is_due && identity.rights.role != AccessRole::Server,
+                due: has_taken_over && is_due && identity.rights.role != AccessRole::Server,
                 next_key: identity
                     .next
                     .map(|it| it.key.0.to_vec().into())
@@ -108,8 +110,19 @@ impl Service {
         caller: Caller,
         request: v1::RenewRequest,
     ) -> Result<v1::Issued, Status> {
-        let of = self.owner(&caller)?.principal;
+        let Presented {
+            principal: of,
+            key,
+            mut successions,
+            ..
+        } = self.owner(&caller)?;
         let public = public_key(&request.public_key)?;
+        let latest = Succession(request.succession.to_vec());
+        if latest.predecessor(&of, public.fingerprint()) == Some(key) {
+            successions.insert(0, latest);
+        } else {
+            successions.clear();
+        }
         let signer = self.signer().await?;
         // A thief could start this request early, and finish it after its key was replaced.
         refusal::unless_allowed(&self.consensus, &caller, tenure_core::Ask::Read, "to renew")?;
@@ -119,7 +132,7 @@ impl Service {
             key: entry(&public, &signer),
         };
         let since = self.commit(&caller.author(Note::default()), what).await?;
-        self.issue(&signer, &of, &public, since)
+        self.issue(&signer, &of, &public, since, &successions)
     }
 
     fn issue(
@@ -128,8 +141,11 @@ impl Service {
         to: &Principal,
         key: &PublicKey,
         since: Revision,
+        successions: &[Succession],
     ) -> Result<v1::Issued, Status> {
-        let own = signer.issue(to, key, since, &[]).map_err(failed)?;
+        let own = signer
+            .issue_successor(to, key, since, successions)
+            .map_err(failed)?;
         Ok(self.consensus.reader().read(|state| {
             let endorsements = state
                 .access()

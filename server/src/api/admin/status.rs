@@ -163,6 +163,7 @@ impl HealthRounds {
     async fn round(&self, view: View) -> Result<HealthReport, Status> {
         let (logs, mut findings) = self.of_servers(view == View::Leader).await;
         findings.extend(logs.iter().flat_map(disk_findings));
+        findings.extend(logs.iter().flat_map(settings_findings));
         let incomplete = Problem::Incomplete.of(Subject::Servers, Severity::Unknown);
         let mut in_sync = InSync::new();
         match view {
@@ -298,6 +299,10 @@ impl HealthRounds {
         in_sync: &InSync,
     ) -> v1::StatusResponse {
         findings.extend(state.findings());
+        // A schedule has its own finding, and its own idea of how old a backup may be.
+        if !self.consensus.meters().has_backup_schedule() {
+            findings.extend(state.backup_finding(clock::wall()));
+        }
         match self.consensus.access() {
             Some(access) => findings.extend(access.findings(state)),
             None if self.consensus.links().peers.is_exposed => {
@@ -368,6 +373,14 @@ fn disk_findings(log: &v1::RaftStatusResponse) -> Vec<Finding> {
             .of(Subject::Server(server), Severity::Warning)
     });
     disk.findings(server).chain(failing).chain(late).collect()
+}
+
+fn settings_findings(log: &v1::RaftStatusResponse) -> impl Iterator<Item = Finding> {
+    log.settings_off.iter().map(|(table, why)| {
+        let (table, why) = (table.clone(), Note::truncated(why));
+        Problem::SettingOff { table, why }
+            .of(Subject::Server(ServerId(log.server)), Severity::Warning)
+    })
 }
 
 fn count_in_sync(health: &ServiceHealth) -> u32 {
@@ -453,6 +466,7 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
         total_bytes: disk.map_or(0, |it| it.total),
         sync_ms: disk.map_or(0, |it| it.sync.0),
         directory_lost,
+        settings_off: consensus.own_settings().off(),
         disk_error: consensus.disk_error().unwrap_or_default(),
         feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
         clock_ms: clock::wall().0,

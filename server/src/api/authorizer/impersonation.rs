@@ -59,6 +59,7 @@ fn parse(cluster: &str, text: &str) -> Option<Caller> {
         *byte = u8::from_str_radix(hex.get(2 * at..2 * at + 2)?, 16).ok()?;
     }
     let who = Presented {
+        successions: Vec::new(),
         cluster: cluster.to_owned(),
         principal: Principal::parse(principal)?,
         key: Fingerprint(key),
