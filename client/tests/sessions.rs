@@ -63,6 +63,7 @@ fn beat(sequence: u64) -> Heartbeat {
     };
     Heartbeat {
         high_water_mark: Default::default(),
+        contact: Default::default(),
         session: SESSION,
         sequence,
         heard: (0, 0),
@@ -78,6 +79,7 @@ fn grant(server: ServerId, number: u64) -> Grant {
         server,
         high_water_mark: tenure_core::HighWaterMark {
             term: 1,
+            grant: number,
             ..Default::default()
         },
         number,

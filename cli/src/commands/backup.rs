@@ -10,8 +10,12 @@ use clap::Args;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use tenure_client::ops::topology;
-use tenure_core::{Era, NodeName, Note, State, Timestamp, access::Principal, wording::counted};
-use tenure_server::{Backup, KeySource, NewBackup, RestorePlan, ServerConfig};
+use tenure_core::{
+    Era, NodeName, Note, State, Timestamp,
+    access::Principal,
+    wording::{counted, listed},
+};
+use tenure_server::{Authenticity, Backup, KeySource, NewBackup, RestorePlan, ServerConfig};
 
 /// A backup to write, or to check.
 #[derive(Debug, Args)]
@@ -20,18 +24,18 @@ A backup contains Tenure's own state, which is the services, policies, nodes, pe
 catalog of stored items. It contains none of the data in your databases or on your storage nodes.
 
 The backup is verified before it is saved under the given name. This command works even if the
-servers have no quorum.
+servers have no quorum, or their disks are full or gone.
 
 Example:
   tenure backup tenure.backup --passphrase-file passphrase
-  tenure backup --check tenure.backup")]
+  tenure backup --check tenure.backup --passphrase-file passphrase")]
 pub struct BackupArgs {
     /// The backup file to write, or to verify
     file: PathBuf,
-    /// Include the private key of the cluster's CA, encrypted with the passphrase in this file
+    /// Authenticate the backup with the passphrase in this file, and include the CA's key, encrypted
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Verify an existing backup, and the passphrase if one is given; this needs no cluster
+    /// Verify an existing backup, which needs no cluster; only the passphrase shows a deliberate change
     #[arg(long)]
     check: bool,
 }
@@ -48,6 +52,7 @@ docs/guides/disaster-recovery.md walks through each case.
 
 Example:
   tenure restore
+  tenure restore tenure.backup --passphrase-file passphrase --drill
   tenure restore tenure.backup --passphrase-file passphrase --address 10.0.0.1
   tenure restore topology.toml --cluster prod-1 --address 10.0.0.1")]
 pub struct RestoreArgs {
@@ -65,12 +70,15 @@ pub struct RestoreArgs {
     /// Name of the cluster; needed to restore from a topology file if there is no server.toml
     #[arg(long, value_name = "NAME")]
     cluster: Option<NodeName>,
-    /// File with the passphrase of the CA's key in the backup
+    /// File with the passphrase of the backup
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     /// Create a new CA because the old one's key is lost; every node and user must join again
-    #[arg(long, conflicts_with = "passphrase_file")]
+    #[arg(long)]
     new_ca: bool,
+    /// Only test the backup on a temporary server that talks to nobody; this is safe beside a running cluster
+    #[arg(long, requires = "source", conflicts_with_all = ["address", "port"])]
+    pub(super) drill: bool,
     /// Restore without asking
     #[arg(short, long)]
     yes: bool,
@@ -88,14 +96,14 @@ struct Contents {
 }
 
 impl Contents {
-    fn of(Backup { label, state }: &Backup) -> Self {
+    fn of(Backup { label, state, .. }: &Backup) -> Self {
         Self {
             cluster: label.cluster.clone(),
             current_at_ms: label.current_at,
             revision: state.revision().0,
             nodes: state.nodes().values().filter(|it| it.is_present()).count(),
             services: state.services().len(),
-            has_ca_key: !label.keys.is_empty(),
+            has_ca_key: !label.keys.is_empty() && !state.access().cas.is_empty(),
         }
     }
 
@@ -138,19 +146,29 @@ pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, 
         new.finish(drop).map_err(CommandError::local)?;
     }
     let backup = Backup::read(&args.file).map_err(CommandError::fatal)?;
-    if let Some(passphrase) = passphrase.filter(|_| !backup.label.keys.is_empty()) {
-        tenure_server::decrypt(&backup.label.keys, &passphrase).map_err(CommandError::fatal)?;
+    if let Some(passphrase) = &passphrase {
+        tenure_server::authenticate_backup(&backup, passphrase).map_err(CommandError::fatal)?;
     }
     let contents = Contents::of(&backup);
     context.out.show(&contents, || {
         let file = args.file.display();
         let contents = contents.text();
-        if args.check {
+        if args.check && passphrase.is_none() {
+            format!(
+                "{file} has the right checksums, but without a passphrase this check cannot tell whether somebody has \
+                 changed it. It claims to be a backup of {contents}."
+            )
+        } else if args.check {
             format!("{file} is intact. It is a backup of {contents}.")
         } else {
             format!("Wrote {file}, and verified that it is intact. It is a backup of {contents}.")
         }
     })?;
+    if backup.label.may_be_stale {
+        output::remark(
+            "The server had no quorum, so this backup may lack the latest changes. Keep your earlier backups.",
+        );
+    }
     if !contents.has_ca_key && !backup.state.access().cas.is_empty() {
         output::remark(
             "This backup does not include the CA's key, without which every node and user must join again \
@@ -169,29 +187,10 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
         .then(|| ServerConfig::load(&file))
         .transpose()
         .map_err(CommandError::invalid)?;
-    let source = args
-        .source
-        .as_deref()
-        .or(config.as_ref().map(ServerConfig::data_dir));
-    let source = source.ok_or_else(|| {
-        CommandError::invalid(format!(
-            "there is nothing to restore from, because {} does not exist. Name a backup file, or give the \
-             server's configuration with --config",
-            file.display()
-        ))
-    })?;
-    let cluster = config
-        .as_ref()
-        .map(ServerConfig::cluster)
-        .or(args.cluster.as_ref().map(NodeName::as_str));
-    let backup = read(source, cluster).await?;
-    let keys = KeySource {
-        passphrase: passphrase(args.passphrase_file.as_ref())?,
-        file: source
-            .is_dir()
-            .then(|| ServerConfig::ca_keys_file_in(source)),
-        is_new: args.new_ca || (config.is_none() && is_topology(source)),
-    };
+    let (backup, keys) = open_source(&args, config.as_ref(), &file).await?;
+    if args.drill {
+        return drill(backup, &keys, context).await;
+    }
     let mut plan = vec![format!(
         "This will restore {}.",
         Contents::of(&backup).text()
@@ -223,10 +222,77 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
         return Ok(Exit::Warning);
     }
     recovery.carry_out().await.map_err(CommandError::fatal)?;
-    text.map(|it| join::create(&file, &it)).transpose()?;
+    // Half a file would make the next attempt fail, so it is replaced in one step.
+    let written = text.map(|it| tenure_host::secret::write(&file, it.as_bytes()));
+    written.transpose().map_err(CommandError::local)?;
     let shape = serde_json::json!({ "server": server, "revision": recovery.state.revision(), "plan": plan });
     context.out.show(&shape, || next_steps(&home))?;
     Ok(Exit::Ok)
+}
+
+/// Reads what is to be restored. `config` is that of this machine's server, from `file`.
+async fn open_source(
+    args: &RestoreArgs,
+    config: Option<&ServerConfig>,
+    file: &Path,
+) -> Result<(Backup, KeySource), CommandError> {
+    let source = args
+        .source
+        .as_deref()
+        .or(config.map(ServerConfig::data_dir));
+    let source = source.ok_or_else(|| {
+        CommandError::invalid(format!(
+            "there is nothing to restore from, because {} does not exist. Name a backup file, or give the \
+             server's configuration with --config",
+            file.display()
+        ))
+    })?;
+    let cluster = config
+        .map(ServerConfig::cluster)
+        .or(args.cluster.as_ref().map(NodeName::as_str));
+    let keys_file = if source.is_dir() {
+        Some(ServerConfig::ca_keys_file_in(source))
+    } else {
+        config
+            .filter(|_| args.drill)
+            .map(ServerConfig::ca_keys_file)
+    };
+    let keys = KeySource {
+        passphrase: passphrase(args.passphrase_file.as_ref())?,
+        file: keys_file,
+        is_new: args.new_ca || (config.is_none() && is_topology(source)),
+    };
+    Ok((read(source, cluster).await?, keys))
+}
+
+async fn drill(backup: Backup, keys: &KeySource, context: &Context) -> Result<Exit, CommandError> {
+    let contents = Contents::of(&backup);
+    // The directory gets the CA's key, so it must be deleted after an interrupt too.
+    let mut stop = crate::signals::Stop::new(false)?;
+    let directory = tempfile::TempDir::with_prefix("tenure-drill-").map_err(CommandError::local)?;
+    let data = directory.path().join("server");
+    let restored = tokio::select! {
+        restored = RestorePlan::drill(backup, keys, &data) => restored.map_err(CommandError::fatal)?,
+        _ = stop.next() => return Err(CommandError::fatal("the drill was interrupted, and has changed nothing")),
+    };
+    directory.close().map_err(CommandError::local)?;
+    let mut report = what_comes_back(&restored, keys.is_new);
+    let needs_local_key = keys.passphrase.is_none() && !restored.state.access().cas.is_empty();
+    if needs_local_key {
+        report.push(
+            "You will need a copy of access/ca.pem, which this drill has taken from this machine. To do without it, \
+             back up and drill with --passphrase-file.".to_owned(),
+        );
+    }
+    let shape = serde_json::json!({ "backup": contents, "report": report });
+    context.out.show(&shape, || {
+        format!(
+            "The drill has passed. A temporary server has restored {}, and was deleted again.\nIn a real restore:\n{}",
+            contents.text(),
+            lines(report.iter().map(|it| format!("- {}", output::escape(it))))
+        )
+    })?;
+    Ok(Exit::ok_if(!needs_local_key))
 }
 
 /// What to do after a restore.
@@ -283,7 +349,7 @@ fn new_config(args: &RestoreArgs, home: &Home, backup: &Backup) -> Result<String
 
 /// What the operator must know, or do afterwards.
 fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
-    let (state, old) = (&recovery.state, &recovery.old_servers);
+    let old = &recovery.old_servers;
     let mut all = vec![
         "Each primary keeps its role, provided that its agent and the agents of its replicas reach the \
          restored server."
@@ -294,6 +360,32 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
         all.push(format!(
             "Agents and clients know only the old addresses ({old}). Add a server at one of these, or change the \
              addresses in their configuration."
+        ));
+    }
+    all.extend(what_comes_back(recovery, is_secure));
+    all
+}
+
+/// Which settings, catalogs and identities the restored cluster has.
+fn what_comes_back(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
+    let (state, mut all) = (&recovery.state, Vec::new());
+    if recovery.authenticity == Authenticity::Unproven {
+        all.push(
+            "Without its passphrase or the CA's key, nothing proves that the backup is unchanged. Check its nodes, \
+             services and policies afterwards.".to_owned(),
+        );
+    }
+    all.extend(shared_settings(state));
+    let used = Vec::from_iter(
+        recovery
+            .used_by_hooks()
+            .iter()
+            .map(|it| output::escape(&it.to_string_lossy())),
+    );
+    if !used.is_empty() {
+        all.push(format!(
+            "The hooks will use {} on every server.",
+            listed(&used)
         ));
     }
     for service in state
@@ -319,9 +411,33 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
         } else {
             format!(
                 "The credentials of {} will be valid. If you have revoked any of them since, revoke them again.",
-                tenure_core::wording::listed(&valid)
+                listed(&valid)
             )
         });
+    }
+    all
+}
+
+fn shared_settings(state: &State) -> Vec<String> {
+    let Some(tables) = &state.settings().shared else {
+        let none = "The restored state has no hooks, no scheduled backups, and no Sentinel or DNS port. If you need \
+                    them, write them into server.toml.";
+        return vec![none.to_owned()];
+    };
+    let (kept, lost): (Vec<&String>, Vec<&String>) =
+        tables.keys().partition(|name| tables[*name].text.is_some());
+    let mut all = Vec::new();
+    if !kept.is_empty() {
+        all.push(format!(
+            "The settings for {} come back. Programs and files that they name are not in a backup.",
+            listed(&kept)
+        ));
+    }
+    if !lost.is_empty() {
+        all.push(format!(
+            "The settings for {} are lost. Write them into server.toml again.",
+            listed(&lost)
+        ));
     }
     all
 }
@@ -330,7 +446,10 @@ fn valid(state: &State) -> Vec<String> {
     let all = state.access().identities.iter();
     let valid = all.filter(|(who, it)| !it.revoked && !matches!(who, Principal::Server(_)));
     valid
-        .map(|(who, _)| state.subject(who).to_string())
+        .map(|(who, it)| match it.rights.role {
+            role if role.is_of_users() => format!("{} ({role})", state.subject(who)),
+            _ => state.subject(who).to_string(),
+        })
         .collect()
 }
 

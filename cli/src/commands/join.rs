@@ -529,6 +529,11 @@ impl<'a> Setup<'a> {
 
     fn found(&mut self, invitation: &Invitation, path: &Path) -> Result<(), CommandError> {
         let credentials = Credentials::load(path)?;
+        if invitation.role() == AccessRole::Server
+            && let Ok(config) = ServerConfig::load(&self.home.server())
+        {
+            tenure_server::Server::check_not_out(&config).map_err(CommandError::invalid)?;
+        }
         self.report.found(
             format!("{} of {}", credentials.principal(), credentials.cluster()),
             path.to_owned(),

@@ -244,6 +244,7 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, CommandError> {
         Command::Raft(command) => raft::run(command, context).await,
         Command::Access(command) => access::access(command, context).await,
         Command::Backup(args) => backup::backup(args, context).await,
+        Command::Restore(args) if args.drill => backup::restore(args, context).await,
         Command::Restore(args) => handed_over(backup::restore(args, context).await),
         Command::Dev(args) => dev::run(args, context).await,
         Command::DevPart(part) => dev::part(part).await,

@@ -220,7 +220,9 @@ async fn set_pin(
     expected: Expected,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let (until, (now, pinned)) = (lasting.end()?.timestamp()?, read(&of.node, context).await?);
+    let end = lasting.end()?.check()?;
+    let until = context.ops().await?.end_time(end).await?;
+    let (now, pinned) = read(&of.node, context).await?;
     let what = format!(
         "Node {} is pinned {pin} {}.",
         now.name,

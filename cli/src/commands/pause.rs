@@ -62,7 +62,7 @@ pub(super) async fn pause(args: PauseArgs, context: &Context) -> Result<Exit, Co
         expected,
     } = args;
     // A mistyped end is reported without waiting for a server.
-    lasting.end()?.timestamp()?;
+    lasting.end()?.check()?;
     let (of, ops) = (
         Scoped::of(of.service, of.node, of.cluster)?,
         context.ops().await?,

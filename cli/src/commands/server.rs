@@ -94,7 +94,12 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
     let reload = signals::Reload::new()?;
     let web = std::sync::Arc::new(HttpHandler::of_server(&config).map_err(CommandError::fatal)?);
     let running = tokio::select! {
-        started = Server::start_with(config, web) => started.map_err(CommandError::fatal)?,
+        started = Server::start_with(config, web) => match started {
+            Ok(running) => running,
+            // With this exit code, systemd does not try again.
+            Err(why @ tenure_server::StartError::Out(_)) => return Err(CommandError::invalid(why)),
+            Err(why) => return Err(CommandError::fatal(why)),
+        },
         signal = stop.next() => {
             tracing::info!(signal, "stopping, because a signal arrived during startup");
             return Ok(Exit::Ok);

@@ -166,8 +166,7 @@ impl Admin {
     ) -> Result<(), E> {
         let within = self.shared.options.change_deadline;
         let mut plan = read_plan(&self.shared, Consistency::Linearizable);
-        // The server first writes a checkpoint.
-        (plan.attempt, plan.deadline) = (within, self.shared.until(within));
+        plan.deadline = self.shared.until(within);
         let passphrase = passphrase.unwrap_or_default().to_owned();
         let mut chunks = call::ask(&self.shared, &plan, v1::BackupRequest { passphrase }).await?;
         let ended =

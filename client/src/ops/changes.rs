@@ -13,7 +13,6 @@ use super::{
 use crate::{Error, FailoverOptions, MovedPrimary, ReseedOptions};
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tenure_core::{
     Command, Created, Done, Epoch, Health, NodeId, NodeRef, Note, Period, Problem, RecordKind,
     Revision, Scope, ServiceName, State, Subject, Timestamp, Topology, TopologyPlan,
@@ -179,15 +178,17 @@ impl End {
         }
     }
 
-    /// The end by this machine's wall clock. None means no end.
+    /// Finds a mistyped end without asking a server.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when the end is not in the future.
-    pub fn timestamp(self) -> Result<Option<Timestamp>, Error> {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or(Duration::ZERO);
-        let now = Timestamp(u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
+    /// [`Error::Invalid`] when the end is not in the future by this machine's wall clock.
+    pub fn check(self) -> Result<Self, Error> {
+        let now = tenure_core::Millis::from(std::time::UNIX_EPOCH.elapsed().unwrap_or_default());
+        self.timestamp(Timestamp(now.0)).map(|_| self)
+    }
+
+    /// The end, if it is `now` by the wall clock. None means no end.
+    fn timestamp(self, now: Timestamp) -> Result<Option<Timestamp>, Error> {
         let end = match self {
             Self::Never => return Ok(None),
             Self::After(Period(length)) => Timestamp(now.0.saturating_add(length.0)),
@@ -445,6 +446,43 @@ impl Ops {
         })
     }
 
+    /// The end of a pause or a pin by the leader's wall clock, because this machine's may be wrong. None means no end.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] when the end is not in the future. A retry is safe.
+    pub async fn end_time(&self, end: End) -> Result<Option<Timestamp>, Error> {
+        if matches!(end, End::Never) {
+            return Ok(None);
+        }
+        let admin = self.client.admin();
+        let leader = admin
+            .status(crate::Consistency::Linearizable)
+            .await?
+            .header
+            .server;
+        end.timestamp(admin.raft_status(crate::Target::Id(leader)).await?.clock)
+    }
+
+    /// Gives an admin's word where a recovery has no proof. With `after`, the cluster also begins an era above that one.
+    ///
+    /// # Errors
+    /// A reject if `after` is implausibly far ahead. A retry is safe.
+    pub async fn confirm_recovery(
+        &self,
+        after: Option<tenure_core::Era>,
+    ) -> Result<DoneView, Error> {
+        let era = self
+            .state(&[RecordKind::Settings], &[])
+            .await?
+            .settings()
+            .modified
+            .era();
+        let what =
+            "The recovery is confirmed. `tenure status` shows what is left to do.".to_owned();
+        self.execute(what, Command::ConfirmRecovery { era, after })
+            .await
+    }
+
     /// Pauses automatic failover and repair. The new pause replaces an old one of the same scope.
     pub async fn pause(
         &self,
@@ -453,7 +491,7 @@ impl Ops {
         reason: Note,
         expected: Option<Revision>,
     ) -> Result<DoneView, Error> {
-        let until = end.timestamp()?;
+        let until = self.end_time(end).await?;
         let target = self.pause_target(of).await?;
         let what = format!(
             "Automatic failover and repair are paused for {} {}.",

@@ -312,7 +312,7 @@ impl crate::store::IntentLog for LostJournal {
 async fn a_maintenance_that_ends_by_a_restore_makes_no_data_trusted() {
     let first = HighWaterMark::default().ballot();
     let restored = HighWaterMark {
-        restored: tenure_core::Timestamp(1),
+        lineage: tenure_core::recovery::Lineage(1),
         ..Default::default()
     }
     .ballot();

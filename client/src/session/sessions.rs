@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 use tenure_core::{
-    Endpoint, Event, Filter, Grant, Heartbeat, Key, Member, Record, RecordKind, ServerId,
+    Endpoint, Event, Filter, Grant, Heartbeat, Key, Member, Record, RecordKind, Revision, ServerId,
     ServerStatus,
 };
 use tokio::{
@@ -23,6 +23,9 @@ use tokio::{
 
 /// Maximum number of waiting grants from all servers. Beyond it, the streams of the servers wait.
 const GRANTS_MAX: usize = 64;
+
+/// How many replaced servers a member keeps trying.
+const FORMER_MAX: usize = 8;
 
 /// Delay before the servers are watched again after an error.
 const WATCH_AGAIN: Duration = Duration::from_secs(1);
@@ -104,6 +107,9 @@ struct Group {
     sessions: JoinSet<()>,
     held: BTreeMap<Endpoint, AbortHandle>,
     named: BTreeMap<ServerId, Endpoint>,
+    /// The addresses of the servers that a restore has replaced, for as long as the restored server is alone. If that one is
+    /// lost too, the next restore may run at any of them.
+    former: Vec<Endpoint>,
 }
 
 impl Group {
@@ -113,6 +119,7 @@ impl Group {
             sessions: JoinSet::new(),
             held: BTreeMap::new(),
             named: BTreeMap::new(),
+            former: Vec::new(),
         }
     }
 
@@ -123,7 +130,7 @@ impl Group {
     /// Keeps a session with every server open, until the future is dropped. Starts with the servers that the
     /// client knows, until the cluster names all.
     async fn run(&mut self) {
-        self.blocker(&self.shared().servers.all());
+        self.attend(&self.shared().servers.all());
         let filter = Filter {
             kinds: [RecordKind::Server].into(),
             services: BTreeSet::new(),
@@ -153,8 +160,9 @@ impl Group {
 
     fn take(&mut self, event: WatchEvent) {
         match event {
-            WatchEvent::Snapshot { records, .. } => {
+            WatchEvent::Snapshot { records, revision } => {
                 self.named.clear();
+                self.former = replaced_by_restore(&records, revision);
                 for record in records {
                     self.name(record);
                 }
@@ -175,14 +183,18 @@ impl Group {
         if self.named.is_empty() {
             return;
         }
+        if self.named.len() > 1 {
+            self.former.clear();
+        }
         let named: Vec<(ServerId, Endpoint)> = self.named.clone().into_iter().collect();
         let servers = &self.shared().servers;
         servers.replace(&named);
         let named: Vec<Arc<Server>> = named
             .iter()
             .filter_map(|(id, _)| servers.by_id(*id))
+            .chain(self.former.iter().map(|api| servers.visit(api)))
             .collect();
-        self.blocker(&named);
+        self.attend(&named);
     }
 
     fn name(&mut self, record: Record) {
@@ -196,7 +208,7 @@ impl Group {
     }
 
     /// Opens sessions with these servers, and ends all others.
-    fn blocker(&mut self, servers: &[Arc<Server>]) {
+    fn attend(&mut self, servers: &[Arc<Server>]) {
         let session_states = self.attending.session_states.clone();
         let mut attended = session_states.lock();
         let is_wanted = |api: &Endpoint| servers.iter().any(|server| server.endpoint() == api);
@@ -228,4 +240,20 @@ impl Group {
         }
         while self.sessions.try_join_next().is_some() {}
     }
+}
+
+/// The addresses of the servers that were removed before the era of `revision` began, the latest first.
+fn replaced_by_restore(records: &[Record], revision: Revision) -> Vec<Endpoint> {
+    let mut addresses = Vec::new();
+    for record in records.iter().rev() {
+        if let Record::Server(server) = record
+            && server.status == ServerStatus::Retired
+            && server.modified.era() < revision.era()
+            && !addresses.contains(&server.api)
+        {
+            addresses.push(server.api.clone());
+        }
+    }
+    addresses.truncate(FORMER_MAX);
+    addresses
 }
