@@ -109,7 +109,17 @@ const OWNED: &[(&str, &[&str])] = &[
     ("rustls-webpki", &["identity", "agent"]),
     ("mysql_async", &["stores/mysql", "tests", "benches"]),
     ("bincode", &["storage"]),
-    ("tonic", &["proto", "server", "client", "tests", "benches"]),
+    (
+        "tonic",
+        &[
+            "proto",
+            "server",
+            "client",
+            "tests",
+            "tests/system",
+            "benches",
+        ],
+    ),
 ];
 
 /// The only crates that the core may depend on. Its tests may also use [`CORE_IN_TESTS`].

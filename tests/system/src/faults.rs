@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use testkit::power_loss::{Fate, Treatment, chance::Chance};
 
+use crate::disasters::{self, Disaster, Kind};
 use crate::links::State;
 use crate::nodes::NODES;
 use crate::servers::SERVERS;
@@ -57,8 +58,8 @@ pub enum What {
     HandOver,
     /// An operator makes every server write a checkpoint.
     Checkpoint,
-    /// All servers are killed, and an operator restores an earlier state on the first. The others come back too.
-    Restore,
+    /// A fault that puts backup and recovery to the test.
+    Disaster(Disaster),
 }
 
 impl fmt::Display for Fault {
@@ -68,18 +69,17 @@ impl fmt::Display for Fault {
     }
 }
 
-/// In one of this many seeds, operators restore earlier states.
-const RESTORES: u64 = 4;
+/// In a run with disasters, one in this many faults is a disaster.
+const DISASTERS: u64 = 3;
 
-/// Draws the faults for the run of `seed`, with `hosts` hosts, that lasts `over`.
-pub fn draw(chance: &mut Chance, seed: u64, hosts: usize, over: Duration) -> Vec<Fault> {
+/// Draws the faults for a run with `hosts` hosts and these `kinds` of disaster, that lasts `over`.
+pub fn draw(chance: &mut Chance, kinds: &[Kind], hosts: usize, over: Duration) -> Vec<Fault> {
     let mut faults = Vec::new();
     let (shortest, longest) = [(100, 1_500), (300, 4_000), (1_000, 8_000)][chance.up_to(2)];
     let mut at = millis(chance, 1, 3_000);
     while at < over {
-        let restores = seed.is_multiple_of(RESTORES) && chance.one_in(5);
-        let what = if restores {
-            What::Restore
+        let what = if !kinds.is_empty() && chance.one_in(DISASTERS) {
+            What::Disaster(disasters::draw(chance, kinds))
         } else {
             what(chance, hosts)
         };
@@ -92,6 +92,9 @@ pub fn draw(chance: &mut Chance, seed: u64, hosts: usize, over: Duration) -> Vec
         };
         faults.push(Fault { at, lasts, what });
         at += millis(chance, shortest, longest);
+    }
+    if disasters::forbid_checkpoints(kinds) {
+        faults.retain(|fault| !matches!(fault.what, What::Checkpoint));
     }
     faults
 }

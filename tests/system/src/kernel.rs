@@ -12,12 +12,34 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use libc::{clockid_t, size_t, ssize_t, timespec};
+use tokio::runtime::{self, Handle};
+
+use crate::hosts::NODES;
+use crate::servers::SERVERS;
 
 /// The start values of the monotonic clock and the wall clock.
 const BEGIN: Duration = Duration::from_secs(100_000);
 const WALL: Duration = Duration::from_secs(1_800_000_000);
+const YEAR_SECONDS: i64 = 365 * 86_400;
+
+/// The wall clock of a server or a node.
+struct WallClock {
+    /// The runtime of the host's present process, by which a caller of the C library is recognized.
+    runtime: Cell<Option<runtime::Id>>,
+    years_wrong: Cell<i64>,
+}
+
+impl WallClock {
+    const fn right() -> Self {
+        Self {
+            runtime: Cell::new(None),
+            years_wrong: Cell::new(0),
+        }
+    }
+}
 
 thread_local! {
+    static WALL_CLOCKS: [WallClock; SERVERS + NODES] = const { [const { WallClock::right() }; SERVERS + NODES] };
     static ELAPSED: Cell<Option<Duration>> = const { Cell::new(None) };
     static ORIGIN: Cell<Option<Instant>> = const { Cell::new(None) };
     static LOOKING: Cell<bool> = const { Cell::new(false) };
@@ -54,6 +76,30 @@ pub fn elapsed() -> Option<Duration> {
     Some(now.saturating_duration_since(origin))
 }
 
+/// Gives the calling runtime the wall clock of `host`. Each start of a host has a new runtime.
+pub fn boot(host: usize) {
+    WALL_CLOCKS.with(|clocks| clocks[host].runtime.set(Some(Handle::current().id())));
+}
+
+/// Makes the wall clock of `host` wrong by `years`. Its other clocks are not affected.
+pub fn set_wall_clock(host: usize, years: i64) {
+    WALL_CLOCKS.with(|clocks| clocks[host].years_wrong.set(years));
+}
+
+/// When the run began, by the wall clock of the calling host.
+fn wall_at_begin() -> Duration {
+    let Ok(runtime) = Handle::try_current() else {
+        return WALL;
+    };
+    let years = WALL_CLOCKS.with(|clocks| {
+        let own = clocks
+            .iter()
+            .find(|it| it.runtime.get() == Some(runtime.id()));
+        own.map_or(0, |it| it.years_wrong.get())
+    });
+    Duration::from_secs(WALL.as_secs().saturating_add_signed(years * YEAR_SECONDS))
+}
+
 fn simulated(clock: clockid_t) -> Option<Duration> {
     ELAPSED.get()?;
     match clock {
@@ -61,7 +107,7 @@ fn simulated(clock: clockid_t) -> Option<Duration> {
         | libc::CLOCK_MONOTONIC_RAW
         | libc::CLOCK_MONOTONIC_COARSE
         | libc::CLOCK_BOOTTIME => Some(BEGIN + since_begin()),
-        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => Some(WALL + since_begin()),
+        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => Some(wall_at_begin() + since_begin()),
         _ => None,
     }
 }

@@ -45,6 +45,17 @@ impl Links {
         &self.hosts[host]
     }
 
+    /// The host with this name.
+    pub fn index(&self, name: &str) -> usize {
+        let found = self.hosts.iter().position(|host| host == name);
+        found.expect("a host of this run")
+    }
+
+    /// Whether no fault affects the link between two hosts.
+    pub fn is_whole(&self, one: usize, other: usize) -> bool {
+        !self.now.contains_key(&(one.min(other), one.max(other)))
+    }
+
     /// How many hosts there are.
     pub fn len(&self) -> usize {
         self.hosts.len()

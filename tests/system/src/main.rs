@@ -8,10 +8,14 @@
     reason = "a command-line tool: its output is what it is for"
 )]
 
+mod backups;
 mod deployment;
+mod disasters;
+mod disks;
 mod faults;
 mod hosts;
 mod kernel;
+mod liars;
 mod library;
 mod links;
 mod load;
@@ -19,6 +23,7 @@ mod network;
 mod nodes;
 mod oracle;
 mod place;
+mod restores;
 mod run;
 mod seeds;
 mod servers;
@@ -59,6 +64,9 @@ struct Arguments {
     /// Make disks forget synced data, to test the checks. This run must fail.
     #[arg(long)]
     lying_disk: bool,
+    /// Give every seed these kinds of disaster. By default, each even seed draws its own kinds.
+    #[arg(long, value_delimiter = ',')]
+    disasters: Option<Vec<disasters::Kind>>,
 }
 
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
@@ -90,10 +98,12 @@ fn one(arguments: &Arguments) -> ExitCode {
     tenure_storage::work::simulate();
     let first = tenure_proto::net::simulate(Box::new(network::Simulated));
     assert!(first, "there is one simulated network");
+    let chosen = arguments.disasters.clone();
     let plan = Plan {
         seed: arguments.seed,
         length: Duration::from_secs(arguments.seconds),
         lying_disk: arguments.lying_disk,
+        disasters: chosen.unwrap_or_else(|| disasters::kinds_of(arguments.seed)),
         message: arguments.trace,
     };
     match simulated(plan) {

@@ -74,6 +74,11 @@ impl Place {
         self.root.join(server)
     }
 
+    /// A directory of this run that the recorder does not watch.
+    pub fn unrecorded(&self) -> PathBuf {
+        self.root.with_file_name("")
+    }
+
     /// The directory of a server as it is found after a power cut now.
     ///
     /// # Errors

@@ -10,9 +10,12 @@ use testkit::power_loss::chance::Chance;
 use testkit::watches::picture::Records;
 use turmoil::Sim;
 
+use crate::backups::Backups;
 use crate::deployment::Deployment;
+use crate::disasters::{self, Kind};
 use crate::faults::{self, Fault};
 use crate::kernel;
+use crate::liars::Liars;
 use crate::library::{self, Message};
 use crate::links::Links;
 use crate::load::{self, Shared};
@@ -23,17 +26,27 @@ use crate::servers::{self, Elections, Keeping, Probe, SERVERS, host};
 use crate::tally::Tally;
 
 mod inflict;
+mod strike;
 
 use inflict::GoingOn;
 
 /// The hosts on which clients run.
 const CLIENTS: [&str; 4] = ["c1", "c2", "library", "oracle"];
+/// The number of hosts that every run has, and at which ordinary faults aim.
+const USUAL_HOSTS: usize = SERVERS + NODES + CLIENTS.len();
+/// The host that fetches backups, and that of the nodes that lie.
+const OPERATOR: &str = "operator";
+const LIARS: &str = "liars";
+/// The server on which drills are held.
+const DRILL: usize = SERVERS;
 /// The interval between two steps of the stores.
 const DATA: u128 = 5;
 /// The time limit for forming the cluster and taking the first writes, without faults.
 const FORM_WITHIN: Duration = Duration::from_secs(30);
 /// The time limit for recovery after the last fault.
 const HEAL_WITHIN: Duration = Duration::from_secs(90);
+/// The time limit for all clusters but one to stop after the last fault.
+const SETTLE_WITHIN: Duration = Duration::from_secs(40);
 /// The time limit for clients to stop.
 const END_WITHIN: Duration = Duration::from_secs(30);
 
@@ -48,6 +61,14 @@ pub struct Plan {
     pub lying_disk: bool,
     /// Shows what happens.
     pub message: bool,
+    /// The kinds of disaster that are among the faults.
+    pub disasters: Vec<Kind>,
+}
+
+impl Plan {
+    fn has_disasters(&self) -> bool {
+        !self.disasters.is_empty()
+    }
 }
 
 /// The state of one simulation run.
@@ -63,9 +84,10 @@ pub struct Run<'a> {
     nodes: Rc<RefCell<Option<Records>>>,
     stores: Stores,
     going_on: Vec<GoingOn>,
-    /// The leader's state at each fault so far.
-    backups: Vec<tenure_core::State>,
-    wanted: servers::Wanted,
+    backups: Rc<RefCell<Backups>>,
+    liars: Rc<Liars>,
+    /// The server of the drills. It is no part of the cluster, so it may run on or stop.
+    drill: Probe,
     /// Which hosts do not run.
     down: Vec<bool>,
     chance: Chance,
@@ -83,18 +105,22 @@ pub fn run(plan: &Plan) -> Result<Tally, Failure> {
     kernel::begin(plan.seed);
     let mut chance = Chance::new(plan.seed);
     let mut run = Run::new(plan, &mut chance)?;
-    let faults = faults::draw(&mut chance, plan.seed, run.links.len(), plan.length);
+    let faults = faults::draw(&mut chance, &plan.disasters, USUAL_HOSTS, plan.length);
     run.form()?;
     run.suffer(faults)?;
     run.heal()?;
     run.end()
 }
 
-fn hosts() -> Vec<String> {
+fn hosts(plan: &Plan) -> Vec<String> {
     let servers = (0..SERVERS).map(host);
     let nodes = (0..NODES).map(nodes::host);
     let clients = CLIENTS.map(str::to_owned);
-    servers.chain(nodes).chain(clients).collect()
+    let mut hosts = Vec::from_iter(servers.chain(nodes).chain(clients));
+    if plan.has_disasters() {
+        hosts.extend([OPERATOR.to_owned(), LIARS.to_owned(), host(DRILL)]);
+    }
+    hosts
 }
 
 impl<'a> Run<'a> {
@@ -114,7 +140,7 @@ impl<'a> Run<'a> {
             plan: plan.clone(),
             sim,
             place,
-            links: Links::new(hosts(), latency),
+            links: Links::new(hosts(plan), latency),
             probes: Vec::new(),
             elections: Elections::default(),
             shared: Arc::default(),
@@ -122,16 +148,20 @@ impl<'a> Run<'a> {
             nodes: Rc::default(),
             stores: Stores::new(Deployment::new().into()),
             going_on: Vec::new(),
-            backups: Vec::new(),
-            wanted: Rc::default(),
-            down: vec![false; hosts().len()],
+            backups: Rc::default(),
+            liars: Rc::default(),
+            drill: Probe::default(),
+            down: vec![false; USUAL_HOSTS],
             chance: Chance::new(chance.number()),
             tally: Tally::default(),
         };
-        let checkpoint = [100, 100, 200, 1_000][chance.up_to(3)];
-        let keeping = Keeping {
-            checkpoint,
-            log: [0, 20, 100][chance.up_to(2)],
+        let keeping = if disasters::forbid_checkpoints(&plan.disasters) {
+            Keeping::EVERYTHING
+        } else {
+            Keeping {
+                checkpoint: [100, 100, 200, 1_000][chance.up_to(3)],
+                log: [0, 20, 100][chance.up_to(2)],
+            }
         };
         for server in 0..SERVERS {
             run.add_server(server, keeping, faults::millis(chance, 0, 1_500));
@@ -140,6 +170,9 @@ impl<'a> Run<'a> {
             run.add_node(node);
         }
         run.add_clients(chance);
+        if plan.has_disasters() {
+            run.add_disaster_hosts(keeping);
+        }
         Ok(run)
     }
 
@@ -148,6 +181,7 @@ impl<'a> Run<'a> {
         let config = nodes::config(node, &directory);
         let stores = self.stores.clone();
         self.sim.host(nodes::host(node), move || {
+            kernel::boot(SERVERS + node);
             nodes::attend(config.clone(), stores.clone(), node)
         });
     }
@@ -157,13 +191,9 @@ impl<'a> Run<'a> {
         let config = servers::config(server, &directory, keeping);
         let probe = Probe::default();
         self.probes.push(probe.clone());
-        let wanted = if server == 0 {
-            self.wanted.clone()
-        } else {
-            Rc::default()
-        };
         self.sim.host(host(server), move || {
-            servers::serve(config.clone(), probe.clone(), delay, wanted.clone())
+            kernel::boot(server);
+            servers::serve(config.clone(), probe.clone(), delay)
         });
     }
 
@@ -202,6 +232,8 @@ impl<'a> Run<'a> {
             return Err(why);
         }
         self.elections.look(&self.probes)?;
+        self.reap()?;
+        self.check_eras()?;
         let mut stores = self.stores.lock();
         if self.sim.elapsed().as_millis().is_multiple_of(DATA) {
             stores.data();
@@ -244,6 +276,9 @@ impl<'a> Run<'a> {
             run.stores.lock().is_whole()
         })?;
         self.say(&format!("formed, term {}", self.elections.count()));
+        if self.plan.has_disasters() {
+            self.take_first_backup()?;
+        }
         Ok(())
     }
 
@@ -266,25 +301,29 @@ impl<'a> Run<'a> {
 
     fn heal(&mut self) -> Result<(), Failure> {
         self.let_go(true)?;
-        self.say("all faults have ended");
-        self.until("restarted", HEAL_WITHIN, |run| {
-            run.probes[0]
-                .group()
-                .map(drop)
-                .ok_or_else(|| "the first server does not run".to_owned())
-        })?;
-        if self.was_restored() {
-            self.until("rid of the old servers", HEAL_WITHIN, |run| {
-                let old = run.probes[1..].iter().find_map(Probe::group);
-                old.map_or(Ok(()), |it| Err(format!("{it:?}")))
-            })?;
-            self.probes.truncate(1);
+        if self.plan.has_disasters() {
+            self.sim.crash(LIARS);
         }
-        self.until("in agreement on a leader", HEAL_WITHIN, |run| {
-            servers::leader(&run.probes)
-                .map(drop)
-                .ok_or_else(|| "nobody leads".to_owned())
+        self.say("all faults have ended");
+        self.settle_servers()?;
+        self.resume_work()
+    }
+
+    /// Waits until exactly one cluster is left, and has a leader. Any of the logs may be the one that survives.
+    fn settle_servers(&mut self) -> Result<(), Failure> {
+        self.until("one cluster", SETTLE_WITHIN, |run| {
+            servers::are_one_cluster(&run.probes)
         })?;
+        self.until("in agreement on a leader", HEAL_WITHIN, Self::has_leader)
+    }
+
+    fn has_leader(&self) -> Result<(), String> {
+        let leader = servers::leader(&self.probes);
+        leader.map(drop).ok_or_else(|| "nobody leads".to_owned())
+    }
+
+    /// Waits until the service takes writes, and the cluster takes changes.
+    fn resume_work(&mut self) -> Result<(), Failure> {
         self.until("recovered", HEAL_WITHIN, |run| run.stores.lock().is_whole())?;
         let acked = self.stores.lock().acked;
         self.until("taking writes of the service", HEAL_WITHIN, |run| {
@@ -330,14 +369,14 @@ impl<'a> Run<'a> {
             .take()
             .ok_or("the nodes were not listed")?;
         // A restore takes acknowledged changes of the log back. It must take back no write of a store.
-        let is_restored = self.was_restored();
+        let is_restored = self.restores() > 0;
         self.message.judge(&nodes, is_restored)?;
         let [reads, writes, refused, unknown] = if is_restored {
             [0; 4]
         } else {
             self.shared.judge()?
         };
-        self.tally.restored = is_restored.into();
+        self.count_disasters();
         self.tally.elections = self.elections.count();
         self.tally.simulated = self.sim.elapsed();
         self.tally.reads = reads;
@@ -352,12 +391,6 @@ impl<'a> Run<'a> {
         self.tally.unsure = unsure;
         (self.tally.trace, self.tally.bytes) = network::trace();
         Ok(self.tally)
-    }
-
-    fn was_restored(&self) -> bool {
-        self.probes[0]
-            .state()
-            .is_some_and(|it| it.settings().restored.is_some())
     }
 
     fn say(&self, what: &str) {

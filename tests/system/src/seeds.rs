@@ -5,6 +5,7 @@ use std::process::{Child, ExitCode, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use clap::ValueEnum;
 use parking_lot::Mutex;
 
 use crate::Arguments;
@@ -17,6 +18,8 @@ const REAL_TIME_MOST: Duration = Duration::from_secs(900);
 const LOOK: Duration = Duration::from_millis(20);
 /// With at least this many seeds, every expected event must occur.
 const MANY: u64 = 20;
+/// With at least this many seeds, every kind of disaster must occur.
+const VERY_MANY: u64 = 200;
 
 /// Runs all seeds, and prints their tally.
 pub fn all(arguments: &Arguments) -> ExitCode {
@@ -57,7 +60,10 @@ pub fn all(arguments: &Arguments) -> ExitCode {
     let real = began.elapsed().as_secs_f64();
     let (sum, seeds) = sum.into_inner();
     println!("{seeds} seeds in {real:.1} s: {sum}");
-    let never = sum.never();
+    let mut never = sum.never();
+    if seeds >= VERY_MANY && arguments.disasters.is_none() {
+        never.extend(sum.missing_disasters());
+    }
     if seeds >= MANY && !never.is_empty() {
         println!("FAILED: {}", never.join(", "));
         return ExitCode::FAILURE;
@@ -75,10 +81,19 @@ fn message(arguments: &Arguments, seed: u64, why: &str) {
     } else {
         ""
     };
+    let disasters = disasters_flag(arguments).map_or_else(String::new, |flag| format!(" {flag}"));
     println!(
-        "to repeat: cargo xtask stress system --seed {seed} --seconds {}{lying} --trace",
+        "to repeat: cargo xtask stress system --seed {seed} --seconds {}{lying}{disasters} --trace",
         arguments.seconds
     );
+}
+
+/// The flag that chose the kinds of disaster, if there was one.
+fn disasters_flag(arguments: &Arguments) -> Option<String> {
+    let kinds = arguments.disasters.as_ref()?;
+    let values = kinds.iter().filter_map(ValueEnum::to_possible_value);
+    let names = Vec::from_iter(values.map(|value| value.get_name().to_owned()));
+    Some(format!("--disasters={}", names.join(",")))
 }
 
 /// Runs a seed, twice if that was asked for.
@@ -107,6 +122,7 @@ fn one(arguments: &Arguments, seed: u64) -> Result<Tally, String> {
     ];
     let set = flags.into_iter().filter(|(set, _)| *set);
     own.extend(set.map(|(_, flag)| flag.to_owned()));
+    own.extend(disasters_flag(arguments));
     let started = || -> io::Result<_> {
         let (mut command, place) = place::recorded(&own)?;
         let child = command

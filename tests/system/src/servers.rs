@@ -6,10 +6,18 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tenure_core::{Note, State, invariants};
-use tenure_server::{
-    Backup, Consensus, GroupStatus, KeySource, Label, RestorePlan, Server, ServerConfig, ServerRole,
-};
+use tenure_core::{State, invariants};
+use tenure_server::{Consensus, GroupStatus, Server, ServerConfig, ServerRole};
+
+use crate::disks;
+use crate::restores::Restores;
+
+/// Part of the message with which a server that is out stops, or refuses to start.
+/// The second form is that of a server which was replaced before it had a log.
+const OUT: [&str; 2] = [
+    "is no longer part of the cluster",
+    "was removed from the cluster",
+];
 
 /// How many servers form a cluster.
 pub const SERVERS: usize = 3;
@@ -37,9 +45,22 @@ pub struct Keeping {
     pub log: u64,
 }
 
-/// The configuration of a server.
+impl Keeping {
+    /// More entries than any run has, so that no server writes a checkpoint or needs a snapshot.
+    pub const EVERYTHING: Self = Self {
+        checkpoint: 1_000_000,
+        log: 1_000_000,
+    };
+}
+
+/// The configuration of a server. One beyond the cluster's servers lists only itself.
 pub fn config(server: usize, directory: &Path, keeping: Keeping) -> ServerConfig {
-    let listed = (0..SERVERS).map(|at| {
+    let listed = if server < SERVERS {
+        0..SERVERS
+    } else {
+        server..server + 1
+    };
+    let listed = listed.map(|at| {
         let (id, host) = (at + 1, host(at));
         format!("[[servers]]\nid = {id}\nraft = \"{host}:{RAFT}\"\napi = \"{host}:{API}\"\n")
     });
@@ -54,29 +75,75 @@ pub fn config(server: usize, directory: &Path, keeping: Keeping) -> ServerConfig
     ServerConfig::parse(Path::new("simulated.toml"), &text).expect("a valid configuration")
 }
 
-/// A server as it is seen from outside; empty while it does not run.
+/// A server as it is seen from outside.
 #[derive(Clone, Default)]
-pub struct Probe(Rc<RefCell<Option<Consensus>>>);
+pub struct Probe {
+    life: Rc<RefCell<Life>>,
+    /// The restores on the server's host.
+    pub restores: Rc<Restores>,
+}
+
+#[derive(Default)]
+enum Life {
+    /// The server is down, is being restored, or is starting.
+    #[default]
+    Expected,
+    Running(Consensus),
+    /// The server is no longer part of the cluster. The reason is kept until the run takes it.
+    Out(Option<String>),
+}
+
+/// Identifies a Raft log. Two logs may use the same term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Log {
+    Original,
+    Restored { server: usize, count: u64 },
+}
+
+impl Log {
+    fn of(server: usize, probe: &Probe) -> Self {
+        match probe.restores.finished.get() {
+            0 => Self::Original,
+            count => Self::Restored { server, count },
+        }
+    }
+}
 
 impl Probe {
     /// The server's status of the Raft group, while the server runs.
     pub fn group(&self) -> Option<GroupStatus> {
-        self.0.borrow().as_ref().map(Consensus::group)
+        self.consensus().as_ref().map(Consensus::group)
     }
 
     /// The handle, while it runs.
     pub fn consensus(&self) -> Option<Consensus> {
-        self.0.borrow().clone()
+        match &*self.life.borrow() {
+            Life::Running(consensus) => Some(consensus.clone()),
+            Life::Expected | Life::Out(_) => None,
+        }
     }
 
-    /// A copy of the server's state, while it runs.
-    pub fn state(&self) -> Option<State> {
-        Some(self.consensus()?.reader().read(State::clone))
+    /// Whether the server runs.
+    pub fn runs(&self) -> bool {
+        self.consensus().is_some()
     }
 
-    /// The server does not run any more.
+    /// Reads the server's state, while it runs.
+    pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> Option<T> {
+        Some(self.consensus()?.reader().read(look))
+    }
+
+    /// The server does not run any more, but will be started again.
     pub fn clear(&self) {
-        self.0.borrow_mut().take();
+        self.life.take();
+    }
+
+    /// Why the server is out. Only the first call after it has stopped returns the reason.
+    pub fn take_last_words(&self) -> Option<String> {
+        match &mut *self.life.borrow_mut() {
+            Life::Out(why) => why.take(),
+            Life::Expected | Life::Running(_) => None,
+        }
     }
 
     /// Which of the core's rules the server's state breaks.
@@ -92,61 +159,55 @@ impl Probe {
     }
 }
 
-/// The state that an operator restores at the first server's next start.
-pub type Wanted = Rc<RefCell<Option<State>>>;
-
-/// Runs a server. It is an error if the server exits by itself, unless a restore has replaced it.
-pub async fn serve(
-    config: ServerConfig,
-    probe: Probe,
-    after: Duration,
-    wanted: Wanted,
-) -> turmoil::Result {
-    tokio::time::sleep(after).await;
-    if let Some(state) = wanted.take() {
-        let label = Label {
-            cluster: config.cluster().to_owned(),
-            server: 1,
-            current_at: None,
-            keys: Vec::new(),
-        };
-        match RestorePlan::plan(
-            config.clone(),
-            Backup { label, state },
-            &KeySource::default(),
-            Note::default(),
-        )
-        .await
-        {
-            Ok(recovery) => recovery.carry_out().await?,
-            Err(why) if why.to_string().contains("still has a quorum") => {}
-            Err(why) => return Err(why.into()),
+/// Restores a server if that was ordered, and runs it. It is an error if the server exits by itself, unless it is out.
+pub async fn serve(config: ServerConfig, probe: Probe, after: Duration) -> turmoil::Result {
+    let id = config.server();
+    probe.restores.run(&config).await.map_err(|why| {
+        let killed = probe.restores.killed.get();
+        format!("the restore of server {id} failed, after {killed} killed attempts: {why}")
+    })?;
+    let why = if probe.restores.is_interrupted() {
+        "its restore was killed, and other servers have a quorum by now".to_owned()
+    } else {
+        tokio::time::sleep(after).await;
+        let why = run_until_exit(config, &probe).await;
+        if !OUT.iter().any(|words| why.contains(words)) {
+            return Err(format!("server {id} stopped: {why}").into());
         }
-    }
-    let running = Server::start(config).await?;
-    *probe.0.borrow_mut() = Some(running.consensus().clone());
-    match running.wait().await {
-        Err(why) if why.contains("has replaced this server") => {
-            probe.clear();
-            drop(running);
-            Ok(())
-        }
-        Err(why) => Err(why.into()),
-        Ok(()) => Err("the server exited unexpectedly".into()),
-    }
+        why
+    };
+    probe.life.replace(Life::Out(Some(why)));
+    // The run now crashes the host. If this function returned, the host's tasks would keep their connections open.
+    std::future::pending().await
 }
 
-/// The leader of each term.
+/// Returns why the server has stopped, or did not start.
+async fn run_until_exit(config: ServerConfig, probe: &Probe) -> String {
+    let directory = config.data_dir().to_owned();
+    let running = match Server::start(config).await {
+        Ok(running) => running,
+        Err(why) => return why.to_string(),
+    };
+    probe
+        .life
+        .replace(Life::Running(running.consensus().clone()));
+    let why = running.wait().await.err();
+    // Closing the image touches the disk, and a backup must not be blamed for that.
+    disks::repair(&directory);
+    why.unwrap_or_else(|| "it gave no reason".to_owned())
+}
+
+/// The leader of each term of each log.
 #[derive(Default)]
 pub struct Elections {
-    leaders: BTreeMap<u64, usize>,
+    leaders: BTreeMap<(Log, u64), usize>,
 }
 
 impl Elections {
     /// Observes all servers.
     ///
     /// # Errors
-    /// When two lead in the same term.
+    /// When two lead in the same term of one log.
     pub fn look(&mut self, probes: &[Probe]) -> Result<(), String> {
         for (server, probe) in probes.iter().enumerate() {
             let Some(group) = probe
@@ -155,7 +216,8 @@ impl Elections {
             else {
                 continue;
             };
-            let first = *self.leaders.entry(group.term).or_insert(server);
+            let term = (Log::of(server, probe), group.term);
+            let first = *self.leaders.entry(term).or_insert(server);
             if first != server {
                 return Err(format!(
                     "{} and {} both led in term {}",
@@ -184,17 +246,42 @@ pub fn leader(probes: &[Probe]) -> Option<usize> {
         .map(|(server, _)| server)
 }
 
-/// Checks that all servers run, follow one leader, and have the same state.
+/// Checks that exactly one cluster answers: each server runs or is out, and those that run share one log and one
+/// membership.
+///
+/// # Errors
+/// The condition that does not hold yet.
+pub fn are_one_cluster(probes: &[Probe]) -> Result<(), String> {
+    let mut clusters: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for (server, probe) in probes.iter().enumerate() {
+        let group = match &*probe.life.borrow() {
+            Life::Expected => return Err(format!("{} has not started", host(server))),
+            Life::Running(consensus) => consensus.group(),
+            Life::Out(_) => continue,
+        };
+        let members = Vec::from_iter(group.servers.iter().map(|it| it.peer.id));
+        let cluster = clusters.entry((Log::of(server, probe), members));
+        cluster.or_default().push(host(server));
+    }
+    match clusters.len() {
+        0 => Err("every server is out".to_owned()),
+        1 => Ok(()),
+        count => Err(format!("{count} clusters run: {:?}", clusters.values())),
+    }
+}
+
+/// Checks that the servers are one cluster, follow one leader, and have the same state.
 ///
 /// # Errors
 /// The condition that does not hold yet.
 pub fn agree(probes: &[Probe]) -> Result<(), String> {
+    are_one_cluster(probes)?;
     let mut seen: Option<(u64, String)> = None;
     for (server, probe) in probes.iter().enumerate() {
         let host = host(server);
-        let consensus = probe
-            .consensus()
-            .ok_or_else(|| format!("{host} does not run"))?;
+        let Some(consensus) = probe.consensus() else {
+            continue;
+        };
         let group = consensus.group();
         if group.leader.is_none() || group.applied != group.last_log {
             return Err(format!("{host} is not up to date: {group:?}"));

@@ -35,8 +35,22 @@ pub struct Tally {
     pub promotions: u64,
     /// Writes to stores that were acknowledged.
     pub acked: u64,
-    /// Runs in which a state was restored.
+    /// Restores of real servers that ran to their end.
     pub restored: u64,
+    /// Times that several servers were to be restored at once.
+    pub overlaps: u64,
+    /// Attempts to restore that were killed.
+    pub killed_restores: u64,
+    /// Copies restored in a drill.
+    pub drills: u64,
+    /// Jumps of a wall clock.
+    pub clock_jumps: u64,
+    /// Heartbeats that contained a lie.
+    pub lies: u64,
+    /// Backups from a server with a full disk.
+    pub full_disks: u64,
+    /// Backups from a server with a hung disk.
+    pub hung_disks: u64,
     /// Bytes sent.
     pub bytes: u64,
     /// A digest of all messages and their times. 0 for a sum of runs.
@@ -87,7 +101,7 @@ impl Tally {
         }
     }
 
-    fn counts_mut(&mut self) -> [&mut u64; 14] {
+    fn counts_mut(&mut self) -> [&mut u64; 21] {
         [
             &mut self.faults,
             &mut self.downs,
@@ -102,6 +116,13 @@ impl Tally {
             &mut self.promotions,
             &mut self.acked,
             &mut self.restored,
+            &mut self.overlaps,
+            &mut self.killed_restores,
+            &mut self.drills,
+            &mut self.clock_jumps,
+            &mut self.lies,
+            &mut self.full_disks,
+            &mut self.hung_disks,
             &mut self.bytes,
         ]
     }
@@ -120,9 +141,27 @@ impl Tally {
             (self.acked, "no write to a store was acknowledged"),
             (self.made, "no change was made through the client library"),
         ];
-        let never = wanted.into_iter().filter(|(count, _)| *count == 0);
-        never.map(|(_, what)| what).collect()
+        uncounted(&wanted)
     }
+
+    /// The kinds of disaster that never occurred.
+    pub fn missing_disasters(&self) -> Vec<&'static str> {
+        uncounted(&[
+            (self.restored, "no server was restored"),
+            (self.overlaps, "no restores overlapped"),
+            (self.killed_restores, "no restore was killed"),
+            (self.drills, "no drill was held"),
+            (self.clock_jumps, "no clock jumped"),
+            (self.lies, "no node lied"),
+            (self.full_disks, "no disk was full"),
+            (self.hung_disks, "no disk hung"),
+        ])
+    }
+}
+
+fn uncounted(wanted: &[(u64, &'static str)]) -> Vec<&'static str> {
+    let never = wanted.iter().filter(|(count, _)| *count == 0);
+    never.map(|(_, what)| *what).collect()
 }
 
 impl fmt::Display for Tally {
@@ -136,13 +175,22 @@ impl fmt::Display for Tally {
             writes,
             refused,
             unknown,
+            overlaps,
+            killed_restores,
+            drills,
+            clock_jumps,
+            lies,
+            full_disks,
+            hung_disks,
             ..
         } = self;
         write!(
             f,
             "{:.0} s simulated, {faults} faults, {downs} servers taken down ({lossy} lost unsynced data), {elections} \
              elections, {reads} reads, {writes} writes, {refused} refused, {unknown} unknown, {} changes, {} unsure, \
-             {} promotions, {} writes to stores, {} restored, {} kB sent",
+             {} promotions, {} writes to stores, {} restored, {overlaps} overlaps, {killed_restores} killed restores, \
+             {drills} drills, {clock_jumps} clock jumps, {lies} lies, {full_disks} full disks, {hung_disks} hung disks, \
+             {} kB sent",
             self.simulated.as_secs_f64(),
             self.made,
             self.unsure,

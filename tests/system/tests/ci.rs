@@ -22,15 +22,79 @@ fn no_promise_is_broken_with_seeds_1_and_2() {
     breaks_no_promise(&["--seed", "1", "--seeds", "2"]);
 }
 
-#[test]
-#[ignore = "slow"]
-fn no_promise_is_broken_by_the_restores_of_seed_4() {
-    let output = simulation(&["--seed", "4", "--seconds", "12"]).output();
+/// Runs a seed with disasters, which must occur: the tally must not have a zero for `counted`.
+fn withstands(arguments: &str, counted: &str) {
+    let output = simulation(&Vec::from_iter(arguments.split(' '))).output();
     let output = output.expect("the program that was built for this test");
     let said = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success() && said.contains("1 restored"),
-        "{said}"
+    assert!(output.status.success(), "{said}");
+    let occurred = said.contains(counted) && !said.contains(&format!(" 0 {counted}"));
+    assert!(occurred, "the seed no longer has this disaster: {said}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_promise_is_broken_by_clocks_that_jump() {
+    withstands(
+        "--disasters clocks,restores --seed 3450 --seconds 8",
+        "clock jumps",
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_promise_is_broken_by_nodes_that_lie() {
+    withstands("--disasters lies --seed 2 --seconds 12", "lies");
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_promise_is_broken_by_a_restore() {
+    withstands("--disasters restores --seed 1 --seconds 6", "restored");
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_promise_is_broken_by_restores_that_overlap() {
+    withstands(
+        "--disasters overlapping-restores --seed 1 --seconds 6",
+        "overlaps",
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_promise_is_broken_by_a_killed_restore() {
+    withstands(
+        "--disasters killed-restores --seed 1 --seconds 6",
+        "killed restores",
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_promise_is_broken_by_a_drill() {
+    withstands("--disasters drills --seed 1 --seconds 12", "drills");
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_promise_is_broken_by_a_backup_from_a_full_disk() {
+    withstands("--disasters full-disks --seed 1 --seconds 6", "full disks");
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_promise_is_broken_by_a_backup_from_a_hung_disk() {
+    withstands("--disasters hung-disks --seed 1 --seconds 6", "hung disks");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_seed_with_disasters_repeats_exactly() {
+    withstands(
+        "--disasters clocks,restores,drills --seed 2 --seconds 8 --twice",
+        "restored",
     );
 }
 

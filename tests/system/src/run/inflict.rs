@@ -35,8 +35,9 @@ impl Run<'_> {
         self.tally.faults += 1;
         let until = self.sim.elapsed() + fault.lasts;
         let leader = servers::leader(&self.probes);
-        self.backups
-            .extend(leader.and_then(|it| self.probes[it].state()));
+        if let Some(leader) = leader.filter(|_| self.plan.has_disasters()) {
+            self.begin_backup(leader);
+        }
         match fault.what {
             What::Killed(server) => self.take_down(&[server], None, until),
             What::PowerCut(server, treatment) => self.take_down(&[server], Some(treatment), until),
@@ -70,20 +71,17 @@ impl Run<'_> {
             What::CutOff(host, state) => self.cut(self.all_of(host, state), until),
             What::Cut(one, other, state) => self.cut(vec![(one, other, state)], until),
             What::Late(host, most) => self.cut(self.all_of(host, State::Slow(most)), until),
-            What::Restore if self.backups.is_empty() => Ok(()),
-            What::Restore => {
-                let backup = self.backups[self.chance.up_to(self.backups.len() - 1)].clone();
-                self.wanted.replace(Some(backup));
-                self.take_down(&[0], None, until)?;
-                let later = until + crate::faults::millis(&mut self.chance, 0, 3_000);
-                self.take_down(&Vec::from_iter(1..SERVERS), None, later)
-            }
+            What::Disaster(ref disaster) => self.strike(disaster, fault.lasts),
             What::HandOver => self.operate(true),
             What::Checkpoint => self.operate(false),
         }
     }
 
-    fn cut(&mut self, links: Vec<(usize, usize, State)>, until: Duration) -> Result<(), Failure> {
+    pub(super) fn cut(
+        &mut self,
+        links: Vec<(usize, usize, State)>,
+        until: Duration,
+    ) -> Result<(), Failure> {
         self.going_on.push(GoingOn {
             until,
             links,
@@ -102,6 +100,19 @@ impl Run<'_> {
         let Some(node) = node else {
             return Ok(());
         };
+        // For a moment after a replica has attached, the log does not count it yet.
+        let has_one_copy = |state: &tenure_core::State| {
+            state
+                .assignment(&nodes::service())
+                .is_some_and(|it| it.in_sync.len() == 1)
+        };
+        if self
+            .probes
+            .iter()
+            .any(|it| it.read(has_one_copy) == Some(true))
+        {
+            return Ok(());
+        }
         let mut stores = self.stores.lock();
         // Kill a store only while all are healthy. Losing every copy of a write would need an
         // operator's decision.
@@ -137,7 +148,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn all_of(&self, host: usize, state: State) -> Vec<(usize, usize, State)> {
+    pub(super) fn all_of(&self, host: usize, state: State) -> Vec<(usize, usize, State)> {
         let others = (0..self.links.len()).filter(|other| *other != host);
         others.map(|other| (host, other, state)).collect()
     }
@@ -164,7 +175,7 @@ impl Run<'_> {
     ///
     /// For a power cut, the server first runs on briefly while no host hears it. The cut may then
     /// fall between any two writes of that time.
-    fn take_down(
+    pub(super) fn take_down(
         &mut self,
         servers: &[usize],
         treatment: Option<Treatment>,
@@ -228,6 +239,8 @@ impl Run<'_> {
         };
         let mut kept = Vec::new();
         for host in &hosts {
+            // A fault may take a server down before its first start.
+            std::fs::create_dir_all(self.place.of(host))?;
             let written = self.place.after_cut(host, Treatment::KEPT)?;
             if let Some(what) = written.difference(&Image::read(&self.place.of(host))?) {
                 let text = format!("the recorder missed a call for {host}: {what}");
