@@ -10,6 +10,7 @@ mod operations;
 mod pages;
 mod raw;
 mod released;
+mod restores;
 mod serving;
 mod shown;
 mod slips;

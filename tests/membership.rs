@@ -172,7 +172,8 @@ async fn servers_join_and_leave_under_load_and_ids_are_never_used_again() {
     pump.progress(300)
         .await
         .expect("writes without the one that was removed");
-    cluster.kill(0).expect("killed");
+    cluster.expect_log(OUT);
+    assert_eq!(cluster.wait_for_end(0).await.expect("it stops"), Some(2));
     refuse_the_removed_id(&mut cluster).await;
     refuse_the_removed_server(&mut cluster, &pump).await;
 
@@ -190,6 +191,8 @@ async fn servers_join_and_leave_under_load_and_ids_are_never_used_again() {
         .expect("equal servers");
     cluster.stop().await.expect("a clean end");
 }
+
+const OUT: &str = "is no longer part of the cluster";
 
 /// A new server with the removed id is refused, at any address.
 async fn refuse_the_removed_id(cluster: &mut Cluster) {
@@ -215,24 +218,16 @@ async fn refuse_the_removed_id(cluster: &mut Cluster) {
 }
 
 /// The removed server restarts with its data. It must not lead or disturb the cluster, and must
-/// learn why.
+/// say why.
 async fn refuse_the_removed_server(cluster: &mut Cluster, pump: &Pump) {
     let leader = cluster.wait_for_leader().await.expect("a leader");
     let term = status(cluster, leader).await.term;
     cluster.launch(0).expect("started again");
-    let message = until(
-        "the refusal of the removed server",
-        SETTLE_BOUND,
-        async || {
-            let log = cluster.servers()[0].log();
-            if log.contains("never used again") {
-                Ok(())
-            } else {
-                Err(log)
-            }
-        },
+    assert_eq!(
+        cluster.wait_for_end(0).await.expect("it refuses to start"),
+        Some(3)
     );
-    message.await.expect("it is told that it was removed");
+    assert!(cluster.servers()[0].log().contains(OUT));
     pump.progress(300)
         .await
         .expect("writes beside the removed server");

@@ -161,7 +161,7 @@ async fn a_backup_from_before_a_move_disturbs_no_client_and_old_servers_stop() {
     deployment
         .paste(
             2..=3,
-            "wait $! || grep 'has replaced this server' server.log",
+            "wait $! || grep 'is no longer part of the cluster' server.log",
         )
         .await;
     is_undisturbed(&mut deployment).await;
@@ -312,7 +312,7 @@ async fn servers_that_all_went_back_recover_by_themselves() {
     deployment.paste(1..=3, START_SERVER).await;
     is_undisturbed(&mut deployment).await;
     deployment
-        .paste([1], "tenure status --wait; tenure history | grep 'era 1'")
+        .paste([1], "tenure status | grep -F '[recovery-unconfirmed]'; tenure history | grep 'era 1'; tenure cluster confirm-recovery; tenure status --wait")
         .await;
     fails_over(&mut deployment).await;
 }

@@ -35,6 +35,23 @@ pub async fn call(
     answers.into_inner().message().await
 }
 
+/// Announces a message of nearly 4 MiB, and waits for the refusal without sending it.
+pub async fn unfinished(mut channel: Channel, method: &str) -> Status {
+    use futures::StreamExt;
+    use tonic::codegen::{Service, http};
+    let header = hyper::body::Frame::data(Bytes::from_static(&[0, 0, 0x3f, 0, 0]));
+    let frames = stream::iter([Ok::<_, Status>(header)]).chain(stream::pending());
+    let body = tonic::body::Body::new(http_body_util::StreamBody::new(frames));
+    let request = http::Request::post(format!("/{method}"))
+        .body(body)
+        .expect("a request");
+    std::future::poll_fn(|it| channel.poll_ready(it))
+        .await
+        .expect("a channel");
+    let answer = channel.call(request).await.expect("an answer");
+    Status::from_header_map(answer.headers()).expect("a refusal")
+}
+
 /// The first message of a session that is newer than any other.
 pub fn hello(node: NodeId) -> v1::MemberMessage {
     let member = Some(v1::Member {

@@ -86,9 +86,12 @@ async fn an_upgrade_and_its_way_back_refuse_no_write_and_move_no_primary() {
             replace(&mut deployment, machine, program).await;
         }
     }
+    // The writer uses no proxy, so the status rightly warns of it.
     let finalize = "tenure cluster may-stop --wait
         until tenure cluster finalize; do sleep 0.05; done
-        tenure status --wait; tenure cluster versions; tenure primary cache --json > ~/primary
+        has_one_finding() { tenure status > ~/status; [ $(grep -cE '^[A-Z]+ [[]' ~/status) = 1 ]; }
+        until has_one_finding && grep 'write directly to Redis' ~/status; do sleep 0.05; done
+        tenure cluster versions; tenure primary cache --json > ~/primary
         more; kill $WRITER; wait $WRITER || true";
     deployment.paste([1], finalize).await;
 

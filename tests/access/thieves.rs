@@ -317,3 +317,36 @@ async fn an_impersonation_invents_no_method_and_sends_no_heartbeat() {
         refused(raw::call(channel, method, vec![Vec::new()]).await, why);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_cannot_take_the_memory_of_a_server() {
+    let cluster = start(Options::servers(1)).await;
+    let stolen = cluster.enrol(AccessRole::Reader, "rita", &[]).await;
+    let api = tenure_identity::CredentialsFile::read(stolen.path())
+        .expect("a file")
+        .servers
+        .remove(0);
+    let channel = raw::channel(&api, &raw::security(&stolen));
+
+    // A heartbeat with a million empty statuses.
+    let mut message = Vec::new();
+    prost::encoding::bytes::encode(2, &[0x3a, 0].repeat(1 << 20), &mut message);
+    refused(
+        raw::call(channel.clone(), "tenure.v1.Session/Attend", vec![message]).await,
+        "send it in parts",
+    );
+
+    // Calls that announce 4 MiB each, and never send them.
+    let unfinished =
+        (0..200).map(|_| Box::pin(raw::unfinished(channel.clone(), "tenure.v1.Admin/Status")));
+    let (status, _, others) = futures::future::select_all(unfinished).await;
+    says(status.message(), "too many open calls");
+    findings(cluster.client())
+        .await
+        .expect("other callers are served");
+    drop(others);
+    WAIT.eventually("a free budget", async || {
+        findings(&client(&stolen)).await.ok()
+    })
+    .await;
+}

@@ -99,6 +99,8 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     ann.until("history", "node db-1 joined").await;
     ann.until("history", "node db-1 renewed its key").await;
     ann.until("history", "user ann renewed its key").await;
+    server.until("status", "has never been backed up").await;
+    server.run(&format!("backup {}/backup", server.dir.path().display()));
     // The renewal ends the agent's connection, and the status says so until it has a new one.
     server.until("status", "OK: cluster").await;
     refused(server.try_run("raft digest"), "Nothing was compared");

@@ -1,0 +1,401 @@
+//! Backups and restores one step beside the documented path. The first test has the lines of the table "Stolen keys and a
+//! restore" in `docs/guides/security.md`. Those about an instance that lies are in `core/tests/failover/scenarios/restores.rs`.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::PathBuf;
+
+use futures::{StreamExt, stream};
+use tenure_client::{Client, Credentials};
+use tenure_core::access::{AccessRecord, AccessRole, Principal};
+use tenure_core::{Command, Era, Health, Incarnation, Member, Record, Report, Revision};
+use tenure_identity::{CredentialsFile, PrivateKey, Signer, Succession};
+use tenure_proto::v1;
+use tenure_server::Backup;
+
+use super::identities::{WAIT, client, endpoint, findings, node_of, refused, says, service};
+use super::machines::Machine;
+use super::raw;
+
+const OUT: &str = "is no longer part of the cluster";
+
+impl Machine {
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn admin(&self) -> Client {
+        client(&Credentials::load(self.path("server/access/credentials.pem")).expect("a file"))
+    }
+
+    fn api(&self) -> std::net::SocketAddr {
+        tenure_server::ServerConfig::load(&self.path("server.toml"))
+            .expect("a file")
+            .listens()[0]
+            .1
+    }
+
+    /// Invites and joins a node or a user.
+    fn identity(&self, kind: &str, name: &str, options: &str) -> Credentials {
+        let (token, file) = (
+            self.run(&format!("invite {kind} {name} {options}")),
+            self.path(name),
+        );
+        self.run(&format!("join {token} --out {}", file.display()));
+        Credentials::load(file).expect("a file")
+    }
+
+    /// Takes a backup, and returns the arguments that name it.
+    fn backup(&self) -> String {
+        tenure_host::secret::write(&self.path("passphrase"), b"six words").expect("written");
+        let source = format!(
+            "{} --passphrase-file {}",
+            self.path("backup").display(),
+            self.path("passphrase").display()
+        );
+        self.run(&format!("backup {source}"));
+        source
+    }
+
+    fn configure(&self, lines: &str) {
+        let file = self.path("server.toml");
+        let own = fs::read_to_string(&file).expect("a file");
+        fs::write(file, format!("{lines}\n{own}")).expect("written");
+    }
+
+    async fn stops_with(&mut self, words: &str) {
+        let daemon = self.daemon.as_mut().expect("a server");
+        WAIT.eventually("the end of the server", async || daemon.check().err())
+            .await;
+        says(fs::read_to_string(self.path("log")).expect("a log"), words);
+        refused(self.try_run("server"), words);
+    }
+}
+
+struct Stolen {
+    /// A reader, a program, an operator, and two nodes without services.
+    keys: [Credentials; 5],
+    /// What the CA's key can make for the admin ann.
+    forged: Credentials,
+    revoked: Credentials,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_stolen_key_gains_anything_before_during_or_after_a_restore() {
+    let mut server = Machine::new().found().await;
+    add_silent_agent(&server).await;
+    let ann = server.identity("user", "ann", "--role admin");
+    let stolen = Stolen {
+        keys: [
+            server.identity("user", "rita", "--role reader"),
+            server.identity("user", "shop", "--role service"),
+            server.identity("user", "otto", "--role operator"),
+            server.identity("node", "spare-1", ""),
+            server.identity("node", "spare-2", ""),
+        ],
+        forged: forge_successor(&server, &ann),
+        revoked: server.identity("user", "early", "--role admin"),
+    };
+    server.run("access revoke user early");
+    let late = server.identity("user", "late", "--role reader");
+    let token = server.run("invite user friend --role admin");
+    let source = server.backup();
+    server.run("access revoke user late");
+    fs::copy(ann.path(), server.path("old")).expect("a copy");
+    let old = Credentials::load(server.path("old")).expect("a file");
+    for _ in 0..2 {
+        client(&ann).access().renew(true).await.expect("renewed");
+    }
+    gain_nothing(&server, &stolen, Era(0)).await;
+    assert!(!works(&old).await && !works(&late).await);
+    Machine::new().run(&format!("join {token}"));
+
+    server.daemon = None;
+    says(
+        server.run(&format!("restore {source} --yes --json")),
+        "user late (reader)",
+    );
+    server.start("server");
+    server.until("status", "[restore-waiting]").await;
+    gain_nothing(&server, &stolen, Era(1)).await;
+    server.until("status", "[restore-waiting]").await;
+    assert!(works(&old).await && works(&late).await);
+    assert!(works(&ann).await, "the renewed key is readmitted");
+    assert!(!works(&old).await);
+    refused(
+        Machine::new().try_run(&format!("join {token}")),
+        "join token",
+    );
+
+    server.run("cluster confirm-recovery");
+    goes_away(&server, "[restore-waiting]").await;
+    gain_nothing(&server, &stolen, Era(1)).await;
+    assert!(!works(&old).await && works(&late).await);
+    assert!(Machine::new().try_run(&format!("join {token}")).is_err());
+    for who in ["node spare-1", "node spare-2", "user late"] {
+        server.run(&format!("access revoke {who}"));
+    }
+    assert!(!works(&late).await);
+    goes_away(&server, "[claim-unproven]").await;
+}
+
+async fn works(key: &Credentials) -> bool {
+    findings(&client(key)).await.is_ok()
+}
+
+async fn goes_away(server: &Machine, code: &str) {
+    let admin = server.admin();
+    let is_gone = async || findings(&admin).await.ok().filter(|it| !it.contains(code));
+    WAIT.eventually("the end of a finding", is_gone).await;
+}
+
+/// Adds an instance whose agent never answers, so that a restore has to wait.
+async fn add_silent_agent(server: &Machine) {
+    server.run("service add web kind=peers");
+    let node = node_of(&server.identity("node", "web-1", "--services web"));
+    let mut report = Report {
+        health: Health::Healthy,
+        ..Report::default()
+    };
+    report.facts.from_agent = true;
+    let member = Member {
+        node,
+        incarnation: Incarnation(1),
+    };
+    for command in [
+        Command::JoinNode {
+            node: node.into(),
+            last: Incarnation(0),
+        },
+        Command::AddInstance {
+            service: service("web"),
+            node: node.into(),
+            endpoint: endpoint("web:1"),
+            preference: 100,
+        },
+        Command::ReportInstance {
+            service: service("web"),
+            member,
+            expected: None,
+            report,
+        },
+    ] {
+        server
+            .admin()
+            .admin()
+            .execute(command)
+            .await
+            .expect("accepted");
+    }
+}
+
+/// A certificate from the real CA, which names the owner's public key as its predecessor.
+fn forge_successor(server: &Machine, owner: &Credentials) -> Credentials {
+    let pem = fs::read(server.path("server/access/ca.pem")).expect("the key");
+    let ca = Signer {
+        cluster: "prod-1".to_owned(),
+        key: PrivateKey::all_in(&pem).expect("a key").remove(0),
+    };
+    let mut file = CredentialsFile::read(owner.path()).expect("a file");
+    let (key, who) = (PrivateKey::generate().expect("a key"), owner.principal());
+    let mut succession = Succession::sign(&key, &who, key.public().fingerprint()).expect("signed");
+    let point = file.key.public().into_point();
+    succession.0[..point.len()].copy_from_slice(&point);
+    let since = Revision(Era(1).first_revision().0 - 1);
+    file.chain[0] = ca
+        .issue_successor(&who, &key.public(), since, &[succession])
+        .expect("a certificate");
+    CredentialsFile { key, ..file }
+        .write(&server.path("forged"))
+        .expect("written");
+    Credentials::load(server.path("forged")).expect("a file")
+}
+
+async fn gain_nothing(server: &Machine, stolen: &Stolen, era: Era) {
+    assert!(client(&stolen.forged).access().who().await.is_err());
+    refused(findings(&client(&stolen.revoked)).await, "revoked");
+    let mut sessions = Vec::new();
+    for key in &stolen.keys {
+        let admin = client(key).admin();
+        refused(
+            admin
+                .backup(Some("mine"), |_| Ok::<_, tenure_client::Error>(()))
+                .await,
+            "needs the role admin",
+        );
+        let confirm = Command::ConfirmRecovery {
+            era,
+            after: Some(Era(90)),
+        };
+        refused(admin.execute(confirm).await, "needs the role");
+        if let Principal::Node(node) = key.principal() {
+            let lie = v1::Heartbeat {
+                session: u64::MAX,
+                sequence: 1,
+                furthest_revision: Era(90).first_revision().0,
+                has_leader: Some(false),
+                ..Default::default()
+            };
+            let lie = v1::MemberMessage {
+                kind: Some(v1::member_message::Kind::Heartbeat(lie)),
+            };
+            let mut session = v1::session_client::SessionClient::new(raw::channel(
+                server.api(),
+                &raw::security(key),
+            ));
+            let messages = stream::iter([raw::hello(node), lie]).chain(stream::pending());
+            sessions.push(session.attend(messages).await.expect("a session"));
+        }
+    }
+    let admin = server.admin();
+    let are_named = async || {
+        findings(&admin)
+            .await
+            .ok()
+            .filter(|it| it.matches("[claim-unproven]").count() == 2)
+    };
+    WAIT.eventually("a finding about each liar", are_named)
+        .await;
+    let status = admin
+        .admin()
+        .status(tenure_client::Consistency::Linearizable)
+        .await;
+    assert_eq!(status.expect("a status").header.revision.era(), era);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_backup_is_refused_with_the_passphrase_and_with_the_key() {
+    let mut server = Machine::new().found().await;
+    let rita = server.identity("user", "rita", "--role reader").principal();
+    let (source, file) = (server.backup(), server.path("backup"));
+    says(
+        server.run(&format!("restore {source} --drill")),
+        "The drill has passed",
+    );
+    refused(
+        server.try_run(&format!("restore {} --drill", file.display())),
+        "You will need a copy of access/ca.pem",
+    );
+    server.run("node add still-alive");
+    server.daemon = None;
+
+    let Backup {
+        mut label,
+        mut state,
+        ..
+    } = Backup::read(&file).expect("a backup");
+    let mut identity = (*state.access().identities[&rita]).clone();
+    identity.rights.role = AccessRole::Admin;
+    state.put(Record::Access(AccessRecord::Identity(identity.into())));
+    for words in ["was changed after it was written", "has no passphrase"] {
+        let forged = label
+            .clone()
+            .encode_backup(state.clone(), |_, _| Ok(()))
+            .expect("encoded");
+        fs::write(&file, forged.concat()).expect("written");
+        for command in ["backup --check", "restore --drill", "restore --yes"] {
+            refused(server.try_run(&format!("{command} {source}")), words);
+        }
+        refused(
+            server.try_run(&format!("restore --yes {}", file.display())),
+            "was not signed",
+        );
+        says(
+            server.run(&format!("backup --check {}", file.display())),
+            "cannot tell",
+        );
+        label.keys.clear();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_without_its_directory_gives_a_backup_that_restores_all_settings() {
+    let mut old = Machine::new().found().await;
+    // A server takes the port after its own for Raft, without reserving it.
+    let ports = testkit::ports::free_ports(2).expect("ports");
+    let port = ports
+        .into_iter()
+        .find(|it| *it != old.api().port() + 1)
+        .expect("a port");
+    let (paged, backups) = (old.path("paged-with-a-secret"), old.path("backups"));
+    old.configure(&format!(
+        "dns.listen = '{}:{port}'\nbackup = {{ dir = {backups:?}, every = '1s' }}\n\
+         hooks = [{{ name = 'page', events = ['paused'], program = ['/bin/touch', {paged:?}] }}]",
+        old.api().ip()
+    ));
+    old.start("server");
+    old.until("history", "settings").await;
+    old.run(&format!("join {}", old.run("invite user ann --role admin")));
+    fs::remove_dir_all(old.path("server")).expect("deleted");
+    let ann = client(&Credentials::load(old.path("credentials.pem")).expect("a file"));
+    refused(
+        ann.admin().checkpoint(tenure_client::Target::Any).await,
+        "the checkpoint was not written",
+    );
+    let source = old.backup();
+    old.until("status", "[data-directory-lost]").await;
+    assert!(
+        !String::from_utf8_lossy(&fs::read(old.path("backup")).expect("a file"))
+            .contains("a-secret")
+    );
+    old.daemon = None;
+    let _never_written = fs::remove_dir_all(&backups);
+
+    let (mut new, mut second) = (Machine::new(), Machine::new());
+    new.set_up(&format!("restore {source} --yes"));
+    new.start("server");
+    new.until("access who", " valid ").await;
+    second.set_up(&format!("join {}", new.run("invite server")));
+    second.start("server");
+    for machine in [&new, &second] {
+        WAIT.eventually("the DNS port", async || {
+            TcpStream::connect((machine.api().ip(), port)).ok()
+        })
+        .await;
+    }
+    new.run("pause --cluster --reason test");
+    WAIT.eventually("the hook and a backup", async || {
+        (paged.exists() && backups.exists()).then_some(())
+    })
+    .await;
+
+    WAIT.eventually("the removal", async || new.try_run("raft remove 102").ok())
+        .await;
+    second.stops_with(OUT).await;
+    refused(
+        second.try_run(&format!("join {}", new.run("invite server"))),
+        OUT,
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_without_its_key_does_not_start() {
+    let mut server = Machine::new().found().await;
+    server.daemon = None;
+    for file in ["credentials.pem", "ca.pem"] {
+        fs::remove_file(server.path("server/access").join(file)).expect("deleted");
+        server.start("server");
+        server.stops_with("credentials.pem is missing").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lagging_server_replaces_no_newer_backup() {
+    let server = Machine::new().found().await;
+    server.backup();
+    let Backup {
+        mut label, state, ..
+    } = Backup::read(&server.path("backup")).expect("a backup");
+    server.run("node add later");
+    server.backup();
+    label.may_be_stale = true;
+    let mut new = tenure_server::NewBackup::create(&server.path("backup")).expect("a file");
+    new.write(
+        &label
+            .encode_backup(state, |_, _| Ok(()))
+            .expect("encoded")
+            .concat(),
+    )
+    .expect("written");
+    refused(new.finish(drop), "The file was kept");
+}
