@@ -273,6 +273,17 @@ impl<'a> Run<'a> {
         self.until("formed", FORM_WITHIN, |run| {
             let registers = run.shared.registers();
             registers.ok_or_else(|| "no registers".to_owned())?;
+            // Until then a server may have no directory to restore, and the loss of the primary needs an operator.
+            let in_sync = |state: &tenure_core::State| {
+                Some(state.assignment(&nodes::service())?.in_sync.len())
+            };
+            if run
+                .probes
+                .iter()
+                .any(|it| it.read(in_sync).flatten() != Some(NODES))
+            {
+                return Err("a server does not know that all replicas are in sync".to_owned());
+            }
             run.stores.lock().is_whole()
         })?;
         self.say(&format!("formed, term {}", self.elections.count()));

@@ -13,11 +13,7 @@ use crate::disks;
 use crate::restores::Restores;
 
 /// Part of the message with which a server that is out stops, or refuses to start.
-/// The second form is that of a server which was replaced before it had a log.
-const OUT: [&str; 2] = [
-    "is no longer part of the cluster",
-    "was removed from the cluster",
-];
+const OUT: &str = "is no longer part of the cluster";
 
 /// How many servers form a cluster.
 pub const SERVERS: usize = 3;
@@ -171,7 +167,7 @@ pub async fn serve(config: ServerConfig, probe: Probe, after: Duration) -> turmo
     } else {
         tokio::time::sleep(after).await;
         let why = run_until_exit(config, &probe).await;
-        if !OUT.iter().any(|words| why.contains(words)) {
+        if !why.contains(OUT) {
             return Err(format!("server {id} stopped: {why}").into());
         }
         why

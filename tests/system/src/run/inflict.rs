@@ -100,19 +100,6 @@ impl Run<'_> {
         let Some(node) = node else {
             return Ok(());
         };
-        // For a moment after a replica has attached, the log does not count it yet.
-        let has_one_copy = |state: &tenure_core::State| {
-            state
-                .assignment(&nodes::service())
-                .is_some_and(|it| it.in_sync.len() == 1)
-        };
-        if self
-            .probes
-            .iter()
-            .any(|it| it.read(has_one_copy) == Some(true))
-        {
-            return Ok(());
-        }
         let mut stores = self.stores.lock();
         // Kill a store only while all are healthy. Losing every copy of a write would need an
         // operator's decision.
@@ -239,8 +226,6 @@ impl Run<'_> {
         };
         let mut kept = Vec::new();
         for host in &hosts {
-            // A fault may take a server down before its first start.
-            std::fs::create_dir_all(self.place.of(host))?;
             let written = self.place.after_cut(host, Treatment::KEPT)?;
             if let Some(what) = written.difference(&Image::read(&self.place.of(host))?) {
                 let text = format!("the recorder missed a call for {host}: {what}");
