@@ -248,7 +248,8 @@ impl NetSnapshot<TypeConfig> for PeerClient {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = snapshot::send(&link, vote, snapshot, option.hard_ttl()) => {
                 sent.map_err(|error| match self.error(error, RPCTypes::InstallSnapshot) {
-                    RPCError::Timeout(error) => StreamingError::Timeout(error),
+                    // openraft retries a timeout without a pause, and a link that is down repeats its error at once.
+                    RPCError::Timeout(error) => StreamingError::Unreachable(Unreachable::new(&error)),
                     RPCError::Unreachable(error) => StreamingError::Unreachable(error),
                     RPCError::Network(error) => StreamingError::Network(error),
                 })

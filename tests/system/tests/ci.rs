@@ -98,6 +98,13 @@ fn a_seed_with_disasters_repeats_exactly() {
     );
 }
 
+/// Without a pause between the attempts, the simulated time stands still, and this seed never ends.
+#[test]
+#[ignore = "slow"]
+fn a_leader_that_is_cut_off_does_not_spin_on_a_snapshot() {
+    withstands("--seed 754 --seconds 8", "faults");
+}
+
 #[test]
 fn seed_7_breaks_no_promise_and_repeats_exactly() {
     breaks_no_promise(&["--seed", "7", "--twice"]);
