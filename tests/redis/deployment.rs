@@ -30,6 +30,7 @@ pub fn service() -> ServiceName {
 impl Kind for Redis {
     type Protocol = Set;
     const PROTOCOL: Set = Set::replicated(100);
+    const PATIENT_PROTOCOL: Set = Set::PATIENT;
     const CLOSES_AT_SWITCHOVER: bool = true;
 
     fn prepare(plan: &Plan, logs: &Path, data: PathBuf, _: u64) -> Self {

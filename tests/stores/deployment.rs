@@ -133,6 +133,8 @@ pub trait Kind: Store + Sized {
     type Protocol: Protocol;
     /// How writers write.
     const PROTOCOL: Self::Protocol;
+    /// How writers write if none of their writes may fail. A short timeout would make that depend on the machine's speed.
+    const PATIENT_PROTOCOL: Self::Protocol = Self::PROTOCOL;
     /// The number of writers in a [`Load`].
     const WRITERS: usize = 1;
     /// The time limit of each wait.

@@ -25,22 +25,27 @@ pub struct Load<S>(Writers, PhantomData<S>, Option<Oracle>);
 impl<S: Kind> Load<S> {
     /// Starts writers that follow the primary, and an oracle that compares the outcome with them.
     pub async fn start(client: &Client, service: &ServiceName) -> Self {
+        Self::start_with(S::PROTOCOL, client, service).await
+    }
+
+    /// Does the same with writers that write in another way.
+    pub async fn start_with(protocol: S::Protocol, client: &Client, service: &ServiceName) -> Self {
         let follower = Follower::of(client, service).await.expect("follows");
-        let mut load = Self::of(follower);
+        let mut load = Self::of(protocol, follower);
         load.2 = Some(Oracle::start(client, service, load.0.counts()));
         load
     }
 
     /// Starts writers that never leave one server.
     pub fn at(address: SocketAddr) -> Self {
-        Self::of(Follower::fixed(address))
+        Self::of(S::PROTOCOL, Follower::fixed(address))
     }
 
-    fn of(follower: Follower) -> Self {
+    fn of(protocol: S::Protocol, follower: Follower) -> Self {
         // With the name of an earlier writer, that writer's rows would hide a loss.
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let names = (0..S::WRITERS).map(|_| format!("w{}", NEXT.fetch_add(1, Ordering::Relaxed)));
-        let writers = Writers::start(S::PROTOCOL, follower, names, PACE);
+        let writers = Writers::start(protocol, follower, names, PACE);
         // A run with many rounds has the processor to itself, so it keeps the full pace.
         let is_long = rounds(1) > 1;
         Self(

@@ -63,7 +63,8 @@ pub async fn hangs<S: Kind>(
 }
 
 pub async fn a_switchover_under_load_fails_no_write<S: Kind>(mut deployment: Deployment<S>) {
-    let load = deployment.busy().await;
+    let load = Load::start_with(S::PATIENT_PROTOCOL, &deployment.client, &deployment.service).await;
+    load.acknowledged(300).await;
     let begun = Moment::now();
     for _ in 0..rounds(3) {
         let (_, epoch) = deployment.primary().await;

@@ -13,7 +13,7 @@ use crate::failover::trace::Outcome;
 use crate::failover::writer::Protocol;
 
 /// Writes one key with `SET`, optionally followed by `WAIT 1`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Set {
     /// The timeout of `WAIT 1`. With `None`, the primary alone acknowledges a write.
     pub wait_ms: Option<u64>,
@@ -22,6 +22,13 @@ pub struct Set {
 }
 
 impl Set {
+    /// Waits for a replica however long that takes. A write that Redis has run counts as unreplicated if its `WAIT` ends in
+    /// any other way, even with a closed connection.
+    pub const PATIENT: Self = Self {
+        wait_ms: Some(0),
+        timeout: Duration::MAX,
+    };
+
     /// Counts a write as acknowledged once a replica has it.
     #[must_use]
     pub const fn replicated(wait_ms: u64) -> Self {
@@ -41,6 +48,9 @@ impl Protocol for Set {
     }
 
     async fn write(self, connection: &mut Self::Connection, writer: &str, number: u64) -> Outcome {
+        if self == Self::PATIENT {
+            return write_patiently(connection, writer, number).await;
+        }
         let mut write = redis::pipe();
         write.cmd("SET").arg(key_of(writer, number)).arg(number);
         if let Some(wait_ms) = self.wait_ms {
@@ -69,6 +79,27 @@ impl Protocol for Set {
         let keys: Vec<_> = numbers.iter().map(|n| (key_of(writer, *n), *n)).collect();
         let missing = link::missing(address, &keys).await;
         missing.map_err(Error::failed(format!("reading back from {address}")))
+    }
+}
+
+/// A pipeline would lose the answer to `SET` together with the connection. So these are two requests, which are sent at once.
+async fn write_patiently(
+    connection: &mut MultiplexedConnection,
+    writer: &str,
+    number: u64,
+) -> Outcome {
+    let (mut set, mut wait, mut same) = (redis::cmd("SET"), redis::cmd("WAIT"), connection.clone());
+    let set = set
+        .arg(key_of(writer, number))
+        .arg(number)
+        .exec_async(connection);
+    let wait = wait.arg(1).arg(0).query_async::<u64>(&mut same);
+    match futures::future::join(set, wait).await {
+        (Ok(()), Ok(1..)) => Outcome::Acknowledged,
+        (Ok(()), _) => Outcome::Unreplicated,
+        (Err(error), _) => error
+            .code()
+            .map_or(Outcome::Unknown, |code| Outcome::Refused(code.to_owned())),
     }
 }
 
