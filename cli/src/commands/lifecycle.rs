@@ -179,6 +179,17 @@ impl<'a> Changing<'a> {
         for name in &here {
             // The drain goes on without a reason, so a leader that cannot give one must not fail the command.
             let why = self.ops.client().admin().explain(name).await;
+            // If the primary has moved meanwhile, the explanation is about its successor.
+            let later = self
+                .ops
+                .state(&[RecordKind::Assignment], std::slice::from_ref(name))
+                .await?;
+            if let Some(now) = later.assignment(name)
+                && now.primary.is_some_and(|it| it.node != self.node.id)
+            {
+                progress.moved.push(AssignmentView::new(&state, now));
+                continue;
+            }
             let (decision, facts) = (Err(Blocker::NotLeading), Vec::new());
             let why = why.map_or(Explanation { decision, facts }, |(_, why)| why);
             progress.left.push(ExplanationView::new(name, why));
