@@ -4,6 +4,7 @@ use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt};
 use tenure_core::{Command, PeersPolicy, Policy, ServiceName};
 use tenure_proto::calls::{CALL_BYTES_MAX, CALLS_MAX, CallStream};
+use tenure_proto::net::Channel;
 use tenure_proto::net::Security;
 use tenure_proto::refusal::{because, refusal, status};
 use tenure_proto::v1::calls_server::{Calls, CallsServer};
@@ -11,7 +12,7 @@ use tenure_proto::v1::{self, calls_client::CallsClient, refusal::Reason};
 use testkit::cluster::{Options, in_process::Servers};
 use testkit::wait::eventually;
 use tonic::transport::server::TcpIncoming;
-use tonic::transport::{Channel, Endpoint, Server};
+use tonic::transport::{Endpoint, Server};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 fn channel(address: std::net::SocketAddr, security: &Security) -> Channel {

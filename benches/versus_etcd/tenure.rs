@@ -233,7 +233,7 @@ pub struct Connection {
 impl Connection {
     pub fn new(channel: Channel, streams: bool) -> Self {
         Self {
-            stream: streams.then(|| CallStream::new(channel.clone())),
+            stream: streams.then(|| CallStream::new(channel.clone().into())),
             admin: AdminClient::new(channel.clone()),
             discovery: DiscoveryClient::new(channel),
         }

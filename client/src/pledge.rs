@@ -6,6 +6,7 @@ use crate::servers::connection;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, io, net::SocketAddr, time::Duration};
 use tenure_core::{Endpoint, NodeId, PledgeRequest};
+use tenure_proto::net::Channel;
 use tenure_proto::net::{Incoming, Listener, Security};
 use tenure_proto::v1::{
     self,
@@ -16,16 +17,13 @@ use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
 };
-use tonic::{
-    Request, Response, Status,
-    transport::{Channel, Server},
-};
+use tonic::{Request, Response, Status, transport::Server};
 #[cfg(feature = "tls")]
 use {
     crate::Credentials,
     tenure_core::access::Principal,
     tenure_identity::Presented,
-    tenure_proto::net::{Acceptor, Admission, Connections, Remote},
+    tenure_proto::net::{Acceptor, Admission, Connections, HttpVersion, Remote},
 };
 
 /// Maximum number of waiting questions. More are refused.
@@ -98,6 +96,7 @@ pub async fn serve_as(
 ) -> io::Result<PledgeListener> {
     let acceptor = credentials.map(|credentials| Acceptor {
         tls_identity: credentials.tls_identity().clone(),
+        preferred: HttpVersion::Two,
         connections: Connections::new(ANONYMOUS_CLIENTS_MAX, PER_AGENT_MAX),
         admit: Box::new(|remote| match remote.presented().and_then(node_of) {
             Some(_) => Admission::Known,

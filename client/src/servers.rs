@@ -13,13 +13,14 @@ use std::{
 };
 use tenure_core::{Endpoint, ServerId};
 use tenure_proto::calls::CallStream;
+use tenure_proto::net::Channel;
 use tenure_proto::net::Security;
 use tenure_proto::v1::{
     access_client::AccessClient, admin_client::AdminClient, copies_client::CopiesClient,
     discovery_client::DiscoveryClient,
 };
 use tokio::sync::watch;
-use tonic::transport::{self, Channel};
+use tonic::transport;
 
 pub(crate) use tenure_proto::calls::ANSWER_BYTES_MAX;
 

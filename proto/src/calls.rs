@@ -12,9 +12,9 @@ use prost::Message;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
+use crate::net::Channel;
 use crate::refusal::{because, status};
 use crate::v1::{
     self, admin_client::AdminClient, calls_client::CallsClient, discovery_client::DiscoveryClient,

@@ -24,17 +24,19 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Uri, response};
-use tonic::transport::{Channel, Endpoint, Error};
+use tonic::transport::{Endpoint, Error};
 
 #[cfg(feature = "tls")]
 mod acceptor;
+mod channel;
 mod connection;
 mod connections;
 #[cfg(feature = "tls")]
 mod tls;
 
 #[cfg(feature = "tls")]
-pub use acceptor::{Acceptor, Admission};
+pub use acceptor::{Acceptor, Admission, HttpVersion};
+pub use channel::Channel;
 pub use connection::Connection;
 pub use connections::{Connections, Remote};
 #[cfg(feature = "tls")]
@@ -131,14 +133,14 @@ impl Security {
         to: &Endpoint,
     ) -> Pin<Box<dyn Future<Output = Result<Channel, Error>> + Send>> {
         let (to, open) = (to.clone(), Open(self.clone()));
-        Box::pin(async move { to.connect_with_connector(open).await })
+        Box::pin(async move { to.connect_with_connector(open).await.map(Channel::from) })
     }
 
     /// Returns a channel that connects on first use, and reconnects after a failure. Must be called within a
     /// runtime.
     #[must_use]
     pub fn connect_lazy(&self, to: &Endpoint) -> Channel {
-        to.connect_with_connector_lazy(Open(self.clone()))
+        to.connect_with_connector_lazy(Open(self.clone())).into()
     }
 
     /// Opens a connection to `HOST:PORT` for any protocol. It has no time limit.

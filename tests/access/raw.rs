@@ -4,10 +4,11 @@ use bytes::{Buf, BufMut, Bytes};
 use futures::stream;
 use tenure_client::Credentials;
 use tenure_core::NodeId;
+use tenure_proto::net::Channel;
 use tenure_proto::net::Security;
 use tenure_proto::v1;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 use tonic::{Request, Status};
 
 pub fn channel(to: impl std::fmt::Display, security: &Security) -> Channel {

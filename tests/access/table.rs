@@ -275,7 +275,7 @@ fn unverifying(credentials: &Credentials) -> Security {
     )
 }
 
-async fn outcome(channel: tonic::transport::Channel, method: &str) -> char {
+async fn outcome(channel: tenure_proto::net::Channel, method: &str) -> char {
     let Err(status) = raw::call(channel, method, vec![request(method)]).await else {
         return '+';
     };

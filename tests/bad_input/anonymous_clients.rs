@@ -2,6 +2,7 @@
 
 use futures::stream;
 use tenure_core::Record;
+use tenure_proto::net::Channel;
 use tenure_proto::raft as pb;
 use tenure_proto::raft::link_request::Body;
 use tenure_proto::raft::raft_client::RaftClient;
@@ -10,7 +11,6 @@ use testkit::cluster::registers::add_node;
 use testkit::cluster::{Cluster, Options, SETTLE_BOUND, until};
 use testkit::watches::content::{list, patient};
 use tokio::net::TcpStream;
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::wire::connect;

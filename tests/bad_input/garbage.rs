@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use prost::encoding::WireType;
+use tenure_proto::net::Channel;
 use tenure_proto::v1::{self, admin_client::AdminClient};
 use testkit::cluster::registers::add_node;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::Code;
-use tonic::transport::Channel;
 
 use super::one_server;
 use super::wire::{call, connect};

@@ -1,12 +1,12 @@
 //! Invalid requests.
 
 use tenure_core::Key;
+use tenure_proto::net::Channel;
 use tenure_proto::v1::command::Kind;
 use tenure_proto::v1::refusal::Reason;
 use tenure_proto::v1::{self, admin_client::AdminClient, discovery_client::DiscoveryClient};
 use testkit::cluster::registers::add_node;
 use testkit::watches::content::{list, patient};
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::one_server;

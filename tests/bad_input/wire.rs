@@ -1,9 +1,9 @@
 //! Calls with bytes in place of messages.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use tenure_proto::net::Channel;
 use testkit::cluster::Cluster;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 /// A codec that passes bytes through.

@@ -16,12 +16,13 @@ use std::{
 use tenure_core::{Endpoint, Grant, Heartbeat, Member, ServerId};
 
 use tenure_proto::ParseError;
+use tenure_proto::net::Channel;
 use tenure_proto::v1::{self, member_message, server_message, session_client::SessionClient};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, timeout},
 };
-use tonic::{Status, Streaming, transport::Channel};
+use tonic::{Status, Streaming};
 
 /// The pauses before a reconnect. They double each time, until a session has lasted for `LASTED`.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use tenure_proto::net::Channel;
 use tenure_proto::raft as pb;
 use tenure_proto::raft::link_request::Body as Ask;
 use tenure_proto::raft::link_response::Body as Answer;
 use tenure_proto::raft::raft_client::RaftClient;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
-use tonic::transport::Channel;
 
 use super::error::LinkError;
 

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use tenure_core::ServerId;
+use tenure_proto::net::Channel;
 use tenure_proto::raft as pb;
 use tenure_proto::raft::raft_client::RaftClient;
 use tenure_proto::v1::{self, admin_client::AdminClient};
 use tokio::time::timeout;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 use super::MESSAGE_MAX;
 use super::error::LinkError;

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use tenure_core::{Command, Note, Reject, ServerId};
 use tenure_proto::calls::CallStream;
+use tenure_proto::net::Channel;
 use tenure_proto::net::Security;
 use tenure_proto::v1::refusal::Reason;
 use tenure_proto::v1::{self, admin_client::AdminClient};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status};
 
 /// How long a call may take before its outcome counts as unknown.
