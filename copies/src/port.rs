@@ -21,7 +21,9 @@ use hyper_util::{
 use serde::Serialize;
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
 use tenure_client::Credentials;
-use tenure_proto::net::{Acceptor, Admission, Connections, Incoming, Listener, Remote};
+use tenure_proto::net::{
+    Acceptor, Admission, Connections, HttpVersion, Incoming, Listener, Remote,
+};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout},
@@ -50,6 +52,9 @@ pub(crate) async fn listen(
     })?;
     let acceptor = credentials.map(|credentials| Acceptor {
         tls_identity: credentials.tls_identity().clone(),
+        // When an upload is refused, curl ends it short of its announced length. HTTP/2 treats that as a protocol error, and
+        // resets the stream, so curl may lose the refusal.
+        preferred: HttpVersion::One,
         connections: Connections::new(128, 4_096),
         admit: Box::new(|remote| {
             if remote.presented().is_some_and(|it| it.vouched) {

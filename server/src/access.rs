@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tenure_core::access::{AccessProblem, Denied, Fingerprint, Principal};
 use tenure_core::{Finding, Millis, ServerId, State, Subject};
 use tenure_identity::Presented;
-use tenure_proto::net::{Acceptor, Admission, Connections, Remote, Security};
+use tenure_proto::net::{Acceptor, Admission, Connections, HttpVersion, Remote, Security};
 use tenure_storage::StateReader;
 
 use crate::clock;
@@ -126,6 +126,7 @@ impl Access {
         let access = self.clone();
         Acceptor {
             tls_identity: self.keyring.tls_identity.clone(),
+            preferred: HttpVersion::Two,
             connections: connections.clone(),
             admit: Box::new(move |remote| admit(&access, remote)),
         }

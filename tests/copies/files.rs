@@ -526,6 +526,38 @@ async fn a_storage_node_serves_only_logins_with_the_right_to_its_items() {
     deployment.stop().await;
 }
 
+/// The refusal comes while curl is still sending, and over HTTP/2 curl loses one in some hundred of them.
+#[tokio::test]
+#[ignore = "needs curl"]
+async fn curl_gets_the_whole_refusal_of_an_upload_that_it_has_not_finished() {
+    let deployment = start(Wanted::THREE).await;
+    let shop = deployment
+        .cluster
+        .admin()
+        .enrol(AccessRole::Service, "shop", &[FILES])
+        .await;
+    shop.expect("a credentials file");
+    let at = deployment.stores[0].port(FILES);
+    let script = format!(
+        "echo 1 | tenure copies put taken - > written; truncate -s 1G big
+         for round in $(seq 50); do for expect in '' 100-continue; do
+             rm -f answer
+             curl -skS -o answer -w '%{{http_version}} %{{http_code}} ' --cert shop.pem -T big -H 'If-None-Match: *' \\
+                 -H \"Expect: $expect\" https://{at}/taken
+             grep -q taken answer
+         done; done"
+    );
+    assert_eq!(
+        deployment
+            .shell(&script, 0)
+            .await
+            .matches("1.1 412")
+            .count(),
+        100
+    );
+    deployment.stop().await;
+}
+
 #[tokio::test]
 #[ignore = "needs root for namespaces"]
 async fn full_disks_refuse_a_write_and_go_on_serving() {

@@ -35,10 +35,21 @@ pub enum Admission {
     Refused,
 }
 
+/// A version of HTTP that a TLS handshake can select.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HttpVersion {
+    /// HTTP/1.1.
+    One,
+    /// HTTP/2.
+    Two,
+}
+
 /// The settings of a secure port.
 pub struct Acceptor {
     /// The identity of this end.
     pub tls_identity: TlsIdentity,
+    /// The version for a client that offers both.
+    pub preferred: HttpVersion,
     /// The port's connections, and their limits.
     pub connections: Arc<Connections>,
     /// Judges each connection, also one without TLS.
@@ -137,9 +148,12 @@ impl Acceptor {
             turn = turns.acquire_owned() => Some(turn.ok()?),
         };
         // The box keeps the task of a silent connection small.
-        let (wire, presented) = Box::pin(self.tls_identity.accept(Box::new(connection)))
-            .await
-            .ok()?;
+        let (wire, presented) = Box::pin(
+            self.tls_identity
+                .accept(Box::new(connection), self.preferred),
+        )
+        .await
+        .ok()?;
         if let Some(presented) = presented {
             remote.presented.get_or_init(|| presented);
         }

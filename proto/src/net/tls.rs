@@ -26,7 +26,7 @@ use tokio_rustls::rustls::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::Wire;
+use super::{HttpVersion, Wire};
 use tenure_identity::{CredentialsFile, Presented, key_of};
 
 /// Decides whether the other end is the wanted one. The error is a sentence.
@@ -118,9 +118,14 @@ impl TlsIdentity {
     pub(super) async fn accept(
         &self,
         wire: Box<dyn Wire>,
+        preferred: HttpVersion,
     ) -> io::Result<(Box<dyn Wire>, Option<Presented>)> {
         let ready = self.ready();
-        let stream = TlsAcceptor::from(ready.server.clone()).accept(wire).await?;
+        let mut config = ready.server.clone();
+        if preferred == HttpVersion::One {
+            Arc::make_mut(&mut config).alpn_protocols.reverse();
+        }
+        let stream = TlsAcceptor::from(config).accept(wire).await?;
         let presented = ready.examine(stream.get_ref().1);
         Ok((Box::new(stream), presented))
     }

@@ -9,7 +9,9 @@ use futures::StreamExt as _;
 use tenure_client::Credentials;
 use tenure_core::Endpoint;
 use tenure_core::access::Principal;
-use tenure_proto::net::{Acceptor, Admission, Connections, Incoming, Listener, Security, Wire};
+use tenure_proto::net::{
+    Acceptor, Admission, Connections, HttpVersion, Incoming, Listener, Security, Wire,
+};
 
 /// Handshakes that have not finished, and connections of one node.
 const CONNECTIONS_MAX: usize = 16;
@@ -27,6 +29,7 @@ impl NodeListener {
         credentials.follow_file();
         let acceptor = Acceptor {
             tls_identity: credentials.tls_identity().clone(),
+            preferred: HttpVersion::Two,
             connections: Connections::new(CONNECTIONS_MAX, CONNECTIONS_MAX),
             admit: Box::new(move |remote| {
                 let _followed_while_it_lives = &credentials;

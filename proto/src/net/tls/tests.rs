@@ -51,7 +51,7 @@ async fn a_certificate_is_worth_nothing_without_its_key() {
         client.client_auth_cert_resolver = shown.clone();
         let (here, there) = duplex(1 << 16);
         let (accepted, _) = tokio::join!(
-            honest.accept(Box::new(here)),
+            honest.accept(Box::new(here), HttpVersion::Two),
             handshake(client.into(), Box::new(there))
         );
         assert_eq!(accepted.is_ok(), counts);
