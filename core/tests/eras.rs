@@ -207,3 +207,53 @@ fn without_agents_the_copy_gives_way_and_never_the_original() {
     copy.must(Command::TakeOver { era: Era(1) });
     assert!(!none.yields_to(&original.state, neighbour(&copy)));
 }
+
+#[test]
+fn one_key_neither_stops_a_restore_nor_keeps_a_superseded_server_alive() {
+    let (old, mut restored) = (World::small(), World::small());
+    restore(&mut restored);
+    let thief_alone = AgentCounts {
+        all: 1,
+        led_elsewhere: 1,
+        ..AgentCounts::default()
+    };
+    assert_eq!(thief_alone.supersession(&restored.state), None);
+
+    restored.must(Command::TakeOver { era: Era(1) });
+    let of_three = |following| AgentCounts {
+        all: 3,
+        following,
+        ..AgentCounts::default()
+    };
+    let later = of_three(2)
+        .as_neighbour(&restored.state)
+        .expect("it has taken over");
+    assert!(of_three(1).yields_to(&old.state, later));
+    assert!(!of_three(2).yields_to(&old.state, later));
+}
+
+#[test]
+fn a_restore_does_not_vouch_for_the_tables_of_a_removed_server() {
+    let mut world = World::small();
+    let mut tables = tenure_core::SharedTables::new();
+    for (name, id, port) in [("dns", ServerId(11), 81), ("hooks", ServerId(12), 83)] {
+        let (raft, api) = (endpoint(port), endpoint(port + 1));
+        world.must(Command::AdmitServer { id, raft, api });
+        tables.insert(
+            name.to_owned(),
+            tenure_core::SharedTable {
+                source: id,
+                text: None,
+                is_restored: false,
+            },
+        );
+    }
+    let expected = world.state.settings().modified;
+    world.must(Command::ShareTables { expected, tables });
+    world.must(Command::RetireServer { id: ServerId(12) });
+    for _ in 0..2 {
+        restore(&mut world);
+        let tables = world.state.settings().shared.as_ref().expect("the tables");
+        assert!(tables["dns"].is_restored && !tables["hooks"].is_restored);
+    }
+}

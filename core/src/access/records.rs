@@ -121,9 +121,17 @@ pub struct Identity {
     #[n(7)] pub modified: Revision,
     /// How long the user lasts. The leader counts this on its monotonic clock, in case `until` comes from a wrong clock.
     #[n(8)] pub lasts: Option<Millis>,
+    /// The revision that last changed `key` or `next`, if that was before `modified`.
+    #[n(9)] pub keys_modified: Option<Revision>,
 }
 
 impl Identity {
+    /// The revision since which the identity has had its present keys.
+    #[must_use]
+    pub fn keys_since(&self) -> Revision {
+        self.keys_modified.unwrap_or(self.modified)
+    }
+
     /// The value of `until` for a user who has expired whatever a wall clock says.
     pub const EXPIRED: Timestamp = Timestamp(1);
 

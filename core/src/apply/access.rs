@@ -135,9 +135,12 @@ fn put(change: &mut Change<'_>, identity: Identity) -> ApplyResult {
         Some(_) => {}
         None => within_limit(Subject::Cluster, all.len(), IDENTITIES_MAX)?,
     }
-    let modified = change.revision;
+    let with_same_keys = all
+        .get(&identity.principal)
+        .filter(|it| (it.key, it.next) == (identity.key, identity.next));
     let identity = Arc::new(Identity {
-        modified,
+        modified: change.revision,
+        keys_modified: with_same_keys.map(|it| it.keys_since()),
         ..identity
     });
     change.put(Record::Access(AccessRecord::Identity(identity)));
@@ -202,6 +205,7 @@ fn bind(change: &mut Change<'_>, id: ServerId, key: KeyEntry) -> ApplyResult {
         next: None,
         until: None,
         lasts: None,
+        keys_modified: None,
         revoked: false,
         invite: None,
         modified: change.revision,
@@ -286,6 +290,7 @@ fn redeem(
             .lasts
             .map(|lasts| Timestamp(now.0.saturating_add(lasts.0))),
         lasts: invite.lasts,
+        keys_modified: None,
         revoked: false,
         invite: Some(*id),
         modified: change.revision,

@@ -39,12 +39,13 @@ pub(super) fn confirm(change: &mut Change<'_>, era: Era, after: Option<Era>) -> 
         Some(_) | None => era,
     };
     let stage = match change.state.awaits_agents() {
-        true => RecoveryStage::AwaitsRemainingAgents,
+        true => RecoveryStage::AwaitsAgents,
         false => RecoveryStage::Complete,
     };
     let recovery = Recovery {
         stage,
         confirmed,
+        others_are_gone: before.others_are_gone || change.state.awaits_agents(),
         ..before
     };
     if recovery == before {
@@ -323,6 +324,15 @@ impl Restore {
         raft: Endpoint,
         api: Endpoint,
     ) -> Result<(), Reject> {
+        // A restored table may run programs. A server may have been removed because it was stolen, so its tables may not.
+        for (_, table) in Arc::make_mut(&mut state.settings)
+            .shared
+            .iter_mut()
+            .flatten()
+        {
+            let source = state.servers.get(&table.source);
+            table.is_restored |= source.is_some_and(|it| it.status == ServerStatus::Admitted);
+        }
         for id in Vec::from_iter(state.servers.keys().copied().filter(|it| *it != server)) {
             self.commit(state, Command::RetireServer { id })?;
         }
@@ -354,14 +364,11 @@ impl Restore {
                 above = Era(above.0.saturating_add(ERAS_SKIPPED));
             }
         }
-        let settings = Arc::make_mut(&mut state.settings);
-        for (_, table) in settings.shared.iter_mut().flatten() {
-            table.is_restored = true;
-        }
-        settings.recovery = Some(Recovery {
+        Arc::make_mut(&mut state.settings).recovery = Some(Recovery {
             lineage: self.lineage,
             stage: RecoveryStage::AwaitsAgents,
             confirmed: Era(above.0.saturating_add(1)),
+            others_are_gone: false,
         });
         // An earlier restore of this backup may have used the same era. Agents prove that, but a cluster without any agent
         // cannot find out. For its watchers, an index that grows with time is the only chance to stay ahead of their cursors.

@@ -33,6 +33,8 @@ struct Heard {
 pub struct AgentCounts {
     /// All agents that count, whether they are heard or not.
     pub all: usize,
+    /// Those that run an instance. If there are none, the others count in their place.
+    pub with_instances: usize,
     /// Whether `all` has only the nodes that happen to be heard. One thief could be a majority of those, so they stop nobody.
     pub is_partial: bool,
     /// Those that follow this lineage.
@@ -116,8 +118,9 @@ impl Census {
     pub fn count(&self, state: &State, key: &dyn LeaderKey) -> AgentCounts {
         let nodes = state.nodes().keys().copied();
         let mut counted = Vec::from_iter(nodes.filter(|it| self.counts(state, *it)));
+        let with_instances = counted.len();
         let is_partial =
-            counted.is_empty() || state.recovery().stage == RecoveryStage::AwaitsRemainingAgents;
+            counted.is_empty() || (state.awaits_agents() && state.recovery().others_are_gone);
         if counted.is_empty() {
             // A backup can be older than all instances.
             counted.extend(self.heard.keys());
@@ -140,6 +143,7 @@ impl Census {
         let leaderless = count(&others, &|it| it.contact == LeaderContact::Lost);
         AgentCounts {
             all: counted.len(),
+            with_instances,
             is_partial,
             led_ahead: count(&own, &|it| {
                 it.is_led() && it.mark.revision > state.revision()
@@ -163,7 +167,7 @@ impl Census {
             return instances.next().is_some();
         }
         let is_expected = match state.recovery().stage {
-            RecoveryStage::AwaitsRemainingAgents => false,
+            RecoveryStage::AwaitsAgents if state.recovery().others_are_gone => false,
             // A restore must not wait for the nodes that were already lost at the time of its backup.
             RecoveryStage::AwaitsAgents => instances
                 .any(|it| it.report.facts.from_agent && it.report.health != Health::Unknown),
@@ -202,6 +206,8 @@ impl AgentCounts {
     pub fn supersession(&self, state: &State) -> Option<Supersession> {
         // A restored log may still outbid a promise, and a log that has taken over wins back the agents of earlier eras.
         let (agents, why) = match state.awaits_agents() {
+            // No signature proves that a leader is still alive, so one stolen key could end every restore.
+            true if self.led_elsewhere == 1 => return None,
             true => (self.led_elsewhere, Supersession::LedElsewhere),
             false => (self.promised_elsewhere, Supersession::PromisedElsewhere),
         };
@@ -212,13 +218,14 @@ impl AgentCounts {
     #[must_use]
     pub fn as_neighbour(&self, state: &State) -> Option<Neighbour> {
         (!state.awaits_agents()).then(|| Neighbour {
-            is_followed: self.is_majority(self.following),
+            is_followed: self.is_majority(self.following)
+                && (!self.is_partial || self.following > 1),
             era: state.era(),
             lineage: state.recovery().lineage,
         })
     }
 
-    /// Whether a server with this state must give way to `other`. It never does while an agent follows it.
+    /// Whether a server with this state must give way to `other`. It never does while most agents follow it.
     ///
     /// Without agents, nothing tells a restore from a copy. Then only a restored server that is still alone gives way.
     #[must_use]
@@ -228,7 +235,10 @@ impl AgentCounts {
             .values()
             .filter(|it| it.status == crate::ServerStatus::Admitted);
         let is_restored_and_alone = state.era() > Era(0) && admitted.nth(1).is_none();
-        self.following == 0
+        // This log does not know which keys a later one has revoked, so a minority must not keep it alive.
+        let is_outvoted =
+            other.is_followed && other.era > state.era() && !self.is_majority(self.following);
+        (self.following == 0 || is_outvoted)
             && other.lineage != state.recovery().lineage
             && (other.is_followed || (self.all == 0 && is_restored_and_alone))
             && self.as_neighbour(state) < Some(other)

@@ -41,6 +41,8 @@ pub struct Recovery {
     #[n(1)] pub stage: RecoveryStage,
     /// The latest era that an admin has begun or confirmed.
     #[n(2)] pub confirmed: Era,
+    /// Whether an operator has said that the old servers and the silent agents are gone, so that this log is no copy.
+    #[n(3)] pub others_are_gone: bool,
 }
 
 /// What a recovery is waiting for.
@@ -51,12 +53,10 @@ pub enum RecoveryStage {
     /// Nothing.
     #[default]
     #[n(0)] Complete,
-    /// The log was restored, and needs a majority of all agents before it takes over.
+    /// The log was restored, and needs a majority of the agents before it takes over.
     #[n(1)] AwaitsAgents,
-    /// An operator has said that the silent agents are gone, so a majority of the others is enough.
-    #[n(2)] AwaitsRemainingAgents,
     /// The leader has begun an era by itself. The cluster works, but an admin must learn that changes may be lost.
-    #[n(3)] Unconfirmed,
+    #[n(2)] Unconfirmed,
 }
 
 /// Whether an agent gets grants from any leader.
@@ -82,9 +82,6 @@ impl State {
     /// cluster, so it grants no lease, and its servers tell no client where to go.
     #[must_use]
     pub fn awaits_agents(&self) -> bool {
-        match self.recovery().stage {
-            RecoveryStage::AwaitsAgents | RecoveryStage::AwaitsRemainingAgents => true,
-            RecoveryStage::Complete | RecoveryStage::Unconfirmed => false,
-        }
+        self.recovery().stage == RecoveryStage::AwaitsAgents
     }
 }

@@ -214,6 +214,7 @@ mod tests {
             invite: None,
             modified: Revision(1),
             lasts: hour,
+            keys_modified: None,
         };
         state.put(Record::Access(AccessRecord::Invite(token.into())));
         state.put(Record::Access(AccessRecord::Identity(user.into())));

@@ -105,3 +105,33 @@ async fn ask(api: &str, security: &Security) -> io::Result<Option<Ready>> {
         log: header.and_then(|it| serde_json::from_slice(it.as_bytes()).ok()),
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::{ClusterSecret, GrantKey};
+    use tenure_core::{Era, recovery::Lineage};
+
+    #[test]
+    fn only_a_fresh_answer_with_the_secret_of_the_cluster_counts() {
+        let state = State::default();
+        let key = |name| GrantKey::Open(ClusterSecret::of_open_cluster(name));
+        let log = Neighbour {
+            is_followed: true,
+            era: Era(1),
+            lineage: Lineage(7),
+        };
+        for (signer, answers, expected) in [
+            ("ours", "2", Some(log)),
+            ("ours", "1", None),
+            ("other", "2", None),
+        ] {
+            let ready = Ready {
+                api: String::new(),
+                challenge: "2".to_owned(),
+                log: Some(SignedLog::new(log, answers, &state, &key(signer))),
+            };
+            assert_eq!(ready.log(&state, &key("ours")), expected);
+        }
+    }
+}

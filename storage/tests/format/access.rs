@@ -69,6 +69,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
 pub fn records() -> Vec<Record> {
     let identity = |principal| {
         AccessRecord::Identity(Arc::new(Identity {
+            keys_modified: Some(Revision(2)),
             principal,
             rights: invite().rights,
             key: KEY,

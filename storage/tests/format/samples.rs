@@ -117,6 +117,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
     all.extend(node_commands());
     all.extend(service_commands());
     all.extend(role_commands());
+    all.extend(recovery_commands());
     for (name, policy) in ["never", "bounded", "available", "peers", "copies"]
         .into_iter()
         .zip(policies())
@@ -133,6 +134,69 @@ pub fn commands() -> Vec<(&'static str, Command)> {
     all.extend(super::copies::commands());
     all.extend(super::access::commands());
     all
+}
+
+fn shared_tables() -> SharedTables {
+    let table = SharedTable {
+        source: ServerId(2),
+        text: Some("dns.listen = '[::1]:53'".to_owned()),
+        is_restored: true,
+    };
+    [("dns".to_owned(), table)].into()
+}
+
+fn recovery_commands() -> Vec<(&'static str, Command)> {
+    let (era, above, expected) = (Era(2), Era(3), Revision(5));
+    let member = Member {
+        node: NodeId(6),
+        incarnation: Incarnation(7),
+    };
+    let name = NodeName::new("db-1").expect("name");
+    let adopt = Command::Adopt {
+        service: service("redis-server"),
+        expected,
+        membership_record: MembershipRecord {
+            primary: Some(member),
+            epoch: Epoch(9),
+            loss: Loss(8),
+            in_sync: [NodeId(6)].into(),
+            syncing: [NodeId(10)].into(),
+            write_acks: 1,
+            modified: Revision(11),
+            signature: recovery::Signature::default(),
+        },
+    };
+    let (after, tables) = (Some(above), shared_tables());
+    vec![
+        (
+            "BeginEra",
+            Command::BeginEra {
+                succeeds: era,
+                above,
+            },
+        ),
+        ("Adopt", adopt),
+        ("ReturnNode", Command::ReturnNode { member, name }),
+        ("TakeOver", Command::TakeOver { era }),
+        ("ConfirmRecovery", Command::ConfirmRecovery { era, after }),
+        ("ShareTables", Command::ShareTables { expected, tables }),
+        ("NoteBackup", Command::NoteBackup { at: Timestamp(12) }),
+    ]
+}
+
+fn settings(modified: Revision) -> Settings {
+    Settings {
+        modified,
+        recovery: Some(recovery::Recovery {
+            lineage: recovery::Lineage(7),
+            stage: recovery::RecoveryStage::Unconfirmed,
+            confirmed: Era(3),
+            others_are_gone: true,
+        }),
+        backed_up: Some(Timestamp(12)),
+        shared: Some(shared_tables()),
+        ..Settings::default()
+    }
 }
 
 fn cluster_commands() -> Vec<(&'static str, Command)> {
@@ -345,10 +409,7 @@ pub fn envelope(command: Command) -> Envelope {
 pub fn records() -> Vec<Record> {
     let (created, modified) = (Revision(3), Revision(8));
     let all = vec![
-        Record::Settings(Arc::new(Settings {
-            modified,
-            ..Settings::default()
-        })),
+        Record::Settings(Arc::new(settings(modified))),
         Record::Server(Arc::new(ServerRecord {
             id: ServerId(4),
             raft: endpoint("[::1]:7101"),

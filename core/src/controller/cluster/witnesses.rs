@@ -136,7 +136,10 @@ impl Witnesses {
         } else {
             // A copy may have taken over while it had no agent at all. A new agent has no leader to leave.
             let is_new = beat.high_water_mark == HighWaterMark::default();
-            is_new || counts.is_majority(counts.available) || counts.following > 0
+            let is_accepted = counts.following > 0 || ctx.state.recovery().others_are_gone;
+            is_new
+                || counts.is_majority(counts.available)
+                || (is_accepted && beat.contact == LeaderContact::Lost)
         }
     }
 
@@ -153,8 +156,12 @@ impl Witnesses {
             .0
             .saturating_add(ERAS_AHEAD_MAX));
         let (mut set_back, mut others) = (Vec::new(), Vec::new());
-        for witness in self.all.values().filter(|it| it.since < confirmed) {
+        for (node, witness) in self.all.iter().filter(|(_, it)| it.since < confirmed) {
             match witness.evidence {
+                // A key without rights could keep the mark of an abandoned restore, and show it at a time of its choice.
+                AgentEvidence::OtherLineage(_)
+                    if !ctx.state.awaits_agents()
+                        && ctx.state.services_on(*node).next().is_none() => {}
                 // The servers that have the rest of the log are alive, so this leader is the copy.
                 AgentEvidence::SetBack(_)
                     if witness.contact != LeaderContact::Lost && !ctx.state.awaits_agents() => {}
@@ -187,7 +194,12 @@ impl Witnesses {
         let has_no_agents = || {
             let knows_nobody = joined(ctx).next().is_none() && ctx.state.servers().len() == 1;
             let has_listened = ctx.now.since(self.since) >= LISTEN_FOR;
-            self.counts.all == 0 && (has_listened || knows_nobody)
+            // Otherwise a key without rights could hold up the restore even after an operator's word.
+            let awaited = match ctx.state.recovery().others_are_gone {
+                true => self.counts.with_instances,
+                false => self.counts.all,
+            };
+            awaited == 0 && (has_listened || knows_nobody)
         };
         ctx.state.awaits_agents()
             && (self.counts.is_majority(self.counts.promised) || has_no_agents())

@@ -115,6 +115,24 @@ fn a_minority_of_the_agents_is_enough_only_by_an_operators_word() {
     world.run_until(Millis(10_000), |it| it.epoch() == Era(1).floor());
 }
 
+#[test]
+fn an_agent_that_starts_only_after_the_operators_word_is_accepted() {
+    let mut world = begun(&Setup::new(416, LossPolicy::Available));
+    let backup = world.state.clone();
+    (1..=2).for_each(|node| world.power_off(node));
+    world.kill_agent(3);
+    world.restore(backup);
+    let _ = world.commit(Command::ConfirmRecovery {
+        era: Era(1),
+        after: None,
+    });
+    world.run_until(Millis(10_000), |it| !it.state.awaits_agents());
+    world.start_agent(3);
+    world.run(Millis(10_000));
+    world.failover(None, true, true);
+    world.run_until(Millis(10_000), |it| it.epoch() == Era(1).floor());
+}
+
 fn claim_a_later_era(beat: &mut Heartbeat) {
     beat.high_water_mark.revision = Era(90).first_revision();
 }
