@@ -350,3 +350,29 @@ async fn a_reader_cannot_take_the_memory_of_a_server() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_that_a_reader_leaves_unread_hold_up_nobody_else() {
+    let cluster = start(Options::servers(1)).await;
+    testkit::watches::content::add_nodes(cluster.client(), 10, 8_000)
+        .await
+        .expect("added");
+    let stolen = cluster.enrol(AccessRole::Reader, "rita", &[]).await;
+    let file = tenure_identity::CredentialsFile::read(stolen.path()).expect("a file");
+    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", file.servers[0]));
+    let endpoint = endpoint.expect("an address").initial_stream_window_size(0);
+    let mut thief = tenure_proto::v1::discovery_client::DiscoveryClient::new(
+        raw::security(&stolen).connect_lazy(&endpoint),
+    );
+    let mut unread = Vec::new();
+    for _ in 0..65 {
+        unread.push(thief.list(tenure_proto::v1::ListRequest::default()).await);
+    }
+    refused(
+        unread.pop().expect("the last call"),
+        "too many list requests",
+    );
+    testkit::watches::content::list(cluster.client())
+        .await
+        .expect("other callers are served");
+}

@@ -39,7 +39,7 @@ impl Authorizer {
     }
 
     /// Puts the authorizer before gRPC routes.
-    pub(super) fn around(&self, routes: Routes) -> Routes {
+    pub(super) fn around(&self, routes: Routes, held: Arc<super::memory::HeldMemory>) -> Routes {
         if !self.consensus.is_secure() {
             return routes;
         }
@@ -48,7 +48,7 @@ impl Authorizer {
             authorizer: authorizer.clone(),
             route,
         });
-        let charge = axum::middleware::from_fn_with_state(Arc::default(), super::memory::charge);
+        let charge = axum::middleware::from_fn_with_state(held, super::memory::charge);
         routes.into_axum_router().layer(charge).layer(layer).into()
     }
 
@@ -158,7 +158,7 @@ impl Authorizer {
             .reader()
             .read(|state| state.identity(&who.principal, clock::wall()).ok().cloned());
         // Two keys can sign each other. Without the order, their owner could fill the log by using them in turn.
-        let Some(identity) = known.filter(|it| who.vouched && it.modified < who.since) else {
+        let Some(identity) = known.filter(|it| who.vouched && it.keys_since() < who.since) else {
             return Ok(false);
         };
         let Some(predecessor) = who.predecessors().find(|it| identity.has_key(it)) else {

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tracing::Instrument;
 
-use super::{admin, authorizer::Authorizer, discovery, metrics, refusal};
+use super::{admin, authorizer::Authorizer, discovery, memory::Account, metrics, refusal};
 use crate::caller::Caller;
 use crate::consensus::Consensus;
 use crate::permit::Permit;
@@ -45,10 +45,14 @@ impl v1::calls_server::Calls for Service {
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let permit =
             Permit::of(&request).ok_or_else(|| refusal::invalid("a stream needs a connection"))?;
+        let account = request.extensions().get().cloned();
         let (caller, calls) = (Caller::of(&request), request.into_inner());
         let (answers, queued) = mpsc::unbounded_channel();
         // A caller that reads no answers would hold proposal slots for ever. So a separate task runs the calls.
-        tokio::spawn(self.clone().serve(caller, calls, permit.calls(), answers));
+        tokio::spawn(
+            self.clone()
+                .serve(caller, account, calls, permit.calls(), answers),
+        );
         let answers = UnboundedReceiverStream::new(queued).map(|(answer, _place)| answer);
         Ok(Response::new(answers.boxed()))
     }
@@ -59,6 +63,7 @@ impl Service {
     async fn serve(
         self,
         caller: Caller,
+        account: Option<Arc<Account>>,
         calls: Streaming<v1::Call>,
         places: Arc<Semaphore>,
         answers: mpsc::UnboundedSender<Queued>,
@@ -78,7 +83,7 @@ impl Service {
                 // The last branch notices a caller that has gone away.
                 Some(answer) = running.next() => drop(answers.send(answer)),
                 next = placed.next(), if end.is_none() => match next {
-                    Some((Ok(call), place)) => running.push(self.answer(&caller, call, place)),
+                    Some((Ok(call), place)) => running.push(self.answer(&caller, account.as_ref(), call, place)),
                     Some((Err(status), _)) => end = Some(Err(status)),
                     None => end = Some(Ok(v1::CallAnswer { last: true, ..Default::default() })),
                 },
@@ -91,6 +96,7 @@ impl Service {
     async fn answer(
         &self,
         caller: &Caller,
+        account: Option<&Arc<Account>>,
         call: v1::Call,
         place: Option<OwnedSemaphorePermit>,
     ) -> Queued {
@@ -104,6 +110,13 @@ impl Service {
                 answer.code = status.code().into();
                 answer.message = status.message().to_owned();
                 answer.body = Bytes::copy_from_slice(status.details());
+            }
+        }
+        if let Some(account) = account {
+            match account.hold(answer.body) {
+                Ok(body) => answer.body = body,
+                // The call may have taken effect, so this must not look like a refusal.
+                Err(why) => return (Err(Status::unavailable(why.message())), place),
             }
         }
         (Ok(answer), place)

@@ -1,6 +1,6 @@
 //! Discovery: reads of services, instances and their roles.
 
-use super::{parse, portion::fill, read::Reads, refusal, watch};
+use super::{memory::Account, parse, portion::fill, read::Reads, refusal, watch};
 use crate::Reply;
 use crate::consensus::Consensus;
 use futures::{Stream, stream};
@@ -10,12 +10,13 @@ use tenure_proto::{parse_filter, v1};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-/// Lists that are answered at the same time. Each keeps its records in memory until they are sent.
-const LISTS_AT_ONCE: usize = 64;
+/// Lists that one caller is sent at the same time. Each keeps its records in memory until they are sent.
+pub(super) const LISTS_AT_ONCE: usize = 64;
 
 pub(super) struct Service {
     consensus: Consensus,
     reads: Reads,
+    /// The limit of an open cluster, which cannot tell its callers apart.
     lists: Arc<Semaphore>,
 }
 
@@ -92,9 +93,11 @@ impl v1::discovery_server::Discovery for Service {
     type ListStream = Answers<v1::ListResponse>;
 
     async fn list(&self, request: Request<v1::ListRequest>) -> Reply<Self::ListStream> {
+        let account = request.extensions().get::<Arc<Account>>();
+        let lists = account.map_or(&self.lists, |it| &it.lists).clone();
         let request = request.into_inner();
         let filter = parse_filter(&request.kinds, &request.services).map_err(refusal::invalid)?;
-        let permit = self.lists.clone().try_acquire_owned();
+        let permit = lists.try_acquire_owned();
         let permit = permit.map_err(|_| {
             refusal::overloaded(
                 "this server is answering too many list requests; try again \
@@ -124,9 +127,7 @@ impl v1::discovery_server::Discovery for Service {
             .reader()
             .read(tenure_core::State::awaits_agents)
         {
-            return Err(refusal::no_quorum(
-                "this server was restored, and the agents have not accepted it yet; `tenure status` says what it needs",
-            ));
+            return Err(refusal::awaits_agents());
         }
         let watcher = watch::Watcher::new(
             &self.consensus,

@@ -145,7 +145,7 @@ async fn other(
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(stops)))
 }
 
-fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
+pub(super) fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
     let given = headers.get(header::CONTENT_TYPE);
     given.is_some_and(|it| it.as_bytes().starts_with(wanted.as_bytes()))
 }

@@ -1,24 +1,25 @@
 //! Limits the memory that the open calls of one caller hold. Without a limit, any key could end a server by opening calls
-//! and never finishing their messages.
+//! and never finishing their messages, or never reading the answers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::task::{Context, Poll};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::{middleware::Next, response::Response};
 use bytes::Bytes;
 use futures::StreamExt;
-use hyper::body::Frame;
+use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use tenure_core::access::Principal;
+use tokio::sync::Semaphore;
 use tonic::Status;
 
-use super::{REQUEST_BYTES_MAX, refusal};
+use super::{REQUEST_BYTES_MAX, discovery::LISTS_AT_ONCE, refusal};
 use crate::caller::Caller;
 
 const CALLER_BYTES_MAX: usize = 512 << 20;
@@ -31,27 +32,83 @@ enum Payer {
     Anonymous(IpAddr),
 }
 
-/// The bytes that each caller holds.
+/// The accounts of the callers that have open calls.
 #[derive(Default)]
-pub(super) struct HeldMemory(Mutex<BTreeMap<Payer, usize>>);
+pub(super) struct HeldMemory(Mutex<BTreeMap<Payer, Weak<Account>>>);
 
-/// The bytes of one call. They are given back when both its request and its response are dropped.
-struct Charge {
+impl HeldMemory {
+    /// The authorizer must have seen the caller, or anybody could use up another's account.
+    fn account_of(self: &Arc<Self>, caller: &Caller) -> Arc<Account> {
+        let payer = match caller.presented().filter(|_| caller.name().is_some()) {
+            Some(who) => Payer::Identity(who.principal.clone()),
+            None => Payer::Anonymous(caller.address()),
+        };
+        let mut all = self.0.lock();
+        if let Some(account) = all.get(&payer).and_then(Weak::upgrade) {
+            return account;
+        }
+        let account = Arc::new(Account {
+            all: self.clone(),
+            payer: payer.clone(),
+            bytes: AtomicUsize::new(0),
+            lists: Arc::new(Semaphore::new(LISTS_AT_ONCE)),
+        });
+        all.insert(payer, Arc::downgrade(&account));
+        account
+    }
+}
+
+/// What one caller holds. In a secure cluster, each gRPC request has its caller's account among its extensions.
+pub(super) struct Account {
     all: Arc<HeldMemory>,
     payer: Payer,
+    bytes: AtomicUsize,
+    /// With one limit for all callers, a reader could keep everybody else from listing.
+    pub(super) lists: Arc<Semaphore>,
+}
+
+impl Account {
+    /// The same bytes, which count against this account until the connection has taken them.
+    pub(super) fn hold(self: &Arc<Self>, bytes: Bytes) -> Result<Bytes, Status> {
+        let charge = Charge::new(self.clone());
+        charge.raise_to(bytes.len())?;
+        Ok(Bytes::from_owner(Unsent {
+            bytes,
+            _charge: charge,
+        }))
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        let mut all = self.all.0.lock();
+        // A new call may have opened the next account already.
+        if all
+            .get(&self.payer)
+            .is_some_and(|it| it.strong_count() == 0)
+        {
+            all.remove(&self.payer);
+        }
+    }
+}
+
+/// Bytes that count against an account until this is dropped.
+struct Charge {
+    account: Arc<Account>,
     bytes: AtomicUsize,
 }
 
 impl Charge {
+    fn new(account: Arc<Account>) -> Self {
+        Self {
+            account,
+            bytes: AtomicUsize::new(0),
+        }
+    }
+
     fn raise_to(&self, bytes: usize) -> Result<(), Status> {
         let more = bytes.saturating_sub(self.bytes.fetch_max(bytes, Relaxed));
-        if more == 0 {
-            return Ok(());
-        }
-        let mut all = self.all.0.lock();
-        let held = all.entry(self.payer.clone()).or_default();
-        *held += more;
-        if *held > CALLER_BYTES_MAX {
+        if more > 0 && self.account.bytes.fetch_add(more, Relaxed) + more > CALLER_BYTES_MAX {
             return Err(refusal::overloaded(
                 "this caller has too many open calls; finish some, and try again",
             ));
@@ -62,33 +119,47 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        let mut all = self.all.0.lock();
-        let left = all
-            .remove(&self.payer)
-            .unwrap_or(0)
-            .saturating_sub(*self.bytes.get_mut());
-        if left > 0 {
-            all.insert(self.payer.clone(), left);
-        }
+        self.account.bytes.fetch_sub(*self.bytes.get_mut(), Relaxed);
     }
 }
 
-/// The middleware for the gRPC routes. It must run after the authorizer, which finds out whether the caller is known.
-pub(super) async fn charge(
+struct Unsent {
+    bytes: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// The middleware for all routes. It charges the answers of plain HTTP, whose handlers authorize the caller themselves.
+pub(super) async fn charge_http(
     State(all): State<Arc<HeldMemory>>,
     request: Request,
     next: Next,
 ) -> Response {
     let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
-    let payer = match caller.presented().filter(|_| caller.name().is_some()) {
-        Some(who) => Payer::Identity(who.principal.clone()),
-        None => Payer::Anonymous(caller.address()),
-    };
-    let charge = Arc::new(Charge {
-        all,
-        payer,
-        bytes: AtomicUsize::new(0),
-    });
+    let response = next.run(request).await;
+    if caller.remote.is_none() || super::http::has_type(response.headers(), "application/grpc") {
+        return response;
+    }
+    let charge = Arc::new(Charge::new(all.account_of(&caller)));
+    response.map(|body| Body::new(Charged { body, charge }))
+}
+
+/// The middleware for the gRPC routes. It must run after the authorizer. A call is charged until both its request and its
+/// response are dropped.
+pub(super) async fn charge(
+    State(all): State<Arc<HeldMemory>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
+    let account = all.account_of(&caller);
+    request.extensions_mut().insert(account.clone());
+    let charge = Arc::new(Charge::new(account));
     if let Err(status) = charge.raise_to(CALL_BYTES) {
         return status.into_http();
     }
@@ -99,12 +170,9 @@ pub(super) async fn charge(
         Ok::<_, axum::BoxError>(data)
     };
     let request = request.map(|body| Body::from_stream(body.into_data_stream().map(counted)));
-    next.run(request).await.map(|body| {
-        Body::new(Charged {
-            body,
-            _charge: charge,
-        })
-    })
+    next.run(request)
+        .await
+        .map(|body| Body::new(Charged { body, charge }))
 }
 
 /// Follows the messages in a gRPC stream, each of which begins with a flag and four bytes of length.
@@ -133,9 +201,10 @@ impl Framing {
     }
 }
 
+/// A response that is cut off if its caller leaves too much unread.
 struct Charged {
     body: Body,
-    _charge: Arc<Charge>,
+    charge: Arc<Charge>,
 }
 
 impl HttpBody for Charged {
@@ -146,7 +215,22 @@ impl HttpBody for Charged {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        Pin::new(&mut self.body).poll_frame(context)
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context)?);
+        Poll::Ready(frame.map(|frame| {
+            match frame.into_data() {
+                Ok(data) => self
+                    .charge
+                    .account
+                    .hold(data)
+                    .map(Frame::data)
+                    .map_err(axum::Error::new),
+                Err(trailers) => Ok(trailers),
+            }
+        }))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 
     fn is_end_stream(&self) -> bool {
@@ -157,6 +241,28 @@ impl HttpBody for Charged {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_answer_counts_until_it_is_sent() {
+        let (all, mebibyte) = (Arc::<HeldMemory>::default(), Bytes::from(vec![0; 1 << 20]));
+        let answer = async || {
+            let charge = Arc::new(Charge::new(all.account_of(&Caller::default())));
+            let body = Body::new(Charged {
+                body: mebibyte.clone().into(),
+                charge,
+            });
+            body.into_data_stream().next().await.unwrap()
+        };
+        let mut unsent = Vec::new();
+        for _ in 0..CALLER_BYTES_MAX >> 20 {
+            unsent.push(answer().await.unwrap());
+        }
+        assert!(answer().await.is_err());
+        unsent.pop();
+        assert!(answer().await.is_ok());
+        unsent.clear();
+        assert!(all.0.lock().is_empty());
+    }
 
     #[test]
     fn a_length_is_found_however_the_stream_is_cut() {

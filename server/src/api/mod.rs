@@ -109,8 +109,10 @@ pub(crate) async fn routes(
     .add_service(reflection().build_v1()?)
     // Python's client, and many older ones, speak only this version.
     .add_service(reflection().build_v1alpha()?);
+    let held = Arc::<memory::HeldMemory>::default();
+    let charge = axum::middleware::from_fn_with_state(held.clone(), memory::charge_http);
     let routes = http::beside(
-        authorizer.around(grpc),
+        authorizer.around(grpc, held),
         consensus,
         reads,
         standing.clone(),
@@ -118,7 +120,7 @@ pub(crate) async fn routes(
     );
     let routes = routes.into_axum_router().route("/metrics", scrape);
     Ok(Api {
-        routes: routes.layer(count).into(),
+        routes: routes.layer(charge).layer(count).into(),
         listings,
         standing,
     })

@@ -95,6 +95,13 @@ pub(crate) fn unless_allowed(
     allowed.map_err(|(who, why)| denied(consensus, caller.address(), who, what, why))
 }
 
+/// Refuses what a restored server must not give out while it may be a copy of a living cluster.
+pub(super) fn awaits_agents() -> Status {
+    no_quorum(
+        "this server was restored, and the agents have not accepted it yet; `tenure status` says what it needs",
+    )
+}
+
 /// The leader could not confirm that it still leads.
 pub(super) fn no_quorum(why: impl ToString) -> Status {
     status(
