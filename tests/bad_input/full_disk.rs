@@ -141,23 +141,9 @@ async fn large_entries_fill_no_disk_and_the_reserve_is_kept() {
     let disk = SmallDisk::mount(cluster.servers()[0].data(), 128);
     cluster.form().await.expect("a cluster");
     let client = patient(&cluster).await.expect("a client");
-    let labels = (0..8)
-        .map(|key| (format!("k{key}"), "x".repeat(1_000)))
-        .collect();
-    let add = Command::AddNode {
-        name: "a".parse().expect("a name"),
-        zone: None,
-        labels: Attributes::new(labels).expect("small"),
-        weight: 1,
-    };
-    for _ in 0..160 {
-        let twice = client
-            .admin()
-            .execute(Command::Batch(vec![add.clone(); 120]))
-            .await;
-        assert!(matches!(twice, Err(Error::Rejected(_))), "{twice:?}");
-    }
+    flood_log(&client).await;
 
+    let add = large_node();
     let filler = disk.fill(8 << 20);
     let is_full = async || {
         let status = client.ops().status().await.ok()?;
@@ -180,5 +166,71 @@ async fn large_entries_fill_no_disk_and_the_reserve_is_kept() {
         .execute(add)
         .await
         .expect("there is room again");
+    cluster.stop().await.expect("a clean end");
+}
+
+fn large_node() -> Command {
+    let labels = (0..8)
+        .map(|key| (format!("k{key}"), "x".repeat(1_000)))
+        .collect();
+    Command::AddNode {
+        name: "a".parse().expect("a name"),
+        zone: None,
+        labels: Attributes::new(labels).expect("small"),
+        weight: 1,
+    }
+}
+
+/// Adds 150 MiB to the log, and nothing to the state.
+async fn flood_log(client: &tenure_client::Client) {
+    for _ in 0..160 {
+        let twice = client
+            .admin()
+            .execute(Command::Batch(vec![large_node(); 120]))
+            .await;
+        assert!(matches!(twice, Err(Error::Rejected(_))), "{twice:?}");
+    }
+}
+
+/// A follower cannot refuse entries, and a leader cannot refuse the reports of agents.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root for mounts"]
+async fn the_log_does_not_grow_into_the_reserve_of_a_full_disk() {
+    let mut cluster = Cluster::prepare(Options::default()).expect("three servers");
+    let disk = SmallDisk::mount(cluster.servers()[1].data(), 1_024);
+    cluster.form().await.expect("a cluster");
+    lead(&mut cluster, 1, Whose::Follower).await;
+    disk.fill(90 << 20);
+    flood_log(&patient(&cluster).await.expect("a client")).await;
+    cluster
+        .wait_for_equal_digests()
+        .await
+        .expect("all servers run");
+    cluster.stop().await.expect("a clean end");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root for mounts"]
+async fn a_leader_with_room_keeps_the_reserve_of_the_followers_that_it_needs() {
+    let mut cluster = Cluster::prepare(Options::default()).expect("three servers");
+    let disks = [1, 2].map(|it| SmallDisk::mount(cluster.servers()[it].data(), SIZE_MIB));
+    cluster.form().await.expect("a cluster");
+    lead(&mut cluster, 0, Whose::Leader).await;
+    let answers = async |cluster: &Cluster, words: &str| {
+        let check = async || {
+            let answer = format!("{:?}", cluster.calls(0).execute(&large_node(), None).await);
+            answer.contains(words).then_some(()).ok_or(answer)
+        };
+        until(words.to_owned(), SETTLE_BOUND, check)
+            .await
+            .expect("the answer");
+    };
+    let fillers = disks.each_ref().map(|it| it.fill(4 << 20));
+    answers(&cluster, "is full, with").await;
+    std::fs::remove_file(&fillers[1]).expect("removed");
+    // The rejection shows that the command has gone through the log.
+    answers(&cluster, "already exists").await;
+    cluster.kill(2).expect("it ran");
+    answers(&cluster, "The disk of server 2 is full").await;
     cluster.stop().await.expect("a clean end");
 }

@@ -359,9 +359,9 @@ impl Display for Finding {
             ),
             Problem::DiskFull { free, total } => write!(
                 f,
-                "The disk of {name} is full, with {} of {} free. As leader, this server refuses writes of files and \
-                 repositories, and all changes except failovers, removals and revocations. Free some space, but delete \
-                 nothing in Tenure's data directory.",
+                "The disk of {name} is full, with {} of {} free. Unless most servers have room, Tenure refuses writes of \
+                 files and repositories, and all changes except failovers, removals and revocations. Free some space, but \
+                 delete nothing in Tenure's data directory.",
                 size(*free),
                 size(*total)
             ),

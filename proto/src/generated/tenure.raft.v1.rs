@@ -136,9 +136,14 @@ pub struct ServerSettings {
     /// The tables that this server does without.
     #[prost(string, repeated, tag = "2")]
     pub without: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// How long ago this server last gave out a backup.
+    /// How long ago this server last learned of a saved backup.
     #[prost(uint64, optional, tag = "3")]
     pub backup_age_ms: ::core::option::Option<u64>,
+    /// The free and the total space of its data directory's disk. The total is 0 if it is not known.
+    #[prost(uint64, tag = "4")]
+    pub free_bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub total_bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaderId {

@@ -56,7 +56,7 @@ pub(super) fn permit(
 /// Keeps the reserve of a full disk for failovers, and for the commands that end the trouble. A server whose disk runs
 /// out stops, and cannot start again.
 fn check_space(consensus: &Consensus, author: &Author, command: &Command) -> Result<(), Status> {
-    let Some(shortage) = consensus.disk_shortage().filter(|_| consensus.leads()) else {
+    let Some(shortage) = consensus.log_shortage().filter(|_| consensus.leads()) else {
         return Ok(());
     };
     let helps = matches!(

@@ -1,5 +1,6 @@
 //! Records in the replicated state what would otherwise be lost with a server: its shared tables of `server.toml`, and when
-//! it last gave out a backup. The leader asks every server, so that neither a backup nor a reload has to wait for the log.
+//! a backup was last saved. The leader asks every server, so that neither a backup nor a reload has to wait for the log.
+//! The answers also tell it whose disks are full.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tenure_core::{
-    Command, Millis, ServerId, ServerStatus, SharedTable, SharedTables, State, Timestamp,
+    Command, DiskUsage, Millis, ServerId, ServerStatus, SharedTable, SharedTables, State, Timestamp,
 };
 use tenure_proto::raft as pb;
 use tokio::time::{Instant, sleep};
@@ -28,6 +29,7 @@ pub(crate) struct OwnSettings {
     /// None until the server has read its file. An empty answer would make the leader drop its tables.
     tables: Mutex<Option<OwnTables>>,
     backed_up: Mutex<Option<Instant>>,
+    disk: Mutex<Option<DiskUsage>>,
     /// Why each table that is not in effect cannot be used.
     off: Mutex<BTreeMap<String, String>>,
 }
@@ -41,6 +43,10 @@ impl OwnSettings {
         *self.backed_up.lock() = Some(Instant::now());
     }
 
+    pub(super) fn set_disk(&self, disk: Option<DiskUsage>) {
+        *self.disk.lock() = disk;
+    }
+
     pub(crate) fn set_off(&self, off: BTreeMap<String, String>) {
         *self.off.lock() = off;
     }
@@ -51,7 +57,10 @@ impl OwnSettings {
 
     pub(crate) fn answer(&self) -> Option<pb::ServerSettings> {
         let OwnTables { texts, without } = self.tables.lock().clone()?;
+        let disk = *self.disk.lock();
         Some(pb::ServerSettings {
+            free_bytes: disk.map_or(0, |it| it.free),
+            total_bytes: disk.map_or(0, |it| it.total),
             tables: texts,
             without,
             backup_age_ms: self.backed_up.lock().map(|it| Millis::from(it.elapsed()).0),
@@ -69,7 +78,8 @@ impl Consensus {
 pub(crate) async fn run(consensus: Consensus) {
     while !consensus.is_shutting_down() {
         sleep(ASK_EVERY).await;
-        if !consensus.leads() || consensus.disk_shortage().is_some() {
+        if !consensus.leads() {
+            consensus.note_disks(&BTreeMap::new());
             continue;
         }
         let ids = Vec::from_iter(consensus.group().servers.iter().map(|it| it.peer.id));
@@ -79,6 +89,10 @@ pub(crate) async fn run(consensus: Consensus) {
                 .zip(answers)
                 .filter_map(|(id, it)| Some((id, it?))),
         );
+        consensus.note_disks(&known_disks(&answers));
+        if consensus.log_shortage().is_some() {
+            continue;
+        }
         let due = |state: &State| share(state, &answers).or_else(|| note_backup(state, &answers));
         if let Some(command) = consensus.reader().read_aside(due)
             && let Err(error) = own::commit(&consensus, command).await
@@ -86,6 +100,16 @@ pub(crate) async fn run(consensus: Consensus) {
             tracing::debug!(%error, "the servers' settings were not recorded; retrying");
         }
     }
+}
+
+fn known_disks(answers: &Answers) -> BTreeMap<ServerId, DiskUsage> {
+    let disk = |it: &pb::ServerSettings| DiskUsage {
+        free: it.free_bytes,
+        total: it.total_bytes,
+        sync: Millis(0),
+    };
+    let known = answers.iter().filter(|(_, it)| it.total_bytes > 0);
+    known.map(|(server, it)| (*server, disk(it))).collect()
 }
 
 fn share(state: &State, answers: &Answers) -> Option<Command> {

@@ -7,7 +7,9 @@ use std::io;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{DiskUsage, Finding, Millis, Problem, Severity, Subject, access::Principal};
+use tenure_core::{
+    DiskUsage, Finding, Millis, Problem, ServerId, Severity, Subject, access::Principal,
+};
 use tenure_host::disk_probe::DiskProbe;
 use tenure_storage::{LogReader, work};
 use tokio::time::{sleep, timeout};
@@ -19,6 +21,8 @@ const EVERY: Duration = Duration::from_millis(250);
 /// The log gets a quarter of the disk, within these bounds. The lower one is two segments, because the log cannot purge
 /// the segment that it writes.
 const LOG_BYTES: (u64, u64) = (33 << 20, 512 << 20);
+/// How much the log may grow on a full disk before it is compacted. That is just over one segment.
+const GROWTH_WHEN_FULL: u64 = 17 << 20;
 
 /// How many commands each identity may write into the reserve of a full disk.
 const RESERVE_COMMANDS: u32 = 1_000;
@@ -30,6 +34,8 @@ pub(crate) struct Space {
     measured: Mutex<io::Result<(u64, u64)>>,
     /// How many commands each identity has written since the disk became full.
     reserve_used: Mutex<BTreeMap<Option<Principal>, u32>>,
+    /// The finding about another voter's disk, while this server leads and the voters with room are no quorum.
+    quorum_shortage: Mutex<Option<Finding>>,
     /// None in a simulation.
     probe: Option<DiskProbe>,
 }
@@ -43,6 +49,7 @@ impl Space {
             log,
             measured,
             reserve_used: Mutex::default(),
+            quorum_shortage: Mutex::default(),
             probe,
         }
     }
@@ -87,6 +94,24 @@ impl Consensus {
         Some(problem.of(Subject::Server(self.id()), Severity::Critical))
     }
 
+    /// Why a leader must keep the log from growing: its own disk is short, or that of a follower which it cannot do without.
+    pub(crate) fn log_shortage(&self) -> Option<Finding> {
+        self.disk_shortage()
+            .or_else(|| self.0.space.quorum_shortage.lock().clone())
+    }
+
+    /// Takes note of the disks of the servers that answer this leader. A silent voter does not count as having room.
+    pub(super) fn note_disks(&self, disks: &BTreeMap<ServerId, DiskUsage>) {
+        let voters = Vec::from_iter(self.group().servers.into_iter().filter(|it| it.voter));
+        let heard = voters
+            .iter()
+            .filter_map(|it| disks.get_key_value(&it.peer.id));
+        let (full, with_room): (Vec<_>, Vec<_>) = heard.partition(|(_, disk)| disk.is_full());
+        let needed = full.first().filter(|_| with_room.len() <= voters.len() / 2);
+        *self.0.space.quorum_shortage.lock() =
+            needed.and_then(|(server, disk)| disk.findings(**server).next());
+    }
+
     /// Counts one command of `by` against the disk's reserve. Returns false once that identity has had its share.
     pub(crate) fn take_from_reserve(&self, by: Option<&Principal>) -> bool {
         let mut all = self.0.space.reserve_used.lock();
@@ -126,6 +151,8 @@ fn measure(log: &LogReader) -> io::Result<(u64, u64)> {
 /// Runs until the server stops. In a simulation it does nothing, because the real disk would leak into the seeds.
 pub(crate) async fn keep(consensus: Consensus) {
     let space = &consensus.0.space;
+    // The least size of the log since the disk became full.
+    let mut least_when_full = u64::MAX;
     while !consensus.is_shutting_down() && !tenure_proto::net::is_simulated() {
         sleep(EVERY).await;
         let log = space.log.clone();
@@ -135,12 +162,24 @@ pub(crate) async fn keep(consensus: Consensus) {
         };
         let total = measured.as_ref().map_or(u64::MAX, |(_, total)| *total);
         *space.measured.lock() = measured;
-        if consensus.disk_shortage().is_none() {
+        let disk = consensus.disk().ok();
+        consensus.own_settings().set_disk(disk);
+        if consensus.log_shortage().is_none() {
             space.reserve_used.lock().clear();
-        } else if consensus.leads() {
+        }
+        if consensus.disk_shortage().is_some() && consensus.leads() {
             make_way(&consensus).await;
         }
-        if bytes > (total / 4).clamp(LOG_BYTES.0, LOG_BYTES.1)
+        // Entries that nobody can refuse would use up the reserve. But a checkpoint needs space too, and one that fails ends
+        // the server. So only a log that goes on growing is compacted early.
+        least_when_full = match disk.is_some_and(|it| it.is_full()) {
+            true => least_when_full.min(bytes),
+            false => u64::MAX,
+        };
+        let limit = least_when_full
+            .saturating_add(GROWTH_WHEN_FULL)
+            .min(total / 4);
+        if bytes > limit.clamp(LOG_BYTES.0, LOG_BYTES.1)
             && let Err(why) = shrink(&consensus).await
         {
             tracing::warn!(server = %consensus.id(), bytes, why, "the Raft log has grown beyond its size limit, and \
