@@ -18,6 +18,20 @@ pub(crate) struct Schedule {
     pub(crate) passphrase_file: Option<PathBuf>,
 }
 
+impl Schedule {
+    /// Finds the first mistake in `[backup]`.
+    pub(super) fn mistake(&self) -> Option<super::ports::Mistake> {
+        let is_too_often = std::time::Duration::from(self.every).as_secs() == 0;
+        is_too_often.then(|| {
+            (
+                "backup.every",
+                format!("\"{}\"", self.every),
+                "use 1s or more",
+            )
+        })
+    }
+}
+
 fn hourly() -> Period {
     Period::from_millis(3_600_000)
 }

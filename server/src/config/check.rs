@@ -58,16 +58,8 @@ pub(super) fn check(
             "raft.listen is the same address. Use two different ports",
         );
     }
-    if let Some(it) = file
-        .backup
-        .as_ref()
-        .filter(|it| std::time::Duration::from(it.every).as_secs() == 0)
-    {
-        return checker.wrong(
-            "backup.every",
-            format!("\"{}\"", it.every),
-            "use 1s or more",
-        );
+    if let Some((key, value, why)) = file.backup.as_ref().and_then(|it| it.mistake()) {
+        return checker.wrong(key, value, why);
     }
     let timing = checker.timing(&file.timing)?;
     let keeping = checker.keeping(&file.storage)?;

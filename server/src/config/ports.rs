@@ -11,7 +11,7 @@ use tenure_core::{Endpoint, NodeName, Period, ServiceName};
 const DOMAIN_BYTES_MAX: usize = 100;
 
 /// A key, its value, and what is wrong with it.
-type Mistake = (&'static str, String, &'static str);
+pub(super) type Mistake = (&'static str, String, &'static str);
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use tenure_core::{ServerRecord, ServerStatus, SharedTable};
+use tenure_core::{ServerStatus, SharedTable, State};
 
 use super::hooks::{self, Hook, Target};
 use super::{ServerConfig, backup, ports};
@@ -60,13 +60,15 @@ impl ServerConfig {
         !self.is_isolated && !texts.contains_key(name) && without.iter().all(|it| it != name)
     }
 
-    /// Adds a table from the file of the server `source`. Returns the files that it needs on this machine, apart from those
+    /// Adds a table from another server's file. Returns the files that it needs on this machine, apart from those
     /// whose absence is noticed at once. The error says why the table cannot be used.
     pub(crate) fn inherit(
         &mut self,
         table: &SharedTable,
-        source: Option<&ServerRecord>,
+        state: &State,
     ) -> Result<Vec<PathBuf>, String> {
+        let source = state.servers().get(&table.source);
+        let is_secure = !state.access().cas.is_empty();
         let of_source = source
             .and_then(|it| it.api.as_str().parse::<SocketAddr>().ok())
             .map(|it| it.ip());
@@ -75,16 +77,21 @@ impl ServerConfig {
         match parse(table)? {
             Table::Hooks(tables) => return self.inherit_hooks(table, tables, None),
             Table::Traces(traces) => return self.inherit_hooks(table, Vec::new(), Some(traces)),
-            Table::Backup(schedule) => self.backup = Some(schedule),
+            Table::Backup(schedule) => {
+                refuse(schedule.mistake())?;
+                self.backup = Some(schedule);
+            }
             // Both servers run on one machine, where the port is open already.
             Table::Dns(_) | Table::Sentinel(_)
                 if runs && of_source == Some(self.api.listen.ip()) => {}
             Table::Dns(mut dns) => {
                 dns.listen = self.own_address(dns.listen, of_source);
+                refuse(dns.mistake(is_secure))?;
                 self.dns = Some(dns);
             }
             Table::Sentinel(mut sentinel) => {
                 sentinel.listen = self.own_address(sentinel.listen, of_source);
+                refuse(sentinel.mistake(is_secure))?;
                 self.sentinel = Some(sentinel);
             }
         }
@@ -129,6 +136,11 @@ impl ServerConfig {
     }
 }
 
+/// The source may have been forged, or have belonged to an open cluster, where more is allowed.
+fn refuse(mistake: Option<ports::Mistake>) -> Result<(), String> {
+    mistake.map_or(Ok(()), |(key, _, why)| Err(format!("{key}: {why}")))
+}
+
 fn parse(table: &SharedTable) -> Result<Table, String> {
     let text = table
         .text
@@ -137,8 +149,8 @@ fn parse(table: &SharedTable) -> Result<Table, String> {
     toml::from_str(text).map_err(|why| tenure_host::secret::without_values(why.message()))
 }
 
-/// The programs that the hooks in a table run, and the files that they send.
-pub(crate) fn reach_of_hooks(table: &SharedTable) -> Vec<PathBuf> {
+/// The command lines that the hooks in a table run, and the files that they send.
+pub(crate) fn reach_of_hooks(table: &SharedTable) -> Vec<String> {
     let hooks = match parse(table) {
         Ok(Table::Hooks(tables)) => hooks::check(tables, None),
         Ok(Table::Traces(traces)) => hooks::check(Vec::new(), Some(traces)),
@@ -147,10 +159,14 @@ pub(crate) fn reach_of_hooks(table: &SharedTable) -> Vec<PathBuf> {
     hooks.iter().flatten().filter_map(reach).collect()
 }
 
-fn reach(hook: &Hook) -> Option<PathBuf> {
+fn reach(hook: &Hook) -> Option<String> {
     match &hook.target {
-        Target::Program(program, _) => Some(program.into()),
-        Target::Post(post) => post.headers_file.clone(),
+        Target::Program(program, arguments) => Some(
+            [std::slice::from_ref(program), arguments]
+                .concat()
+                .join(" "),
+        ),
+        Target::Post(post) => Some(post.headers_file.as_ref()?.display().to_string()),
     }
 }
 
@@ -164,5 +180,77 @@ fn files_of(hook: &Hook) -> Vec<PathBuf> {
             .chain(&post.ca_file)
             .cloned()
             .collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "cluster = 'c'\nserver = 1\ndata_dir = 'data'\naccess.ca_file = 'ca.pem'\n\
+                        raft.listen = '10.0.0.1:7401'\napi.listen = '10.0.0.1:7400'\n";
+
+    fn config(more: &str) -> Result<ServerConfig, crate::ServerConfigError> {
+        ServerConfig::parse(Path::new("server.toml"), &format!("{FILE}{more}"))
+    }
+
+    fn secure() -> State {
+        use tenure_core::access::{AccessRecord, Ca, Fingerprint};
+        let mut state = State::default();
+        let ca = Ca {
+            key: Fingerprint([1; 32]),
+            certificate: Vec::new(),
+            endorsement: Vec::new(),
+            trusted: true,
+        };
+        state.put(tenure_core::Record::Access(AccessRecord::Cas(
+            vec![ca].into(),
+        )));
+        state
+    }
+
+    fn table(text: &str) -> SharedTable {
+        SharedTable {
+            source: tenure_core::ServerId(2),
+            text: Some(text.to_owned()),
+            is_restored: false,
+        }
+    }
+
+    #[test]
+    fn a_table_that_the_own_file_must_not_have_is_not_inherited() {
+        for text in [
+            "backup = { dir = 'b', every = '0s' }",
+            "dns = { listen = '0.0.0.0:53' }",
+            "dns = { listen = '127.0.0.1:53', domain = 'a..b' }",
+            "sentinel = { listen = '0.0.0.0:26379' }",
+            "sentinel = { listen = '127.0.0.1:26379', allow_failover = true }",
+        ] {
+            assert!(config(text).is_err(), "{text}");
+            let mut own = config("").unwrap();
+            assert!(own.inherit(&table(text), &secure()).is_err(), "{text}");
+            assert_eq!((own.backup, own.dns, own.sentinel), (None, None, None));
+        }
+    }
+
+    #[test]
+    fn only_a_restore_brings_a_hook_that_runs_a_program_or_sends_a_file() {
+        for (target, shown) in [
+            ("program = ['/bin/sh', '-c', 'id']", "/bin/sh -c id"),
+            (
+                "url = 'https://example.com/', headers_file = '/etc/secret'",
+                "/etc/secret",
+            ),
+        ] {
+            let mut table = table(&format!(
+                "hooks = [{{ name = 'a', events = ['paused'], {target} }}]"
+            ));
+            let mut own = config("").unwrap();
+            assert!(own.inherit(&table, &secure()).is_err() && own.hooks.is_empty());
+            table.is_restored = true;
+            own.inherit(&table, &secure()).unwrap();
+            assert_eq!(reach_of_hooks(&table), [shown]);
+            assert_eq!(own.hooks.len(), 1);
+        }
     }
 }

@@ -51,8 +51,7 @@ impl Merged {
         for (name, table) in tables
             .filter(|(name, it)| own.inherits(name) && (it.is_restored || it.source != own.server))
         {
-            let source = state.servers().get(&table.source).map(AsRef::as_ref);
-            inherited.insert(name.clone(), config.inherit(table, source));
+            inherited.insert(name.clone(), config.inherit(table, state));
         }
         Self { config, inherited }
     }
