@@ -26,6 +26,8 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 const CONNECTED_WITHIN: Duration = Duration::from_secs(3);
 /// A state that no quorum has confirmed for this long may lack a failover.
 const STALE_AFTER: Duration = Duration::from_secs(2);
+/// In a large cluster, a follower hears from each agent only once a minute.
+const FOLLOWED_WITHIN: Duration = Duration::from_secs(90);
 
 /// How this server stands with the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +49,7 @@ pub(crate) enum Out {
     LedElsewhere,
     #[error("the agents have accepted a later restore")]
     PromisedElsewhere,
-    #[error("no agent follows it, and the cluster runs at {0}")]
+    #[error("too few agents follow it, and the cluster runs at {0}")]
     RunsAt(String),
 }
 
@@ -113,9 +115,15 @@ impl Lookout {
     }
 
     async fn count_agents(&self) -> Out {
+        let mut followed_at = None;
         loop {
             let (standing, supersession, may_be_set_back) = self.with_counts(|state, counts| {
-                let is_current = self.reads.age() <= STALE_AFTER || counts.confirms_stale_state();
+                let has_quorum = self.reads.age() <= STALE_AFTER;
+                if counts.following > 0 || (has_quorum && counts.is_partial) {
+                    followed_at = Some(Instant::now());
+                }
+                let is_current = (has_quorum && !self.may_be_superseded(state, followed_at))
+                    || counts.confirms_stale_state();
                 let standing = ServerStanding {
                     names_primaries: is_current
                         && !state.awaits_agents()
@@ -143,6 +151,17 @@ impl Lookout {
             self.publish(standing);
             sleep(pause).await;
         }
+    }
+
+    /// Whether the agents may have gone to a restore that has replaced a missing server. The old servers can still have a
+    /// quorum among themselves, and after a rotation of the CA nobody can tell them that they are out.
+    fn may_be_superseded(&self, state: &State, followed_at: Option<Instant>) -> bool {
+        let mut admitted = state
+            .servers()
+            .values()
+            .filter(|it| it.status == ServerStatus::Admitted);
+        followed_at.is_none_or(|it| it.elapsed() > FOLLOWED_WITHIN)
+            && admitted.any(|it| !self.consensus.links().reaches(it.id.0))
     }
 
     /// Whether this server has a quorum, and yet most agents get their leases from a leader with a longer log. So it is if the

@@ -117,6 +117,11 @@ impl Links {
         links.get(&target).is_some_and(|link| link.is_up())
     }
 
+    /// Like [`Links::is_up`], but begins to connect if there is no link, as between two followers.
+    pub(crate) fn reaches(&self, target: u64) -> bool {
+        target == self.peers.id() || self.link_to(target).is_some_and(|link| link.is_up())
+    }
+
     /// Whether the stream to a server is open, or opens soon. A server that has just started is still known as down
     /// until the pause after the last attempt ends.
     pub(crate) async fn comes_up(&self, target: u64) -> bool {
