@@ -41,6 +41,7 @@ requests! {
     access.who(WhoRequest) -> WhoResponse;
     admin.add_server(AddServerRequest) -> AddServerResponse;
     admin.checkpoint(CheckpointRequest) -> CheckpointResponse;
+    admin.confirm_backup(ConfirmBackupRequest) -> ConfirmBackupResponse;
     admin.digest(DigestRequest) -> DigestResponse;
     admin.explain(ExplainRequest) -> ExplainResponse;
     admin.failover(FailoverRequest) -> MovedResponse;

@@ -380,9 +380,9 @@ pub enum Command {
         /// All tables.
         #[n(1)] tables: SharedTables,
     },
-    /// Records that a server has given out a backup.
+    /// Records that a backup was saved.
     #[n(41)] NoteBackup {
-        /// When it did so.
+        /// When that was.
         #[n(0)] at: Timestamp,
     },
 }

@@ -24,7 +24,7 @@ pub struct Settings {
     /// The latest recovery, if there was one. Only servers know this field and the following ones.
     #[serde(skip)]
     #[n(4)] pub recovery: Option<Recovery>,
-    /// When a server last gave out a backup, to within an hour.
+    /// When the latest backup was saved, to within an hour.
     #[serde(skip)]
     #[n(5)] pub backed_up: Option<Timestamp>,
     /// The hooks, scheduled backups and optional ports of the cluster. None if there are none.

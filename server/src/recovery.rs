@@ -49,6 +49,8 @@ pub struct RestorePlan {
     pub aside: PathBuf,
     /// Whether the source can have been forged.
     pub authenticity: Authenticity,
+    /// Whether the server gives up a CA that the source does not know. The CA that comes back may have been retired.
+    pub reverts_ca: bool,
     /// The keys of CAs to write. Empty if the server has what it needs.
     keys: Vec<PrivateKey>,
     config: ServerConfig,
@@ -100,6 +102,8 @@ impl RestorePlan {
 
         let was_open = trusted.is_empty();
         let has_trusted_key = own_cas.iter().any(|ca| trusted.contains(ca));
+        let reverts_ca =
+            !keys.is_new && !was_open && own_cas.last().is_some_and(|ca| !trusted.contains(ca));
         let new_keys = if keys.is_new {
             vec![PrivateKey::generate()?]
         } else if was_open || has_trusted_key {
@@ -127,6 +131,7 @@ impl RestorePlan {
             old_servers,
             aside: tenure_storage::restore_keeps_in(&config.data_dir),
             authenticity,
+            reverts_ca,
             keys: new_keys,
             config,
             address,
@@ -139,11 +144,12 @@ impl RestorePlan {
         &self.address.api
     }
 
-    /// The programs that the restored hooks run, and the files that they send. The operator must see these before the restore.
+    /// The commands that the restored hooks run, and the files that they send. The operator must see these before the restore.
     #[must_use]
-    pub fn used_by_hooks(&self) -> Vec<PathBuf> {
+    pub fn used_by_hooks(&self) -> Vec<String> {
         let tables = self.state.settings().shared.iter().flatten();
         tables
+            .filter(|(_, table)| table.is_restored)
             .flat_map(|(_, table)| crate::config::shared::reach_of_hooks(table))
             .collect()
     }
@@ -201,6 +207,11 @@ enum RestoreRefusal {
          Otherwise leave --passphrase-file out"
     )]
     NoPassphrase,
+    #[error(
+        "the source is not a backup, so the passphrase proves nothing about it. If you trust it, leave \
+         --passphrase-file out"
+    )]
+    NotABackup,
     #[error(
         "this backup was not signed with the newest key in `access/ca.pem`. It was changed, or belongs to another key. \
          Give its passphrase with --passphrase-file. If this server was set up anew, move its directory `access` away, and \
@@ -312,6 +323,9 @@ fn authenticate(
         None => own_keys.to_vec(),
     };
     if backup.digest.is_none() {
+        if source.passphrase.is_some() {
+            return Err(RestoreRefusal::NotABackup.into());
+        }
         return Ok((at_hand, Authenticity::Trusted));
     }
     let is_open = at_hand.is_empty() && backup.state.access() == &Default::default();

@@ -185,8 +185,10 @@ impl NewBackup {
                 ),
             ));
         }
-        let partial = path.with_added_extension("partial");
-        let _absent = fs::remove_file(&partial);
+        remove_partial_files(path);
+        // With one name for all attempts, this one could publish the unfinished file of another.
+        let attempt = getrandom::u64().map_err(|why| io::Error::other(why.to_string()))?;
+        let partial = path.with_added_extension(format!("{attempt:016x}.partial"));
         let file = File::options()
             .write(true)
             .create_new(true)
@@ -234,6 +236,24 @@ impl NewBackup {
 impl Drop for NewBackup {
     fn drop(&mut self) {
         let _renamed = fs::remove_file(&self.partial);
+    }
+}
+
+/// Removes what earlier attempts to write `path` have left. One that is still running then fails, and replaces nothing.
+fn remove_partial_files(path: &Path) {
+    for entry in fs::read_dir(directory::parent(path))
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
+        let found = entry.path();
+        let attempt = found.with_extension("");
+        if found.extension().is_some_and(|it| it == "partial")
+            && attempt.extension().is_some_and(|it| it.len() == 16)
+            && attempt.file_stem() == path.file_name()
+        {
+            let _not_ours = fs::remove_file(found);
+        }
     }
 }
 

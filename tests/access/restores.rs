@@ -57,6 +57,15 @@ impl Machine {
         source
     }
 
+    fn spare_port(&self) -> u16 {
+        // A server takes the port after its own for Raft, without reserving it.
+        let ports = testkit::ports::free_ports(2).expect("ports");
+        ports
+            .into_iter()
+            .find(|it| *it != self.api().port() + 1)
+            .expect("a port")
+    }
+
     fn configure(&self, lines: &str) {
         let file = self.path("server.toml");
         let own = fs::read_to_string(&file).expect("a file");
@@ -120,6 +129,11 @@ async fn no_stolen_key_gains_anything_before_during_or_after_a_restore() {
     gain_nothing(&server, &stolen, Era(1)).await;
     server.until("status", "[restore-waiting]").await;
     assert!(works(&old).await && works(&late).await);
+    refused(
+        server.try_run(&format!("backup {source} --deadline 1s")),
+        "have not accepted it yet",
+    );
+    server.run("access set user ann role=operator");
     assert!(works(&ann).await, "the renewed key is readmitted");
     assert!(!works(&old).await);
     refused(
@@ -311,12 +325,7 @@ async fn a_changed_backup_is_refused_with_the_passphrase_and_with_the_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_without_its_directory_gives_a_backup_that_restores_all_settings() {
     let mut old = Machine::new().found().await;
-    // A server takes the port after its own for Raft, without reserving it.
-    let ports = testkit::ports::free_ports(2).expect("ports");
-    let port = ports
-        .into_iter()
-        .find(|it| *it != old.api().port() + 1)
-        .expect("a port");
+    let port = old.spare_port();
     let (paged, backups) = (old.path("paged-with-a-secret"), old.path("backups"));
     old.configure(&format!(
         "dns.listen = '{}:{port}'\nbackup = {{ dir = {backups:?}, every = '1s' }}\n\
@@ -398,4 +407,109 @@ async fn a_lagging_server_replaces_no_newer_backup() {
     )
     .expect("written");
     refused(new.finish(drop), "The file was kept");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_ca_replaces_the_configured_one_and_the_plan_names_a_way_back_to_the_old_one() {
+    const WARNING: &str = "This server has the key of a CA that the backup does not know";
+    let mut server = Machine::new().found().await;
+    let (keys, stolen) = (
+        server.path("server/access/ca.pem"),
+        server.path("stolen.pem"),
+    );
+    let source = server.backup();
+    server.daemon = None;
+    assert!(
+        !server
+            .run(&format!("restore {source} --yes --json"))
+            .contains(WARNING)
+    );
+    fs::copy(&keys, &stolen).expect("a copy");
+    server.configure(&format!("access.ca_file = {stolen:?}"));
+    server.run(&format!("restore {source} --new-ca --yes"));
+    server.start("server");
+    server.until("access who", " valid ").await;
+    let [keys, stolen] = [keys, stolen].map(|it| fs::read_to_string(it).expect("a key"));
+    assert!(!keys.contains(&stolen));
+
+    server.daemon = None;
+    says(
+        server.run(&format!("restore {source} --yes --json")),
+        WARNING,
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_does_not_pass_for_a_backup() {
+    let mut server = Machine::new().found().await;
+    let (source, file) = (server.backup(), server.path("backup"));
+    server.daemon = None;
+    fs::remove_file(&file).expect("deleted");
+    fs::rename(server.path("server"), &file).expect("moved");
+    for command in ["restore --drill", "restore --yes"] {
+        for source in [source.clone(), file.display().to_string()] {
+            refused(
+                server.try_run(&format!("{command} {source}")),
+                "is a directory, not a backup",
+            );
+        }
+        refused(
+            server.try_run(&format!("{command} {source} --directory")),
+            "the passphrase proves nothing",
+        );
+    }
+    server.run(&format!("restore --yes --directory {}", file.display()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_backups_to_one_path_neither_takes_the_file_of_the_other() {
+    let server = Machine::new().found().await;
+    server.backup();
+    let bytes = fs::read(server.path("backup")).expect("a file");
+    let file = server.path("twice");
+    let [mut first, mut second] =
+        [(); 2].map(|()| tenure_server::NewBackup::create(&file).expect("a file"));
+    first.write(&bytes).expect("written");
+    first
+        .finish(drop)
+        .expect_err("the second attempt has replaced it");
+    second.write(&bytes).expect("written");
+    second
+        .finish(drop)
+        .expect("the first attempt has left it alone");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_saved_backup_ends_the_warning() {
+    let mut server = Machine::new().found().await;
+    server.ahead = 2 * 86_400;
+    server.start("server");
+    server.until("status", "has never been backed up").await;
+    server.backup();
+    goes_away(&server, "[backup-overdue]").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quorum_that_misses_a_server_and_all_agents_names_no_primary() {
+    let (mut server, mut missing) = (Machine::new().found().await, Machine::new());
+    missing.set_up(&format!("join {}", server.run("invite server")));
+    add_silent_agent(&server).await;
+    let (dns, backups) = (
+        format!("{}:{}", server.api().ip(), server.spare_port()),
+        server.path("backups"),
+    );
+    server.configure(&format!(
+        "dns.listen = '{dns}'\nbackup = {{ dir = {backups:?}, every = '1s' }}"
+    ));
+    server.start("server");
+    // Only a server with a quorum writes scheduled backups.
+    WAIT.eventually("a second backup", async || {
+        fs::read_dir(&backups).ok()?.nth(1)
+    })
+    .await
+    .expect("a file");
+    assert!(TcpStream::connect(&dns).is_err());
+    missing.start("server");
+    WAIT.eventually("the DNS port", async || TcpStream::connect(&dns).ok())
+        .await;
 }

@@ -56,8 +56,11 @@ Example:
   tenure restore tenure.backup --passphrase-file passphrase --address 10.0.0.1
   tenure restore topology.toml --cluster prod-1 --address 10.0.0.1")]
 pub struct RestoreArgs {
-    /// A backup, a server's data directory, or a topology file that ends in .toml [default: this server's data directory]
+    /// A backup, or a topology file that ends in .toml [default: this server's data directory]
     source: Option<PathBuf>,
+    /// Accept another data directory as the source, although nothing can prove that it is genuine
+    #[arg(long, requires = "source")]
+    directory: bool,
     /// The server's configuration file; it is written if it is missing [default: that of `tenure init`]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -143,7 +146,14 @@ pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, 
                 new.write(bytes).map_err(CommandError::local)
             })
             .await?;
-        new.finish(drop).map_err(CommandError::local)?;
+        let label = new.finish(drop).map_err(CommandError::local)?;
+        if !label.may_be_stale
+            && let Err(why) = admin.confirm_backup().await
+        {
+            output::remark(&format!(
+                "The backup is saved, but `tenure status` may go on asking for one, because no server has learned of it: {why}"
+            ));
+        }
     }
     let backup = Backup::read(&args.file).map_err(CommandError::fatal)?;
     if let Some(passphrase) = &passphrase {
@@ -247,10 +257,19 @@ async fn open_source(
             file.display()
         ))
     })?;
+    // Whoever can replace a backup could put the directory of a cluster of their own in its place.
+    let is_directory = args.directory || Some(source) == config.map(ServerConfig::data_dir);
+    if source.is_dir() && !is_directory {
+        return Err(CommandError::invalid(format!(
+            "{} is a directory, not a backup. If you expected a backup, find out who has replaced it. To restore a \
+             data directory that you trust, add --directory",
+            source.display()
+        )));
+    }
     let cluster = config
         .map(ServerConfig::cluster)
         .or(args.cluster.as_ref().map(NodeName::as_str));
-    let keys_file = if source.is_dir() {
+    let keys_file = if is_directory {
         Some(ServerConfig::ca_keys_file_in(source))
     } else {
         config
@@ -262,7 +281,13 @@ async fn open_source(
         file: keys_file,
         is_new: args.new_ca || (config.is_none() && is_topology(source)),
     };
-    Ok((read(source, cluster).await?, keys))
+    let backup = match is_directory {
+        true => Backup::of_directory(source)
+            .await
+            .map_err(CommandError::fatal)?,
+        false => read_file(source, cluster)?,
+    };
+    Ok((backup, keys))
 }
 
 async fn drill(backup: Backup, keys: &KeySource, context: &Context) -> Result<Exit, CommandError> {
@@ -309,12 +334,7 @@ fn is_topology(source: &Path) -> bool {
     source.extension().is_some_and(|it| it == "toml")
 }
 
-async fn read(source: &Path, cluster: Option<&str>) -> Result<Backup, CommandError> {
-    if source.is_dir() {
-        return Backup::of_directory(source)
-            .await
-            .map_err(CommandError::fatal);
-    }
+fn read_file(source: &Path, cluster: Option<&str>) -> Result<Backup, CommandError> {
     if !is_topology(source) {
         return Backup::read(source).map_err(CommandError::fatal);
     }
@@ -362,7 +382,26 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
              addresses in their configuration."
         ));
     }
+    if recovery.reverts_ca {
+        all.push(
+            "This server has the key of a CA that the backup does not know. If you have rotated the CA since the backup, \
+             the retired one becomes valid again, so use a newer backup or --new-ca instead.".to_owned(),
+        );
+    }
     all.extend(what_comes_back(recovery, is_secure));
+    // An argument may be a secret, so a drill, which may run unattended, does not print these.
+    let used = Vec::from_iter(
+        recovery
+            .used_by_hooks()
+            .iter()
+            .map(|it| format!("`{}`", output::escape(it))),
+    );
+    if !used.is_empty() {
+        all.push(format!(
+            "The hooks will use {} on every server.",
+            listed(&used)
+        ));
+    }
     all
 }
 
@@ -376,18 +415,6 @@ fn what_comes_back(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
         );
     }
     all.extend(shared_settings(state));
-    let used = Vec::from_iter(
-        recovery
-            .used_by_hooks()
-            .iter()
-            .map(|it| output::escape(&it.to_string_lossy())),
-    );
-    if !used.is_empty() {
-        all.push(format!(
-            "The hooks will use {} on every server.",
-            listed(&used)
-        ));
-    }
     for service in state
         .services()
         .keys()

@@ -155,7 +155,7 @@ impl Admin {
     }
 
     /// Fetches a backup, and passes the bytes of its file to `write`, in order. It needs no quorum. With a `passphrase`
-    /// the keys of the CAs go along, encrypted.
+    /// the keys of the CAs go along, encrypted. Call [`Admin::confirm_backup`] once the file is stored.
     ///
     /// # Errors
     /// As for [`Admin::status`], or the error of `write`. The file is incomplete then. A retry is safe.
@@ -179,6 +179,16 @@ impl Admin {
                 Err(_) => return Err(ended("the server stopped sending").into()),
             }
         }
+    }
+
+    /// Tells the cluster that a current backup is safely stored. Without this, the status goes on asking for one.
+    ///
+    /// # Errors
+    /// As for [`Admin::status`]. A retry is safe.
+    pub async fn confirm_backup(&self) -> Result<(), Error> {
+        let plan = read_plan(&self.shared, Consistency::Linearizable);
+        call::ask(&self.shared, &plan, v1::ConfirmBackupRequest {}).await?;
+        Ok(())
     }
 
     async fn ask(&self, target: Target, within: Duration) -> Result<Plan, Error> {

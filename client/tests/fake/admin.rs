@@ -203,6 +203,13 @@ impl Admin for Server {
         Err(Status::unimplemented("backup"))
     }
 
+    async fn confirm_backup(
+        &self,
+        _: Request<v1::ConfirmBackupRequest>,
+    ) -> Answer<v1::ConfirmBackupResponse> {
+        Err(Status::unimplemented("confirm_backup"))
+    }
+
     async fn checkpoint(
         &self,
         _: Request<v1::CheckpointRequest>,

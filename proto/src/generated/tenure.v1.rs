@@ -3060,6 +3060,10 @@ pub struct BackupRequest {
     #[prost(string, tag = "1")]
     pub passphrase: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmBackupRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmBackupResponse {}
 /// The next bytes of the file.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupChunk {
@@ -3536,6 +3540,31 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Admin", "Backup"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Says that a current backup was saved, which ends the warning backup-overdue.
+        pub async fn confirm_backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfirmBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmBackupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Small::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tenure.v1.Admin/ConfirmBackup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tenure.v1.Admin", "ConfirmBackup"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Moves a working primary. Answers when the new primary has confirmed.
         pub async fn switchover(
             &mut self,
@@ -3754,6 +3783,14 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::BackupRequest>,
         ) -> std::result::Result<tonic::Response<Self::BackupStream>, tonic::Status>;
+        /// Says that a current backup was saved, which ends the warning backup-overdue.
+        async fn confirm_backup(
+            &self,
+            request: tonic::Request<super::ConfirmBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmBackupResponse>,
+            tonic::Status,
+        >;
         /// Moves a working primary. Answers when the new primary has confirmed.
         async fn switchover(
             &self,
@@ -4340,6 +4377,51 @@ pub mod admin_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tenure.v1.Admin/ConfirmBackup" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmBackupSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ConfirmBackupRequest>
+                    for ConfirmBackupSvc<T> {
+                        type Response = super::ConfirmBackupResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfirmBackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::confirm_backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmBackupSvc(inner);
+                        let codec = crate::codec::Small::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -223,6 +223,14 @@ impl v1::admin_server::Admin for Service {
         ))
     }
 
+    async fn confirm_backup(
+        &self,
+        _: Request<v1::ConfirmBackupRequest>,
+    ) -> Result<Response<v1::ConfirmBackupResponse>, Status> {
+        self.consensus.own_settings().note_backup();
+        Ok(Response::new(v1::ConfirmBackupResponse {}))
+    }
+
     async fn switchover(
         &self,
         request: Request<v1::SwitchoverRequest>,

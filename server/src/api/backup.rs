@@ -59,11 +59,15 @@ impl Downloads {
                 "this server has not loaded the cluster's state yet; ask another server",
             ));
         }
+        // A daily job would replace the newest backup by the old state of what may be a mere copy.
+        if consensus.reader().read(State::awaits_agents) {
+            return Err(refusal::awaits_agents());
+        }
         let (sender, pieces) = mpsc::channel(1);
         tokio::spawn(async move {
             let _turn = turn;
             // Without a quorum, the state at hand is the best that there is, and the label says how old it is.
-            let is_current = reads.read(None, |_| ()).await.is_ok();
+            let _stale = reads.read(None, |_| ()).await;
             let file = match encode(&consensus, &reads, passphrase).await {
                 Ok(file) => file,
                 Err(why) => return drop(sender.send(Err(why)).await),
@@ -72,9 +76,6 @@ impl Downloads {
                 if sender.send_timeout(Ok(piece), READ_WITHIN).await.is_err() {
                     return;
                 }
-            }
-            if is_current {
-                consensus.own_settings().note_backup();
             }
         });
         Ok(ReceiverStream::new(pieces))

@@ -41,7 +41,7 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
         )
         | ("tenure.v1.Copies", "Verify" | "Rebalance" | "EmptyStorageNode" | "Accept")
         | ("tenure.v1.Access", "Who") => Rule::Needs(Ask::Operate),
-        ("tenure.v1.Admin", "AddServer" | "RemoveServer" | "Backup")
+        ("tenure.v1.Admin", "AddServer" | "RemoveServer" | "Backup" | "ConfirmBackup")
         | ("tenure.v1.Access", "Invite" | "Revoke" | "SetRights" | "RotateCa") => {
             Rule::Needs(Ask::Administer)
         }
