@@ -4,7 +4,7 @@ use crate::{
     Admin, Balance, BalanceOptions, Copies, Discovery, Error, Mirror, Options, PrimaryWatcher,
     ServerAddress, Watch, access::Access, servers::Server, shared::Shared,
 };
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use std::sync::Arc;
 use tenure_core::{Endpoint, Filter, ServiceName};
 

@@ -6,7 +6,7 @@ use crate::{
     servers::Server,
     shared::Shared,
 };
-use futures::future::BoxFuture;
+use futures_util::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
     Assignment, Filter, Instance, Millis, NodeRecord, NodeRef, Record, Revision, ServerId, Service,

@@ -119,10 +119,8 @@ async fn serve_through(
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE_ANSWER))
             .max_concurrent_streams(16)
-            .add_service(
-                PledgeServer::new(PledgeHandler { ask }).max_decoding_message_size(4 << 10),
-            )
-            .serve_with_incoming(incoming)
+            .serve_with_incoming(
+                PledgeServer::new(PledgeHandler { ask }).max_decoding_message_size(4 << 10), incoming)
             .await;
         if let Err(error) = served {
             tracing::error!(

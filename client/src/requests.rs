@@ -141,7 +141,7 @@ impl Drop for Ticket {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::FutureExt;
+    use futures_util::FutureExt;
 
     fn begin(registration: &Arc<Registration>) -> Option<Ticket> {
         registration.clone().begin().now_or_never()

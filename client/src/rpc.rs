@@ -1,7 +1,7 @@
 //! Maps each request type to its gRPC method.
 
 use crate::servers::Server;
-use futures::future::BoxFuture;
+use futures_util::future::BoxFuture;
 use tenure_proto::v1;
 use tonic::{Response, Status};
 

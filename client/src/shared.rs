@@ -8,6 +8,7 @@ use crate::{
     servers::{Server, Servers},
 };
 use std::{
+    hash::{BuildHasher, RandomState},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -61,10 +62,8 @@ impl Shared {
             Security::Mutual(..) => 0,
             Security::Plain => 0,
         };
-        let mut seed = [0; 8];
-        getrandom::fill(&mut seed)
-            .map_err(|why| Error::Invalid(format!("cannot get random numbers: {why}")))?;
-        let seed = u64::from_le_bytes(seed);
+        // The seed only keeps clients from acting in step, so it need not be secret.
+        let seed = RandomState::new().hash_one(());
         let start = usize::try_from(seed >> 33).unwrap_or(0);
         Ok(Self {
             servers: Servers::new(endpoints, &options, security, start),

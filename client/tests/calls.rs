@@ -80,7 +80,7 @@ async fn a_call_waits_for_an_election() {
         let admin = client.admin();
         async move { admin.add_node(name(&format!("n{at}")), None).await }
     });
-    for done in futures::future::join_all(writes).await {
+    for done in futures_util::future::join_all(writes).await {
         done.unwrap();
     }
     assert_eq!(client.leader().unwrap().id, id(2));
@@ -302,7 +302,7 @@ async fn a_thousand_calls_at_once_stay_within_the_window() {
         let client = client.clone();
         tokio::spawn(async move { client.admin().add_node(name(&format!("n{at}")), None).await })
     });
-    for done in futures::future::join_all(writes).await {
+    for done in futures_util::future::join_all(writes).await {
         done.unwrap().unwrap();
     }
     let inner = cluster.lock();

@@ -6,13 +6,13 @@ use crate::{
     policy::{time_within, within},
 };
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// What a primary does when no leader can be reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
 #[rustfmt::skip]
@@ -36,7 +36,8 @@ impl fmt::Display for ControlLoss {
 ///
 /// The defaults suit nodes of one data centre: round trips well below a millisecond, stalls well below half a
 /// second.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
 pub struct Automation {
     /// The heartbeat interval of members that are primary or can become primary; 10 to 10,000.

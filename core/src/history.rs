@@ -5,11 +5,11 @@ use crate::{
     Subject, Timestamp, UserName, access::AccessRole, wording::Unknown,
 };
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One change that an operator would want to read about later. Reports of instances are not among them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
 pub struct HistoryEntry {
     /// The change's revision.
@@ -21,7 +21,7 @@ pub struct HistoryEntry {
     #[n(2)] pub actor: Note,
     /// What was done. For a batch, this is its first change.
     #[serde(serialize_with = "crate::wording::worded")]
-    #[schemars(with = "crate::wording::Worded<HistoryEvent>")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::wording::Worded<HistoryEvent>"))]
     #[n(3)] pub what: HistoryEvent,
     /// The reason that the caller gave. May be empty.
     #[n(4)] pub reason: Note,

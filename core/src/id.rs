@@ -1,7 +1,6 @@
 //! Numbers that identify or order things. Each has its own type, so the compiler catches a mix-up.
 
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -9,12 +8,13 @@ macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(
-            Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, JsonSchema, Deserialize,
+            Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
         )]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[derive(Encode, Decode)]
         #[cbor(transparent)]
         #[serde(transparent)]
-        #[schemars(inline)]
+        #[cfg_attr(feature = "schema", schemars(inline))]
         pub struct $name(#[n(0)] pub u64);
 
         impl $name {

@@ -2,11 +2,11 @@
 
 use crate::{Endpoint, Epoch, Millis, Note};
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What an agent knows of its instance beyond health, role and position. None means that the agent has not said it.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cbor(map)]
 #[rustfmt::skip]
 pub struct InstanceFacts {
@@ -58,7 +58,8 @@ pub struct InstanceFacts {
 }
 
 /// A setting of the store by which an operator keeps an instance from becoming primary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[rustfmt::skip]
 pub enum OptOut {
@@ -69,7 +70,8 @@ pub enum OptOut {
 }
 
 /// How a store keeps a write from being stranded on a replica that must not take over.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[cbor(index_only)]
 #[rustfmt::skip]
@@ -82,7 +84,8 @@ pub enum AckControl {
 }
 
 /// What would fail if an instance had to take over.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[cbor(index_only)]
 #[rustfmt::skip]
@@ -94,7 +97,8 @@ pub enum Unfit {
 }
 
 /// A store's limit on memory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
 pub struct MemoryLimit {
     /// The limit, in bytes.
@@ -108,7 +112,8 @@ pub struct MemoryLimit {
 /// Test writes are stored with the data. So they show which of two instances has the later data, even after a restart
 /// has taken their positions away. They are too rare to prove that nothing is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
 pub struct TestWrite {
     /// The epoch of the primary that made the write.
@@ -118,7 +123,8 @@ pub struct TestWrite {
 }
 
 /// The state of an instance before its first role. Somebody may have set up its replication by hand.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
 pub struct Unmanaged {
     /// Whether the instance has any data of an application. A driver that cannot tell says true.
@@ -132,7 +138,8 @@ pub struct Unmanaged {
 }
 
 /// What a durable proxy must do before it passes a primary's reply on.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "kind", content = "driver", rename_all = "snake_case")]
 #[rustfmt::skip]
 pub enum BarrierKind {
@@ -146,7 +153,8 @@ pub enum BarrierKind {
 }
 
 /// What an agent says about itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
 pub struct AgentFacts {
     /// The agent's version.

@@ -2,13 +2,13 @@
 
 use crate::{Attributes, Incarnation, Member, NodeId, NodeName, Note, Revision, Zone};
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The stage of a node between its first join and its removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
 #[rustfmt::skip]
@@ -66,7 +66,8 @@ impl fmt::Display for Lifecycle {
 }
 
 /// A managed machine.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
 pub struct NodeRecord {
     /// The node's id, never reused.

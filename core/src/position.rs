@@ -6,13 +6,13 @@ use crate::{
     stored::validated,
 };
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::{fmt, iter, sync::Arc};
 
 /// The name of a history of writes, such as a replication id of Redis. One primary writes each history, so instances in
 /// the same history have prefixes of one another's data.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub struct HistoryId(Arc<str>);
 
@@ -60,7 +60,8 @@ impl From<HistoryId> for String {
 }
 
 /// A history from which a later one has branched off.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
 pub struct Ancestor {
     /// The earlier history.
@@ -71,7 +72,8 @@ pub struct Ancestor {
 }
 
 /// How much of a service's writes an instance has.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "state", rename_all = "snake_case")]
 #[rustfmt::skip]
 pub enum Position {

@@ -6,15 +6,15 @@
 use crate::Problem;
 use crate::access::AccessProblem;
 use crate::decision::{Blocker, Missing, NodeProblem, ProofGap, Unusable};
-use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 use std::fmt;
 
 macro_rules! codes {
     ($($name:ident = $text:literal,)*) => {
         /// The name of an entry in the runbook, such as `copies-restarted`.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, JsonSchema)]
-        #[schemars(with = "String")]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+        #[cfg_attr(feature = "schema", schemars(with = "String"))]
         #[non_exhaustive]
         pub enum RunbookCode {
             $(#[doc = concat!("`", $text, "`")] $name,)*

@@ -11,7 +11,6 @@ use crate::{
     ServiceName, StorageNodeStatus,
 };
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,7 +122,8 @@ pub enum Presence {
 }
 
 /// Whether a primary takes writes, by a real write that its agent has just tried.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, JsonSchema, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Writes {
     /// There is no recent evidence. For example, the driver makes no test write, or the store refuses its login.
@@ -178,7 +178,8 @@ pub struct Surveyed {
 }
 
 /// How a former primary rejoined as a replica.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
 pub struct Returned {
     /// The epoch of the primary that the former primary follows now.
@@ -201,7 +202,8 @@ impl Returned {
 }
 
 /// How the history of a former primary compares with that of its successor.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
 #[rustfmt::skip]

@@ -5,11 +5,11 @@ use crate::{
     AgentFacts, NodeId, PolicyError, Revision, ServerId, State, Timestamp, policy::within,
 };
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Settings of the whole cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
 pub struct Settings {
     /// How many entries of history are kept, beside those about access; 1 to 100,000.

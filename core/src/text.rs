@@ -6,7 +6,6 @@ use crate::limits::{
     NAME_BYTES_MAX, NOTE_BYTES_MAX,
 };
 use crate::stored::validated;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -73,7 +72,8 @@ pub(crate) fn check(text: &str, max: usize) -> Result<(), TextError> {
 }
 
 /// A short remark by a person or program: why something was done.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub struct Note(Arc<str>);
 
@@ -128,7 +128,8 @@ impl From<Note> for String {
 }
 
 /// Small key-value pairs on a node (its labels) or an instance, in key order.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(
     try_from = "BTreeMap<String, String>",
     into = "BTreeMap<String, String>"
@@ -200,7 +201,8 @@ impl From<Attributes> for BTreeMap<String, String> {
 }
 
 /// Where something can be reached: `HOST:PORT`, the host an IP address (IPv6 in brackets) or a host name.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub struct Endpoint(Arc<str>);
 

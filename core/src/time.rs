@@ -1,14 +1,14 @@
 //! Time as data. The core never reads a clock: the caller passes the time.
 
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// A length of time in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-#[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
 #[cbor(transparent)]
 #[rustfmt::skip]
@@ -41,7 +41,8 @@ impl From<Duration> for Millis {
 /// Wall-clock milliseconds since 1970-01-01 UTC, as the leader that proposed an entry saw them.
 /// For people to read. `apply` compares them only for the expiry of join tokens and users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-#[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
 #[cbor(transparent)]
 #[rustfmt::skip]

@@ -5,5 +5,6 @@ pub mod disk_probe;
 pub mod durable;
 pub mod file_lock;
 pub mod pinned;
+#[cfg(feature = "program")]
 pub mod program;
 pub mod secret;

@@ -106,14 +106,17 @@ impl CredentialsFile {
 }
 
 fn pem(certificates: &[Vec<u8>]) -> String {
-    let mut text = String::new();
-    for der in certificates {
-        text += "-----BEGIN CERTIFICATE-----\n";
-        text.extend(
-            der.chunks(48)
-                .map(|line| BASE64_STANDARD.encode(line) + "\n"),
-        );
-        text += "-----END CERTIFICATE-----\n";
-    }
-    text
+    certificates
+        .iter()
+        .map(|der| pem_block("CERTIFICATE", der))
+        .collect()
+}
+
+/// One block of a PEM text.
+pub(crate) fn pem_block(label: &str, der: &[u8]) -> String {
+    let lines = der
+        .chunks(48)
+        .map(|line| BASE64_STANDARD.encode(line) + "\n");
+    let lines: String = lines.collect();
+    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }

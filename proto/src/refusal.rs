@@ -13,7 +13,16 @@ struct RpcStatus {
     #[prost(string, tag = "2")]
     message: String,
     #[prost(message, repeated, tag = "3")]
-    details: Vec<prost_types::Any>,
+    details: Vec<Any>,
+}
+
+/// The message `google.protobuf.Any`, which is defined here for the same reason.
+#[derive(Clone, PartialEq, Message)]
+struct Any {
+    #[prost(string, tag = "1")]
+    type_url: String,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
 }
 
 impl Name for v1::Refusal {
@@ -29,7 +38,7 @@ impl Name for v1::Refusal {
 #[must_use]
 pub fn status(code: tonic::Code, refusal: v1::Refusal) -> tonic::Status {
     let message = refusal.detail.clone();
-    let packed = prost_types::Any {
+    let packed = Any {
         type_url: v1::Refusal::type_url(),
         value: refusal.encode_to_vec(),
     };
@@ -45,7 +54,7 @@ pub fn status(code: tonic::Code, refusal: v1::Refusal) -> tonic::Status {
 #[must_use]
 pub fn refusal(status: &tonic::Status) -> Option<v1::Refusal> {
     let details = RpcStatus::decode(status.details()).ok()?;
-    let is_refusal = |any: &&prost_types::Any| any.type_url.ends_with("/tenure.v1.Refusal");
+    let is_refusal = |any: &&Any| any.type_url.ends_with("/tenure.v1.Refusal");
     let packed = details.details.iter().find(is_refusal)?;
     v1::Refusal::decode(packed.value.as_slice()).ok()
 }
@@ -173,7 +182,7 @@ mod tests {
         let foreign = RpcStatus {
             code: 14,
             message: String::new(),
-            details: vec![prost_types::Any {
+            details: vec![Any {
                 type_url: "type.googleapis.com/google.rpc.RetryInfo".to_owned(),
                 value: vec![1, 2, 3],
             }],

@@ -99,6 +99,13 @@ fn lint() -> Result<(), Failure> {
     // With clippy as the compiler of both stages, `cargo doc` reuses what the lints have checked.
     let lints = Cargo::linted(&["check", "--workspace", "--locked", "--all-targets"]);
     stage("lints", &lints)?;
+    // In a build of the workspace, other crates turn on features that a user of the library does not get.
+    let client = Cargo::new(&["check", "--locked", "--package", "tenure-client"]);
+    stage("the client library alone", &client)?;
+    stage(
+        "the client library without TLS",
+        &client.arg("--no-default-features"),
+    )?;
     let docs = Cargo::linted(&["doc", "--workspace", "--locked", "--no-deps", "--lib"]);
     stage("API documentation", &docs.env("RUSTDOCFLAGS", "-Dwarnings"))?;
     let repository = Cargo::new(&["test", "--locked", "--quiet", "--package", "xtask"]);

@@ -113,7 +113,8 @@ mod tests {
     fn the_client_is_checked_with_and_without_tls() {
         let all = published(&root()).unwrap();
         let client = all.iter().find(|it| it.name == "tenure-client").unwrap();
-        assert_eq!(subsets(&client.features), [vec![], vec!["tls"]]);
+        let sets = subsets(&client.features);
+        assert!(sets.contains(&vec![]) && sets.contains(&vec!["tls".to_owned()]));
         assert!(all.iter().all(|it| it.name != "tenure-server"));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use toml::{Table, Value};
-use xtask::stage::root;
+use xtask::stage::{Cargo, root};
 use xtask::{ci, source};
 
 /// Each directory, and the directories that it may depend on, also for builds and tests. A test that needs
@@ -276,6 +276,29 @@ fn the_core_depends_only_on_pure_libraries() {
     assert!(
         !core.dependencies.is_empty(),
         "the manifest of the core was not understood"
+    );
+}
+
+/// The count includes Tenure's own crates, and each version of a crate.
+#[test]
+fn the_client_library_needs_fewer_crates_than_that_of_etcd() {
+    const CRATES_OF_ETCD_CLIENT: usize = 105;
+    let tree = Cargo::new(&[
+        "tree",
+        "--locked",
+        "--package=tenure-client",
+        "--edges=normal,build",
+        "--prefix=none",
+    ]);
+    let tree = tree.output().expect("cargo lists the dependencies");
+    let crates: BTreeSet<&str> = tree
+        .lines()
+        .filter_map(|it| it.split(" (").next())
+        .collect();
+    assert!(
+        (1..CRATES_OF_ETCD_CLIENT).contains(&crates.len()),
+        "tenure-client needs {} crates. Put the new dependency behind a feature: {crates:#?}",
+        crates.len()
     );
 }
 

@@ -11,7 +11,6 @@ pub use join::{Enrolled, Invitation, JoinDetails};
 use std::sync::Arc;
 use std::time::Duration;
 
-use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::access::AccessRole;
 use tenure_core::{Done, Revision, ServiceName, Timestamp};
@@ -68,7 +67,8 @@ impl TokenOptions {
 }
 
 /// An identity or an open join token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Entry {
     /// `server`, `node`, `user` or `invite`.

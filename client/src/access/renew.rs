@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures_util::future::BoxFuture;
 use tenure_core::access::Principal;
 use tenure_host::file_lock::FileLock;
 use tenure_identity::{CredentialsFile, PrivateKey, Succession};

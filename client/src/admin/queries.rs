@@ -50,7 +50,7 @@ impl Admin {
                 call::ask(&self.shared, &Plan { route, ..plan }, request.clone()).await
             };
             let all = self.shared.servers.all();
-            futures::future::select_ok(all.iter().cloned().map(ask).map(Box::pin)).await
+            futures_util::future::select_ok(all.iter().cloned().map(ask).map(Box::pin)).await
         };
         cluster_status(tokio::select! {
             biased;

@@ -1,7 +1,6 @@
 //! The answers to operators' queries.
 
 use crate::{Error, Header, discovery::all_parsed};
-use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{Finding, LogIndex, Revision, ServerId, Timestamp};
 use tenure_proto::v1;
@@ -56,7 +55,8 @@ pub struct ClusterStatus {
 }
 
 /// The primary of one service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct PrimaryStatus {
     /// The name of the service.

@@ -2,7 +2,6 @@
 
 use super::Copies;
 use crate::{Consistency, Error, Header, call, discovery::read_plan};
-use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{NodeId, NodeRef, copies::ItemName};
 use tenure_proto::v1;
@@ -37,7 +36,8 @@ impl RebalanceAction {
 }
 
 /// The result of a dry run. All fields are 0 for other actions.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Balanced {
     /// Number of checked items.
@@ -51,7 +51,8 @@ pub struct Balanced {
 }
 
 /// The changes of one node in a dry run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct BalancedNode {
     /// The node's id.
@@ -64,7 +65,8 @@ pub struct BalancedNode {
 }
 
 /// The items of one service that prevent the drain or the removal of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ObstacleReport {
     /// The name of the service.

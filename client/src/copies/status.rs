@@ -4,7 +4,6 @@ use super::Copies;
 use crate::{
     Consistency, Error, Header, call, discovery::read_plan, rpc::Request, servers::Server,
 };
-use schemars::JsonSchema;
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use tenure_core::{NodeId, copies::Summary};
@@ -29,7 +28,8 @@ pub struct CopiesStatus {
 }
 
 /// One node that holds copies.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct StorageNodeSummary {
     /// The node's id.
@@ -40,7 +40,7 @@ pub struct StorageNodeSummary {
     pub name: String,
     /// The node's failure domain; empty when it has none.
     #[serde(serialize_with = "null_if_empty")]
-    #[schemars(with = "Option<String>")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub zone: String,
     /// The node's relative share of the copies.
     pub weight: u32,
@@ -78,7 +78,8 @@ fn seconds<S: serde::Serializer>(
 }
 
 /// The progress of the repair.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct RepairStatus {
     /// Number of items that lack copies.
@@ -95,7 +96,7 @@ pub struct RepairStatus {
     pub bytes_per_second: u64,
     /// The estimated time until the repair is complete, at this rate.
     #[serde(rename = "remaining_s", serialize_with = "seconds")]
-    #[schemars(with = "Option<u64>")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<u64>"))]
     pub remaining: Option<Duration>,
     /// Number of transfers that failed under the current leader.
     pub failed: u64,
@@ -114,7 +115,8 @@ pub struct RepairStatus {
 }
 
 /// The progress of a rebalance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct RebalanceStatus {
     /// Whether the rebalance is paused.
@@ -130,7 +132,8 @@ pub struct RebalanceStatus {
 }
 
 /// The progress of a verification, which compares copies with their recorded checksums.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct VerifyStatus {
     /// Whether the verification runs.
@@ -148,7 +151,8 @@ pub struct VerifyStatus {
 }
 
 /// A copy that differs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Differing {
     /// The name of the item.

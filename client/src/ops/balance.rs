@@ -6,14 +6,14 @@
 
 use super::{FindingView, LOOK_EVERY, MovedView, OF_SERVICES, Ops, declined, node_name};
 use crate::Error;
-use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use tenure_core::{NodeId, NodeRef, Note, Problem, RecordKind, ServiceName, Severity, Subject};
 use tokio::time::{Instant, sleep};
 
 /// The primaries of each node, and how to spread them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct BalanceView {
     /// The nodes that have an instance of a service with a primary.
@@ -25,7 +25,8 @@ pub struct BalanceView {
 }
 
 /// The primaries on one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct LoadView {
     pub node: String,
@@ -34,7 +35,8 @@ pub struct LoadView {
 }
 
 /// One planned switchover.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct MoveView {
     pub service: ServiceName,

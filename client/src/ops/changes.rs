@@ -11,7 +11,6 @@ use super::{
     values::{self, Pair},
 };
 use crate::{Error, FailoverOptions, MovedPrimary, ReseedOptions};
-use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{
     Command, Created, Done, Epoch, Health, NodeId, NodeRef, Note, Period, Problem, RecordKind,
@@ -23,7 +22,8 @@ use tenure_core::{
 use tokio::time::{Instant, sleep};
 
 /// A command that was carried out.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct DoneView {
     /// What was done, in words.
@@ -54,7 +54,8 @@ impl DoneView {
 }
 
 /// A service that has its first primary.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct StartView {
     /// False if the service had a primary already.
@@ -67,7 +68,8 @@ pub struct StartView {
 }
 
 /// Acknowledged failovers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct AckView {
     pub what: String,
@@ -78,7 +80,8 @@ pub struct AckView {
 }
 
 /// The steps that bring the cluster to a topology.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlanView {
     /// The changes, in order.
     pub steps: Vec<Worded<PlanStep>>,
@@ -204,7 +207,8 @@ impl End {
 }
 
 /// Whose data a reseed would keep, and whose it would give up.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ReseedPlan {
     pub kept: InstanceData,
@@ -212,7 +216,8 @@ pub struct ReseedPlan {
 }
 
 /// How much data an instance has. Offsets are comparable only within one history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct InstanceData {
     pub node: String,

@@ -10,7 +10,6 @@ use crate::copies::{
     RepairStatus, StorageNodeSummary, VerifyStatus,
 };
 use crate::{Consistency, Copies, Error};
-use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use tenure_core::{
@@ -20,7 +19,8 @@ use tenure_core::{
 };
 
 /// The items of one service, and the progress of their repair.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CopiesView {
     pub service: ServiceName,
@@ -53,7 +53,8 @@ pub enum Selection {
 }
 
 /// Some items of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ItemsView {
     /// The worst state among these items. A missing item is a warning.
@@ -66,7 +67,8 @@ pub struct ItemsView {
 }
 
 /// An item with all of its copies.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ItemView {
     pub item: String,
@@ -81,7 +83,8 @@ pub struct ItemView {
 }
 
 /// One copy of an item.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CopyView {
     pub node: String,
@@ -93,7 +96,8 @@ pub struct CopyView {
 }
 
 /// Where to read an item, and where to write it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct LocationView {
     pub version: u64,
@@ -104,7 +108,8 @@ pub struct LocationView {
 }
 
 /// What a rebalance would move.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct DryRunView {
     pub service: ServiceName,

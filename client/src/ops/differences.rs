@@ -1,13 +1,13 @@
 //! The old and the new values in the steps of a plan.
 
 use super::values::{self, Pair};
-use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use tenure_core::{Attributes, Command, Endpoint, State, Zone};
 
 /// One value that a step changes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ValueChange {
     /// The key, as the topology file writes it.

@@ -1,13 +1,13 @@
 //! An error as people and programs get it from the command line and from HTTP.
 
 use crate::{Error, Refusal};
-use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt::Display;
 use tenure_core::{decision::Blocker, wording::Worded};
 
 /// The kind of a failure. Programs read these words, so they are stable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum OpsErrorKind {
@@ -78,7 +78,8 @@ impl OpsErrorKind {
 }
 
 /// Why a request failed, and what to do.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[error("{message}")]
 #[non_exhaustive]
 pub struct OpsError {
@@ -90,7 +91,7 @@ pub struct OpsError {
     /// What to do about this kind of failure.
     pub advice: &'static str,
     /// The cluster's reason with its code and values, if it gave one.
-    #[schemars(with = "Option<Worded<()>>")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<Worded<()>>"))]
     pub reason: Option<serde_json::Value>,
 }
 

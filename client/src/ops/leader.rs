@@ -5,7 +5,6 @@
 )]
 
 use super::{SpreadView, node_name, node_names};
-use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{
     Completeness, Epoch, FenceProof, Millis, NodeId, Phase, Position, Receipt, Returned,
@@ -16,7 +15,8 @@ use tenure_core::{
 };
 
 /// The reason why the leader does nothing. `kind` and `number` name the kind of reason.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct BlockerView {
     pub kind: BlockerKind,
@@ -39,7 +39,8 @@ impl BlockerView {
 }
 
 /// What the leader does about a service (`decision`), or why it does nothing (`blocker`).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ExplanationView {
     pub service: ServiceName,
@@ -88,7 +89,8 @@ impl ExplanationView {
 
 /// The predicted decision for one service: the new primary, or the reason why there is none (`blocker`). The outage has a
 /// lower and an upper bound. Both are null when the service takes no writes until an operator acts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ForecastView {
     pub service: ServiceName,
@@ -137,7 +139,8 @@ impl ForecastView {
 }
 
 /// A primary that was moved.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct MovedView {
     pub service: ServiceName,
@@ -150,7 +153,8 @@ pub struct MovedView {
 }
 
 /// The evidence for one change of primary.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ReceiptView {
     pub service: ServiceName,
@@ -182,7 +186,8 @@ pub struct ReceiptView {
 }
 
 /// The proof that the old primary no longer serves.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct FenceView {
     /// nobody, confirmed, exited, lease_over or operator.
@@ -192,7 +197,8 @@ pub struct FenceView {
 }
 
 /// The proof of how complete the new primary's data are.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CompletenessView {
     /// Whether no write that replicas had acknowledged can be missing.
@@ -206,7 +212,8 @@ pub struct CompletenessView {
 }
 
 /// One candidate, and why it was passed over.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CandidateView {
     pub node: String,
@@ -218,7 +225,8 @@ pub struct CandidateView {
 
 /// The time of each step. A failover counts from the last sign of life of the old primary, a switchover from the pause
 /// of its writes. Null means that the step was skipped or is not done yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct TimelineView {
     pub detected_ms: Option<Millis>,
@@ -229,7 +237,8 @@ pub struct TimelineView {
 }
 
 /// How a former primary rejoined as a replica.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ReturnedView {
     #[serde(flatten)]

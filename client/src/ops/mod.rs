@@ -26,6 +26,7 @@ mod rehearsal;
 mod spread;
 mod status;
 mod stopping;
+#[cfg(feature = "topology")]
 pub mod topology;
 mod upgrade;
 pub mod values;
@@ -199,7 +200,7 @@ impl Ops {
             Ok(DigestView::new(api, digest))
         };
         let servers = self.status().await?.servers;
-        futures::future::try_join_all(servers.into_iter().map(|it| ask(it.api))).await
+        futures_util::future::try_join_all(servers.into_iter().map(|it| ask(it.api))).await
     }
 
     /// The assignment of a service, and whether its primary serves. `NotFound` also for a kind of service that has no primary.
@@ -384,6 +385,7 @@ impl Ops {
     }
 
     /// The nodes, services and instances, as the text of a topology file.
+    #[cfg(feature = "topology")]
     pub async fn export(&self) -> Result<String, Error> {
         Ok(topology::print(&self.state(OF_SERVICES, &[]).await?))
     }

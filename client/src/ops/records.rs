@@ -5,7 +5,6 @@
 )]
 
 use super::values;
-use schemars::JsonSchema;
 use serde::Serialize;
 use std::{collections::BTreeSet, fmt, sync::Arc};
 use tenure_core::{
@@ -27,7 +26,8 @@ pub fn node_names(state: &State, ids: &BTreeSet<NodeId>) -> Vec<String> {
 }
 
 /// A service. `assignment` is null for kinds without a primary.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ServiceView {
     pub name: ServiceName,
@@ -53,7 +53,8 @@ impl ServiceView {
 }
 
 /// A service, with the number of its healthy instances.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ListedService {
     #[serde(flatten)]
@@ -74,7 +75,8 @@ impl ListedService {
 }
 
 /// A service with its instances.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ServiceDetail {
     pub service: ListedService,
@@ -82,7 +84,8 @@ pub struct ServiceDetail {
 }
 
 /// The assigned primary of a service. `epoch` is the fencing token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct AssignmentView {
     pub service: ServiceName,
@@ -99,7 +102,8 @@ pub struct AssignmentView {
 }
 
 /// The primary of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct PrimaryView {
     pub node: String,
@@ -135,7 +139,8 @@ impl AssignmentView {
 }
 
 /// The role that the assignment of a service gives an instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum Assigned {
@@ -183,7 +188,8 @@ impl fmt::Display for Assigned {
 }
 
 /// One service on one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct InstanceView {
     pub service: ServiceName,
@@ -230,7 +236,8 @@ impl InstanceView {
 }
 
 /// A node, with its pin and what the leader hears of it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct NodeView {
     #[serde(flatten)]
@@ -258,7 +265,8 @@ impl NodeView {
 }
 
 /// A node with its instances.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct NodeDetail {
     pub node: NodeView,
@@ -266,7 +274,8 @@ pub struct NodeDetail {
 }
 
 /// A node's pin.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct PinView {
     pub node: String,
@@ -284,7 +293,8 @@ impl PinView {
 }
 
 /// A pause of automation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct PauseView {
     /// cluster, service or node.
@@ -329,7 +339,8 @@ impl PauseView {
 }
 
 /// The settings of the cluster, and all pauses.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ClusterView {
     pub settings: Settings,
@@ -338,7 +349,8 @@ pub struct ClusterView {
 }
 
 /// One line of a watch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "callers build it")]
 pub struct WatchLine {
     pub revision: Revision,
@@ -348,7 +360,8 @@ pub struct WatchLine {
 }
 
 /// What happened to a record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 #[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum ChangeKind {
@@ -359,7 +372,8 @@ pub enum ChangeKind {
 }
 
 /// A record with its kind and its name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct NamedRecord {
     /// settings, server, node, service, assignment, instance, pin, automation or pause.
@@ -371,7 +385,8 @@ pub struct NamedRecord {
 }
 
 /// Any record that a watch carries.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(untagged)]
 #[expect(clippy::exhaustive_enums, reason = "it mirrors `Record`")]
 #[expect(

@@ -6,7 +6,6 @@
 
 use super::{Ops, declined, find_service};
 use crate::{Error, FailoverOptions};
-use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{
     Epoch, Millis, NodeRef, Note, PinKind, Policy, Problem, RecordKind, ServiceName,
@@ -31,7 +30,8 @@ struct PreparedRehearsal {
 }
 
 /// What a rehearsal has shown.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct RehearsalView {
     pub service: ServiceName,

@@ -2,7 +2,6 @@
 
 use super::{OF_SERVICES, Ops, node_name};
 use crate::{Consistency, Error, copies::ItemCopies};
-use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt;
 use tenure_core::stopping::serving_nodes;
@@ -13,7 +12,8 @@ use tenure_core::{
 };
 
 /// The instances that share the work of a service of the kind `peers` or `copies`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct SpreadView {
     /// The nodes that serve.
@@ -25,7 +25,8 @@ pub struct SpreadView {
 }
 
 /// The items of a service, by their fresh copies.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ItemsAtRisk {
     /// All items that have data.

@@ -5,12 +5,12 @@
 )]
 
 use crate::{ClusterStatus, Error, PrimaryStatus, RaftStatus, ServerDigest, ServerState};
-use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{Finding, Millis, Problem, RunbookCode, Severity, Subject, wording::Worded};
 
 /// The health of the cluster, as the leader sees it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct StatusView {
     /// The severity of the worst finding.
@@ -31,8 +31,9 @@ pub struct StatusView {
 }
 
 /// An answer about one service, with its health as the leader sees it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-#[schemars(rename = "{T}WithHealth")]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "{T}WithHealth"))]
 #[non_exhaustive]
 pub struct WithHealth<T> {
     #[serde(flatten)]
@@ -57,7 +58,8 @@ impl<T> WithHealth<T> {
 }
 
 /// A problem.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct FindingView {
     pub severity: Severity,
@@ -69,7 +71,8 @@ pub struct FindingView {
 }
 
 /// One server. The fields after `reachable` are its own words, and null when it does not answer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ServerView {
     pub id: u64,
@@ -193,7 +196,8 @@ impl ServerView {
 }
 
 /// The digest of one server's state. If the server does not answer, all fields but `api` and `error` are null.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct DigestView {
     pub api: String,

@@ -2,12 +2,12 @@
 
 use super::{OF_SERVICES, Ops, find_node, not_found};
 use crate::Error;
-use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{NodeRef, ServerId, stopping};
 
 /// Whether a server and a node may stop now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct StopView {
     /// Whether all services and the quorum would go on.

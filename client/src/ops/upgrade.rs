@@ -6,12 +6,12 @@
 
 use super::{DoneView, Ops, declined};
 use crate::Error;
-use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{Command, RecordKind, wording::listed};
 
 /// The versions of all servers and agents.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct VersionsView {
     /// The feature level that the cluster uses. Any version that supports it can run.
@@ -22,7 +22,8 @@ pub struct VersionsView {
 }
 
 /// One server or agent. An agent's values are those of its latest report.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct VersionView {
     /// Such as `server 1` or `node db-1`.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures_util::future::join_all;
 use tenure_core::{Endpoint, Fault, FaultKind, Note, PledgeRequest};
 
 use super::SharedState;

@@ -303,7 +303,7 @@ impl crate::store::IntentLog for LostJournal {
 
     fn save(&mut self, _: Intents) {}
 
-    fn flush(&mut self) -> futures::future::BoxFuture<'_, Result<(), StoreError>> {
+    fn flush(&mut self) -> futures_util::future::BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async { Ok(()) })
     }
 }

@@ -7,7 +7,7 @@ use crate::{
     shared::Shared,
 };
 use backon::{BackoffBuilder, ExponentialBuilder};
-use futures::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use std::{
     sync::{Arc, OnceLock},

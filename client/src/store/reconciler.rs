@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures::future::BoxFuture;
+use futures_util::future::BoxFuture;
 use tenure_core::store::{
     Admitted, Aspect, Attempt, FenceKind, Goal, Intents, LOST_JOURNAL, Maintenance, Next,
     Observation, Observed, Planned, Proof, Repair, StepKind, StoreRequest, Upkeep, Withheld,

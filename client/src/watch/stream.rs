@@ -10,7 +10,7 @@ use crate::{
     servers::{Connections, Server},
     shared::Shared,
 };
-use futures::future::BoxFuture;
+use futures_util::future::BoxFuture;
 use std::{
     pin::Pin,
     sync::Arc,

@@ -194,7 +194,7 @@ impl Admin for Server {
         }))
     }
 
-    type BackupStream = futures::stream::Empty<Result<v1::BackupChunk, Status>>;
+    type BackupStream = futures_util::stream::Empty<Result<v1::BackupChunk, Status>>;
 
     async fn backup(
         &self,

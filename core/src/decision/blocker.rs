@@ -5,7 +5,6 @@ use crate::{
     Epoch, Health, LossPolicy, Millis, NodeName, NodeRef, Note, Reject, ServiceName, Subject,
     wording::Unknown,
 };
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A decision not to act, with its reason. `node` is the primary, unless a variant says otherwise.
@@ -262,9 +261,8 @@ pub enum Unusable {
 }
 
 /// The kinds of reason for not acting. The numbers are part of the protocol.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum BlockerKind {
     /// Nothing is wrong.

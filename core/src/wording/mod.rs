@@ -37,7 +37,6 @@ pub use store::role_not_shown;
 
 use grammar::capitalized;
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 
@@ -67,7 +66,8 @@ pub struct Worded<T> {
     pub sentence: String,
 }
 
-impl<T> JsonSchema for Worded<T> {
+#[cfg(feature = "schema")]
+impl<T> schemars::JsonSchema for Worded<T> {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "Reason".into()
     }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::Order;
-use futures::FutureExt;
+use futures_util::FutureExt;
 use std::sync::Arc;
 use tenure_core::StoredCopy;
 
