@@ -148,7 +148,7 @@ async fn no_client_is_told_that_nothing_happened_when_it_may_have() {
         let added = until(
             "a write after the pause",
             SETTLE_BOUND,
-            async || match client.admin().add_node(name.clone(), None).await {
+            async || match client.admin().add_node(&name, None).await {
                 Err(Error::Rejected(_)) | Ok(_) => Ok(()),
                 Err(error) => Err(error.to_string()),
             },
@@ -182,7 +182,7 @@ async fn be_impatient(client: &Client, round: u64) {
             // Writes share one HTTP/2 stream, so cancelling them resets nothing. Cancelling a history read resets a
             // stream.
             let both = futures::future::join(
-                admin.add_node(name, None),
+                admin.add_node(&name, None),
                 admin.history(1, Consistency::Linearizable),
             );
             tokio::time::timeout(Duration::from_millis(20), both).await
@@ -198,7 +198,7 @@ async fn write_nodes(client: Client, writer: u64, stop: Arc<AtomicBool>) -> Vec<
     while !stop.load(Ordering::Relaxed) {
         number += 1;
         let name = node_name("writer", writer, number);
-        if let Err(error) = client.admin().add_node(name.clone(), None).await
+        if let Err(error) = client.admin().add_node(&name, None).await
             && !error.may_have_happened()
         {
             denied.push(format!("node {name}: {error:?}"));

@@ -50,7 +50,7 @@ async fn many_services_are_registered_once_each() {
     for at in 0..SERVICES {
         let policy = Policy::Peers(PeersPolicy::default());
         let service = ServiceName::new(&name(at)).expect("a name");
-        while let Err(error) = client.admin().add_service(service.clone(), policy).await {
+        while let Err(error) = client.admin().add_service(&service, policy).await {
             assert!(began.elapsed() < BOUND, "{error}");
         }
     }

@@ -125,7 +125,10 @@ impl Deployment {
 
     /// Places items, and reports one write of each.
     pub async fn add_items(&self, count: usize) -> Result<(), Error> {
-        let (copies, began) = (self.client.copies(name("peers", 0)), Instant::now());
+        let (copies, began) = (
+            self.client.copies(&name("peers", 0)).expect("a valid name"),
+            Instant::now(),
+        );
         let item = |number| {
             PlaceItem::new(ItemName::new(&format!("repo/{number:016x}")).expect("a valid name"))
         };

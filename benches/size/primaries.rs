@@ -94,7 +94,7 @@ impl Trio {
         deployment: &Deployment,
         service: &ServiceName,
     ) -> Result<f64, Error> {
-        let follow = deployment.client.follow(service.clone()).await;
+        let follow = deployment.client.follow(service).await;
         let mut follow = follow.map_err(Error::failed("following"))?;
         tokio::time::sleep(REST).await;
         if follow

@@ -2,11 +2,11 @@
 
 use crate::{
     Admin, Balance, BalanceOptions, Copies, Discovery, Error, Mirror, Options, PrimaryWatcher,
-    ServerAddress, Watch, access::Access, servers::Server, shared::Shared,
+    ServerAddress, Watch, access::Access, names, servers::Server, shared::Shared,
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use std::sync::Arc;
-use tenure_core::{Endpoint, Filter, ServiceName};
+use tenure_core::{Endpoint, Filter};
 
 /// A client of one cluster. All clones share their connections and their state.
 #[derive(Clone)]
@@ -148,9 +148,12 @@ impl Client {
     }
 
     /// The items of a service of the kind `copies`, and the nodes that store them.
-    #[must_use]
-    pub fn copies(&self, service: ServiceName) -> Copies {
-        Copies::new(self.shared.clone(), service)
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] when the name is malformed. This call asks no server, so only the calls of [`Copies`] fail if
+    /// the service does not exist.
+    pub fn copies(&self, service: &str) -> Result<Copies, Error> {
+        Ok(Copies::new(self, names::service(service)?))
     }
 
     /// Watches the records that match a filter: first a snapshot, then every change. The watch starts when it
@@ -171,7 +174,8 @@ impl Client {
     /// # Errors
     /// [`Error::Deadline`] or [`Error::Unreachable`] when no server answers within the deadline; a retry is
     /// safe. A service that does not exist is no error: it has no primary.
-    pub async fn follow(&self, service: ServiceName) -> Result<PrimaryWatcher, Error> {
+    pub async fn follow(&self, service: &str) -> Result<PrimaryWatcher, Error> {
+        let service = names::service(service)?;
         PrimaryWatcher::begin(self.shared.clone(), service).await
     }
 
@@ -180,11 +184,8 @@ impl Client {
     /// # Errors
     /// [`Error::Invalid`] when an option is invalid; otherwise as for [`Client::follow`]. A service that does
     /// not exist is no error: it has no peers.
-    pub async fn balance(
-        &self,
-        service: ServiceName,
-        options: BalanceOptions,
-    ) -> Result<Balance, Error> {
+    pub async fn balance(&self, service: &str, options: BalanceOptions) -> Result<Balance, Error> {
+        let service = names::service(service)?;
         Balance::begin(self.shared.clone(), service, options).await
     }
 

@@ -3,6 +3,7 @@
 use crate::{
     Error,
     call::{self, Plan, Repeat, Route},
+    names,
     servers::Server,
     shared::Shared,
 };
@@ -10,7 +11,6 @@ use futures_util::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
     Assignment, Filter, Instance, Millis, NodeRecord, NodeRef, Record, Revision, ServerId, Service,
-    ServiceName,
 };
 use tenure_proto::{ParseError, filter_to_wire, v1};
 use tonic::Status;
@@ -153,9 +153,10 @@ impl Discovery {
     /// is always safe.
     pub async fn resolve(
         &self,
-        service: &ServiceName,
+        service: &str,
         consistency: Consistency,
     ) -> Result<Resolved, Error> {
+        let service = &names::service(service)?;
         let plan = read_plan(&self.shared, consistency);
         let request = v1::ResolveRequest {
             service: service.as_str().to_owned(),
@@ -181,10 +182,11 @@ impl Discovery {
     /// As for [`Discovery::resolve`].
     pub async fn instance(
         &self,
-        service: &ServiceName,
+        service: &str,
         node: &NodeRef,
         consistency: Consistency,
     ) -> Result<(Header, Instance), Error> {
+        let service = &names::service(service)?;
         let plan = read_plan(&self.shared, consistency);
         let request = v1::GetInstanceRequest {
             service: service.as_str().to_owned(),

@@ -39,6 +39,7 @@ mod follow;
     reason = "only for the agent"
 )]
 pub mod member;
+mod names;
 mod node;
 pub mod ops;
 mod options;

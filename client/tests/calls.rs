@@ -7,13 +7,9 @@ use crate::fake;
 use fake::{Cluster, Mishap, id, refusing};
 use std::time::Duration;
 use tenure_client::{Client, Error, Options};
-use tenure_core::{Command, NodeName, RejectCode, RequestId};
+use tenure_core::{Command, RejectCode, RequestId};
 use tenure_proto::{refusal, v1::refusal::Reason};
 use tonic::Code;
-
-fn name(text: &str) -> NodeName {
-    NodeName::new(text).unwrap()
-}
 
 /// Options with timeouts far longer than any test needs.
 fn patient() -> Options {
@@ -47,8 +43,8 @@ async fn a_follower_is_enough_to_find_the_leader_and_all_servers() {
     let cluster = Cluster::start(3).await;
     let client = connect(&cluster, 2, patient()).await;
     assert_eq!(client.servers().len(), 3);
-    let first = client.admin().add_node(name("a"), None).await.unwrap();
-    let second = client.admin().add_node(name("b"), None).await.unwrap();
+    let first = client.admin().add_node("a", None).await.unwrap();
+    let second = client.admin().add_node("b", None).await.unwrap();
     assert_ne!(first, second);
     assert_eq!(client.leader().unwrap().api, cluster.api(0));
     let inner = cluster.lock();
@@ -63,7 +59,7 @@ async fn the_client_follows_a_leader_that_moves() {
     let client = connect(&cluster, 0, patient()).await;
     for (at, node) in [(0, "a"), (2, "b"), (1, "c")] {
         cluster.lock().leader = Some(at);
-        client.admin().add_node(name(node), None).await.unwrap();
+        client.admin().add_node(node, None).await.unwrap();
         assert_eq!(client.leader().unwrap().id, id(at));
     }
     assert_eq!(sequences(&cluster.lock().requests), [1, 2, 3]);
@@ -73,12 +69,12 @@ async fn the_client_follows_a_leader_that_moves() {
 async fn a_call_waits_for_an_election() {
     let cluster = Cluster::start(3).await;
     let client = connect(&cluster, 1, patient()).await;
-    client.admin().add_node(name("a"), None).await.unwrap();
+    client.admin().add_node("a", None).await.unwrap();
     cluster.lock().leader = None;
     cluster.lock().elect = Some((40, 2));
     let writes = (0..64).map(|at| {
         let admin = client.admin();
-        async move { admin.add_node(name(&format!("n{at}")), None).await }
+        async move { admin.add_node(&format!("n{at}"), None).await }
     });
     for done in futures_util::future::join_all(writes).await {
         done.unwrap();
@@ -109,7 +105,7 @@ async fn servers_that_are_down_are_skipped() {
     let endpoints = [down, cluster.api(1), format!("http://{}/", cluster.api(0))];
     let client = Client::connect(endpoints, patient()).await.unwrap();
     for node in ["a", "b", "c"] {
-        client.admin().add_node(name(node), None).await.unwrap();
+        client.admin().add_node(node, None).await.unwrap();
     }
     assert_eq!(sequences(&cluster.lock().requests), [1, 2, 3]);
 }
@@ -119,7 +115,7 @@ async fn without_a_leader_the_deadline_passes_and_nothing_happened() {
     let cluster = Cluster::start(3).await;
     cluster.lock().leader = None;
     let client = connect(&cluster, 0, within(Duration::from_millis(300))).await;
-    let error = client.admin().add_node(name("a"), None).await.unwrap_err();
+    let error = client.admin().add_node("a", None).await.unwrap_err();
     assert!(
         matches!(&error, Error::Deadline { last, .. } if last.contains("have no leader")),
         "{error:?}"
@@ -138,7 +134,7 @@ async fn a_request_whose_answer_is_lost_is_retried_with_the_same_id() {
         let cluster = Cluster::start(3).await;
         let client = connect(&cluster, 0, options).await;
         cluster.lock().mishaps.push_back(mishap);
-        client.admin().add_node(name("a"), None).await.unwrap();
+        client.admin().add_node("a", None).await.unwrap();
         let inner = cluster.lock();
         let tries = sequences(&inner.requests);
         assert!(
@@ -153,10 +149,10 @@ async fn a_request_whose_answer_is_lost_is_retried_with_the_same_id() {
 async fn the_client_moves_from_a_frozen_leader_to_its_successor() {
     let cluster = Cluster::start(3).await;
     let client = connect(&cluster, 0, impatient()).await;
-    client.admin().add_node(name("a"), None).await.unwrap();
+    client.admin().add_node("a", None).await.unwrap();
     cluster.lock().mishaps.push_back(Mishap::ApplyAndHang);
     let admin = client.admin();
-    let write = tokio::spawn(async move { admin.add_node(name("b"), None).await });
+    let write = tokio::spawn(async move { admin.add_node("b", None).await });
     let arrived = async {
         while !cluster.lock().mishaps.is_empty() {
             tokio::task::yield_now().await;
@@ -176,9 +172,9 @@ async fn the_client_moves_from_a_frozen_leader_to_its_successor() {
 async fn an_unanswered_command_has_an_unknown_outcome() {
     let cluster = Cluster::start(2).await;
     let client = connect(&cluster, 0, within(Duration::from_secs(1))).await;
-    client.admin().add_node(name("a"), None).await.unwrap();
+    client.admin().add_node("a", None).await.unwrap();
     cluster.lock().lose_every_answer = true;
-    let error = client.admin().add_node(name("b"), None).await.unwrap_err();
+    let error = client.admin().add_node("b", None).await.unwrap_err();
     assert!(matches!(error, Error::OutcomeUnknown { .. }), "{error:?}");
     assert!(error.may_have_happened() && !error.is_retryable());
     let tries = sequences(&std::mem::take(&mut cluster.lock().requests));
@@ -188,7 +184,7 @@ async fn an_unanswered_command_has_an_unknown_outcome() {
     );
     assert_eq!(cluster.lock().state.nodes().len(), 2);
     cluster.lock().lose_every_answer = false;
-    client.admin().add_node(name("c"), None).await.unwrap();
+    client.admin().add_node("c", None).await.unwrap();
     // The attempt that the deadline cut short may still arrive before this request.
     let next = cluster.lock().requests.last().copied().flatten().unwrap();
     assert_eq!(
@@ -210,9 +206,9 @@ fn forget_clients(cluster: &Cluster) {
 async fn a_forgotten_client_registers_again_for_a_new_command() {
     let cluster = Cluster::start(1).await;
     let client = connect(&cluster, 0, patient()).await;
-    client.admin().add_node(name("a"), None).await.unwrap();
+    client.admin().add_node("a", None).await.unwrap();
     forget_clients(&cluster);
-    client.admin().add_node(name("b"), None).await.unwrap();
+    client.admin().add_node("b", None).await.unwrap();
     let inner = cluster.lock();
     let clients: Vec<u64> = inner
         .requests
@@ -230,7 +226,7 @@ async fn a_forgotten_client_does_not_repeat_a_command_that_may_have_been_sent() 
     let client = connect(&cluster, 0, impatient()).await;
     cluster.lock().mishaps.push_back(Mishap::ApplyAndHang);
     let admin = client.admin();
-    let write = tokio::spawn(async move { admin.add_node(name("a"), None).await });
+    let write = tokio::spawn(async move { admin.add_node("a", None).await });
     let arrived = async {
         while !cluster.lock().mishaps.is_empty() {
             tokio::task::yield_now().await;
@@ -243,15 +239,15 @@ async fn a_forgotten_client_does_not_repeat_a_command_that_may_have_been_sent() 
     let error = write.await.unwrap().unwrap_err();
     assert!(error.may_have_happened(), "{error:?}");
     assert_eq!(cluster.lock().state.nodes().len(), 1);
-    client.admin().add_node(name("b"), None).await.unwrap();
+    client.admin().add_node("b", None).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_reject_is_final_and_tells_why() {
     let cluster = Cluster::start(1).await;
     let client = connect(&cluster, 0, patient()).await;
-    client.admin().add_node(name("a"), None).await.unwrap();
-    let error = client.admin().add_node(name("a"), None).await.unwrap_err();
+    client.admin().add_node("a", None).await.unwrap();
+    let error = client.admin().add_node("a", None).await.unwrap_err();
     let Error::Rejected(reject) = &error else {
         panic!("{error:?}");
     };
@@ -276,7 +272,7 @@ async fn transient_refusals_are_retried() {
             .mishaps
             .push_back(Mishap::Refuse(Code::Unavailable, refusal));
     }
-    client.admin().add_node(name("a"), None).await.unwrap();
+    client.admin().add_node("a", None).await.unwrap();
     assert_eq!(sequences(&cluster.lock().requests), [1, 1, 1, 1, 1]);
     for reason in [Reason::Invalid, Reason::Membership, Reason::Unspecified] {
         let refusal = Box::new(refusal::because(reason, "never"));
@@ -284,7 +280,7 @@ async fn transient_refusals_are_retried() {
             .lock()
             .mishaps
             .push_back(Mishap::Refuse(Code::InvalidArgument, refusal));
-        let error = client.admin().add_node(name("b"), None).await.unwrap_err();
+        let error = client.admin().add_node("b", None).await.unwrap_err();
         assert!(
             !error.is_retryable() && error.to_string().contains("never"),
             "{error:?}"
@@ -300,7 +296,7 @@ async fn a_thousand_calls_at_once_stay_within_the_window() {
     cluster.lock().mishaps.push_back(Mishap::LoseAnswer);
     let writes = (0..1_000).map(|at| {
         let client = client.clone();
-        tokio::spawn(async move { client.admin().add_node(name(&format!("n{at}")), None).await })
+        tokio::spawn(async move { client.admin().add_node(&format!("n{at}"), None).await })
     });
     for done in futures_util::future::join_all(writes).await {
         done.unwrap().unwrap();
@@ -316,7 +312,7 @@ async fn a_thousand_calls_at_once_stay_within_the_window() {
 async fn closing_forgets_the_registration() {
     let cluster = Cluster::start(1).await;
     let client = connect(&cluster, 0, patient()).await;
-    client.admin().add_node(name("a"), None).await.unwrap();
+    client.admin().add_node("a", None).await.unwrap();
     assert_eq!(cluster.lock().state.clients().len(), 1);
     client.close().await.unwrap();
     assert_eq!(cluster.lock().state.clients().len(), 0);

@@ -82,7 +82,7 @@ async fn a_primary_is_followed_across_servers_and_counts_when_it_confirms() {
         vec![changes(7, vec![instance(2, Some(2))]), Watched::Hang],
     ]);
     let client = Client::connect([cluster.api(0)], options()).await.unwrap();
-    let mut follow = client.follow(redis()).await.unwrap();
+    let mut follow = client.follow(&redis()).await.unwrap();
     let message = async {
         loop {
             match follow.primacy() {
@@ -115,7 +115,7 @@ async fn following_times_out_without_an_answer() {
     let cluster = Cluster::start(1).await;
     let options = options().with_deadline(Duration::from_millis(150));
     let client = Client::connect([cluster.api(0)], options).await.unwrap();
-    let error = client.follow(redis()).await.unwrap_err();
+    let error = client.follow(&redis()).await.unwrap_err();
     assert!(
         matches!(error, Error::Deadline { .. }) && error.is_retryable(),
         "{error:?}"
@@ -137,7 +137,7 @@ async fn a_frozen_server_delays_no_update() {
     ]);
     let options = options().with_watch_twice(true);
     let client = Client::connect([cluster.api(0)], options).await.unwrap();
-    let mut follow = client.follow(redis()).await.unwrap();
+    let mut follow = client.follow(&redis()).await.unwrap();
     let message = async {
         while follow.current().is_none_or(|now| now.epoch != Epoch(2)) {
             follow.changed().await.unwrap();
@@ -169,7 +169,7 @@ async fn a_lagging_watch_delivers_no_stale_update() {
     ]);
     let options = options().with_watch_twice(true);
     let client = Client::connect([cluster.api(0)], options).await.unwrap();
-    let mut follow = client.follow(redis()).await.unwrap();
+    let mut follow = client.follow(&redis()).await.unwrap();
     let mut epochs = Vec::new();
     let message = async {
         loop {
@@ -228,7 +228,7 @@ async fn requests_are_spread_over_peers_that_serve() {
     ]);
     let client = Client::connect([cluster.api(0)], options()).await.unwrap();
     let options = BalanceOptions::default().with_failures(1);
-    let balance = client.balance(redis(), options).await.unwrap();
+    let balance = client.balance(&redis(), options).await.unwrap();
     let failing_is_left = async {
         while balance.endpoints().len() == 2 {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -248,6 +248,6 @@ async fn requests_are_spread_over_peers_that_serve() {
         "an ejected peer is better than none"
     );
     let wrong = BalanceOptions::default().with_failures(0);
-    let refused = client.balance(redis(), wrong).await.unwrap_err();
+    let refused = client.balance(&redis(), wrong).await.unwrap_err();
     assert!(matches!(refused, Error::Invalid(_)), "{refused:?}");
 }

@@ -244,7 +244,10 @@ async fn automation_is_configured_and_paused() {
 #[tokio::test]
 async fn a_report_that_is_refused_after_its_answer_was_lost_has_an_unknown_outcome() {
     let cluster = Cluster::start(3).await;
-    let copies = connect(&cluster).await.copies(redis());
+    let copies = connect(&cluster)
+        .await
+        .copies(&redis())
+        .expect("a valid name");
     let report = [tenure_core::copies::Reported {
         item: "file".parse().unwrap(),
         replaces: 1,

@@ -31,18 +31,18 @@ fn node() -> NodeRef {
 async fn prepared(cluster: &Cluster, options: Options) -> Client {
     let client = Client::connect([cluster.api(1)], options).await.unwrap();
     let admin = client.admin();
+    admin.add_node("db-1", None).await.unwrap();
     admin
-        .add_node(NodeName::new("db-1").unwrap(), None)
-        .await
-        .unwrap();
-    admin
-        .add_service(redis(), Policy::default_for(ServiceKind::Primary))
+        .add_service(&redis(), Policy::default_for(ServiceKind::Primary))
         .await
         .unwrap();
     let endpoint = Endpoint::new("10.0.0.1:6379").unwrap();
-    admin.add_instance(redis(), node(), endpoint).await.unwrap();
+    admin
+        .add_instance(&redis(), node(), endpoint)
+        .await
+        .unwrap();
     let epoch = admin
-        .set_primary(redis(), node(), Epoch(0), false, Note::default())
+        .set_primary(&redis(), node(), Epoch(0), false, Note::default())
         .await;
     assert_eq!(epoch, Ok(Epoch(1)));
     client

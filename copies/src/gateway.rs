@@ -159,7 +159,7 @@ pub(crate) struct Gathered<T> {
 impl Gateway {
     pub(crate) fn new(client: Client, service: ServiceName) -> Self {
         Self {
-            copies: client.copies(service),
+            copies: Copies::new(&client, service),
             peer_client: Arc::new(PeerClient::new(client.credentials().cloned())),
             client,
             node_list: Arc::default(),

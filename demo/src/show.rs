@@ -47,7 +47,7 @@ pub async fn run(deployment: &mut Deployment) -> Result<Infallible, Error> {
         writer = show.set_up() => writer?,
         failed = deployment.processes.first_end() => return Err(failed),
     };
-    let mut follow = show.client.follow(deployment.service.clone()).await?;
+    let mut follow = show.client.follow(&deployment.service).await?;
     let primary = show.fail_over(&mut follow, &mut writer).await?;
     show.store().await?;
     show.invite(&primary).await?;
@@ -72,7 +72,7 @@ impl Show<'_> {
         // An attempt with an unknown outcome may have worked. So each step looks before it acts.
         until("the servers to accept a service", async || {
             if self.resolve().await.is_err() {
-                let added = admin.add_service(service.clone(), policy).await;
+                let added = admin.add_service(service, policy).await;
                 added?;
             }
             Ok(())
@@ -93,7 +93,7 @@ impl Show<'_> {
                     .await
                     .is_err()
                 {
-                    admin.add_service(name.clone(), policy).await?;
+                    admin.add_service(&name, policy).await?;
                 }
                 Ok(())
             })

@@ -188,7 +188,7 @@ impl Monitored for Deployment {
             shows(&self.cluster.endpoints()[0], &[&joined]).await;
         }
         let (copies, item) = (
-            client.copies(service),
+            client.copies(&service).expect("a valid name"),
             ItemName::new("one").expect("a name"),
         );
         copies

@@ -235,7 +235,7 @@ async fn a_peer_is_picked_until_it_fails_and_ends_with_its_node() {
     assert!(matches!(peer.next_role("web").await, Ok(Role::Peer)));
     let balance = cluster
         .client()
-        .balance(name("web"), Default::default())
+        .balance("web", Default::default())
         .await
         .expect("a balance");
     WAIT.eventually("a peer", async || balance.pick()).await;

@@ -209,9 +209,9 @@ async fn a_program_serves_only_while_its_endpoint_accepts_connections() {
     ]);
     command.stdout(Stdio::null()).stderr(Stdio::null());
     let _wrapper = command.kill_on_drop(true).spawn().expect("it starts");
-    let (admin, cron) = (cluster.client().admin(), "cron".parse().expect("a name"));
+    let admin = cluster.client().admin();
     let is_named = async || {
-        let found = admin.findings(&cron).await.ok()?;
+        let found = admin.findings("cron").await.ok()?;
         found
             .iter()
             .find(|it| it.to_string().contains("accepts no connection"))
@@ -224,7 +224,7 @@ async fn a_program_serves_only_while_its_endpoint_accepts_connections() {
 
     let _listener = std::net::TcpListener::bind(endpoint).expect("the port");
     let serves = async || {
-        (Severity::worst(&admin.findings(&cron).await.ok()?) <= Severity::Warning).then_some(())
+        (Severity::worst(&admin.findings("cron").await.ok()?) <= Severity::Warning).then_some(())
     };
     WAIT.eventually("a program that serves", serves).await;
 }

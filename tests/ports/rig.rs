@@ -77,12 +77,12 @@ impl Rig {
         for endpoint in endpoints {
             self.nodes += 1;
             let node = admin
-                .add_node(node_name(self.nodes), None)
+                .add_node(&node_name(self.nodes), None)
                 .await
                 .expect("a node");
             let endpoint = Endpoint::new(endpoint).expect("an endpoint");
             admin
-                .add_instance(name(service), NodeRef::Id(node), endpoint)
+                .add_instance(service, NodeRef::Id(node), endpoint)
                 .await
                 .expect("added");
         }
@@ -127,7 +127,7 @@ impl Rig {
             .epoch;
         let (admin, to) = (self.cluster.client().admin(), NodeRef::Id(NodeId(node)));
         admin
-            .set_primary(name(SERVICE), to, epoch, false, Note::default())
+            .set_primary(SERVICE, to, epoch, false, Note::default())
             .await
             .expect("promoted");
     }
@@ -146,7 +146,7 @@ impl Rig {
         self.cluster
             .client()
             .admin()
-            .report(name(service), member, report)
+            .report(service, member, report)
             .await
             .expect("reported");
     }

@@ -242,7 +242,7 @@ impl<S: Kind> Deployment<S> {
         }
         let client = servers.admin.client().clone();
         let service = ServiceName::new(S::SERVICE).expect("a valid name");
-        let follow = client.follow(service.clone()).await.expect("a watch");
+        let follow = client.follow(&service).await.expect("a watch");
         let mut unshown = tokio::task::JoinSet::new();
         // Plain `cargo test` mixes the logs of several deployments in one process.
         if std::env::var_os("NEXTEST").is_some() {

@@ -153,7 +153,7 @@ impl Overview<'_> {
             "since_ms": began.map(|it| it.stamp),
         });
         if service.kind() == ServiceKind::Copies {
-            let items = self.ops.copies(name.clone()).await?.summary;
+            let items = self.ops.copies(name).await?.summary;
             summary["items"] = items.items.into();
             summary["under_replicated"] = items.under_replicated.into();
         }

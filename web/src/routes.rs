@@ -140,7 +140,7 @@ fn operations(api: &mut Api) {
     api.add(Read, "primary/{service}", "The primary of a service", |ops, it: OfService| async move { ops.primary(&it.service).await });
     api.add(Read, "explain/{service}", "What Tenure is doing about a service, or why it is not failing over", |ops, it: OfService| async move { ops.explain(&it.service).await });
     api.add(Read, "what-if/node/lost/{node}", "What the leader would decide if a node were lost now", |ops, it: OfNode| async move { ops.what_if_lost(&it.node.0).await });
-    api.add(Read, "receipts", "The latest changes of primary, newest first", |ops, it: Receipts| async move { ops.receipts(it.service.as_ref(), limit(it.limit, 10).min(1_000)).await });
+    api.add(Read, "receipts", "The latest changes of primary, newest first", |ops, it: Receipts| async move { ops.receipts(it.service.as_deref(), limit(it.limit, 10).min(1_000)).await });
     api.add(Read, "history", "The latest changes, newest first", |ops, it: History| async move { ops.history(limit(it.limit, 50)).await });
     api.add(Read, "services", "All services", |ops, Nothing {}| async move { ops.services().await });
     api.add(Read, "services/{service}", "One service with its instances", |ops, it: OfService| async move { ops.service(&it.service).await });
@@ -153,11 +153,11 @@ fn operations(api: &mut Api) {
         |ops, Nothing {}| async move { ops.versions().await });
     api.add(Read, "access/who", "Servers, nodes, users and open join tokens", |ops, Nothing {}| async move { ops.who().await });
     api.add(Read, "raft/digest", "The digest of each server's state", |ops, Nothing {}| async move { ops.digests().await });
-    api.add(Read, "copies/status", "How many items lack copies, and the progress of the repair", |ops, it: OfAnyService| async move { ops.copies_status(it.service).await });
+    api.add(Read, "copies/status", "How many items lack copies, and the progress of the repair", |ops, it: OfAnyService| async move { ops.copies_status(it.service.as_deref()).await });
     api.add(Read, "copies/list", "Items with the state of each copy", items);
-    api.add(Read, "copies/locate", "The addresses to read an item from, and to write it to", |ops, it: Locate| async move { ops.locate(it.service, it.item.0, it.zone).await });
+    api.add(Read, "copies/locate", "The addresses to read an item from, and to write it to", |ops, it: Locate| async move { ops.locate(it.service.as_deref(), it.item.0, it.zone.as_deref()).await });
     api.add(Read, "copies/obstacles/{node}", "The items that prevent the drain or the removal of a node", |ops, it: Obstacles| async move { ops.obstacles(&it.node.0, limit(it.limit, 20)).await });
-    api.add(Read, "copies/rebalance", "What a rebalance would move", |ops, it: OfAnyService| async move { ops.rebalance_dry_run(it.service).await });
+    api.add(Read, "copies/rebalance", "What a rebalance would move", |ops, it: OfAnyService| async move { ops.rebalance_dry_run(it.service.as_deref()).await });
     api.add(Lane::Plan, "plan", "The steps that bring the cluster to a topology; this changes nothing", plan);
     api.add(Change, "switchover/{service}", "Move a working primary, without losing a write", |ops, it: Switchover| async move { ops.switchover(&it.service, it.to.map(|to| to.0), it.reason.unwrap_or_default()).await });
     api.add(Change, "rehearse/{service}", "Move a primary on purpose while all is well, and measure the outage", rehearse);
@@ -203,7 +203,7 @@ async fn items(ops: Ops, it: Items) -> Result<tenure_client::ops::ItemsView, Err
             ));
         }
     };
-    ops.items(it.service, which).await
+    ops.items(it.service.as_deref(), which).await
 }
 
 async fn plan(ops: Ops, it: Plan) -> Result<tenure_client::ops::PlanView, Error> {

@@ -167,7 +167,11 @@ pub(super) async fn run(
         CopiesSubcommand::Status { service, wait } => status::run(service, wait, context).await,
         CopiesSubcommand::List(args) => list(args, context).await,
         CopiesSubcommand::Locate { item, of, zone } => {
-            let found = context.ops().await?.locate(of.service, item, zone).await?;
+            let found = context
+                .ops()
+                .await?
+                .locate(of.service.as_deref(), item, zone.as_deref())
+                .await?;
             let read = join(&found.read, " ");
             let write = join(&found.write, " ");
             let text = || format!("version {}\nread {read}\nwrite {write}", found.version);
@@ -204,7 +208,11 @@ async fn list(args: ListArgs, context: &Context) -> Result<Exit, CommandError> {
     } else {
         Selection::All { after, limit }
     };
-    let found = context.ops().await?.items(args.of.service, which).await?;
+    let found = context
+        .ops()
+        .await?
+        .items(args.of.service.as_deref(), which)
+        .await?;
     context
         .out
         .show(&found, || items(context.out, &found.items))?;
@@ -246,7 +254,7 @@ fn items(out: Out, all: &[ItemView]) -> String {
 
 async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
-    let copies = ops.copies_of(args.of.service).await?;
+    let copies = ops.copies_of(args.of.service.as_deref()).await?;
     if args.cancel {
         copies.cancel_verify().await?;
         return context.say("no verification is running any more");
@@ -254,10 +262,10 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
     let service = copies.service().clone();
     // Only fresh copies are compared. So an item without any would pass.
     let before = if args.items.is_empty() {
-        ops.copies(service.clone()).await?.status
+        ops.copies(&service).await?.status
     } else {
         let which = Selection::Named(args.items.clone());
-        let found = ops.items(Some(service.clone()), which).await?;
+        let found = ops.items(Some(&service), which).await?;
         if let Some(name) = found.missing.first() {
             return Err(CommandError::new(
                 OpsErrorKind::NotFound,
@@ -275,7 +283,7 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
             )
         };
         let now = ops
-            .copies(copies.service().clone())
+            .copies(copies.service())
             .await?
             .verify
             .ok_or_else(ended)?;
@@ -286,7 +294,7 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
         }
     };
     drop(bar);
-    let storage_nodes = ops.copies(service).await?.storage_nodes;
+    let storage_nodes = ops.copies(&service).await?.storage_nodes;
     let differing = now.differing.iter().map(|copy| {
         let node = node_name(&storage_nodes, copy.node);
         format!("  {} on {node}: {}", copy.item, copy.why)
@@ -329,7 +337,7 @@ fn verification(status: &VerifyStatus) -> String {
 
 async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
-    let copies = ops.copies_of(args.of.service).await?;
+    let copies = ops.copies_of(args.of.service.as_deref()).await?;
     let (action, message) = if args.pause {
         (RebalanceAction::Pause, "rebalancing is paused")
     } else if args.cancel {
@@ -343,7 +351,7 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
     let waits = !(args.no_wait || args.pause || args.cancel);
     let mut bar = Bar::new(context.out.json || !waits);
     let (now, has_ended) = loop {
-        let now = ops.copies(copies.service().clone()).await?;
+        let now = ops.copies(copies.service()).await?;
         // An item whose move is not finished has one copy too many or too few.
         let left = now
             .summary
@@ -377,9 +385,9 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
 
 async fn dry_run(of: OfService, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
-    let shown = ops.rebalance_dry_run(of.service).await?;
+    let shown = ops.rebalance_dry_run(of.service.as_deref()).await?;
     let plan = &shown.balanced;
-    let storage_nodes = ops.copies(shown.service.clone()).await?.storage_nodes;
+    let storage_nodes = ops.copies(&shown.service).await?.storage_nodes;
     let header = ["node", "copies in", "copies out"];
     let table = context.out.table(header, &plan.nodes, |node| {
         [

@@ -195,7 +195,7 @@ impl<'a> Changing<'a> {
             progress.left.push(ExplanationView::new(name, why));
         }
         for name in &self.holding {
-            let status = self.ops.copies(name.clone()).await?;
+            let status = self.ops.copies(name).await?;
             let own = status
                 .storage_nodes
                 .iter()
@@ -310,7 +310,7 @@ impl<'a> Changing<'a> {
     ) -> Result<(), CommandError> {
         let (client, node) = (self.ops.client(), self.node.id.into());
         if let Err(why) = client
-            .copies(service.clone())
+            .copies(service)?
             .empty_storage_node(&node, accept_loss)
             .await
         {

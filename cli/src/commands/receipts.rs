@@ -36,7 +36,7 @@ pub(super) async fn run(args: ReceiptsArgs, context: &Context) -> Result<Exit, C
     let ops = context.ops().await?;
     let all = match (&args.service, args.epoch) {
         (Some(service), Some(epoch)) => vec![ops.receipt(service, Epoch(epoch)).await?],
-        (service, _) => ops.receipts(service.as_ref(), args.limit).await?,
+        (service, _) => ops.receipts(service.as_deref(), args.limit).await?,
     };
     context.out.show(&all, || match all.is_empty() {
         true => "There are no receipts, because Tenure has not moved a primary yet.".to_owned(),

@@ -120,7 +120,7 @@ impl Prober {
         let config = crate::agent::load(&Home::find().agent()).ok();
         let tools = config.and_then(|it| Launch::new(it).tools().ok()?.remove(service));
         let state = ops.service_state(service).await?;
-        let primary = ops.client().follow(service.clone()).await?;
+        let primary = ops.client().follow(&service).await?;
         // Without a primary the rehearsal is refused anyway, with a better reason.
         let (Some(mut tools), Policy::Primary(policy), Some(now)) = (
             tools,

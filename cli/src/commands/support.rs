@@ -158,7 +158,7 @@ async fn of_cluster(context: &Context) -> Vec<Part> {
         versions,
         ("services.json".to_owned(), text(services)),
     ];
-    let of_service = async |name| {
+    let of_service = async |name: &tenure_core::ServiceName| {
         let mut parts = vec![part(&format!("services/{name}"), ops.service(name)).await];
         if leads {
             parts.push(part(&format!("explain/{name}"), ops.explain(name)).await);

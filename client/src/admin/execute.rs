@@ -4,14 +4,15 @@ use super::Admin;
 use crate::{
     Error,
     call::{self, Failure, Plan, Repeat, Route},
+    names,
     requests::{Registration, Ticket},
     rpc::Request,
     shared::Shared,
 };
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
-    Attributes, Command, Created, Done, Endpoint, Epoch, Lifecycle, Member, NodeId, NodeName,
-    NodeRef, Note, Policy, RejectCode, Report, RequestId, Revision, ServiceName, Zone,
+    Attributes, Command, Created, Done, Endpoint, Epoch, Lifecycle, Member, NodeId, NodeRef, Note,
+    Policy, RejectCode, Report, RequestId, Revision,
 };
 use tenure_proto::v1;
 use tokio::time::Instant;
@@ -74,7 +75,9 @@ impl Admin {
     ///
     /// # Errors
     /// As for [`Admin::execute`]; rejected with `AlreadyExists` when another node has the name.
-    pub async fn add_node(&self, name: NodeName, zone: Option<Zone>) -> Result<NodeId, Error> {
+    pub async fn add_node(&self, name: &str, zone: Option<&str>) -> Result<NodeId, Error> {
+        let name = names::node(name)?;
+        let zone = zone.map(names::zone).transpose()?;
         let labels = Attributes::default();
         let done = self
             .execute(Command::AddNode {
@@ -117,7 +120,8 @@ impl Admin {
     ///
     /// # Errors
     /// As for [`Admin::execute`]; rejected with `AlreadyExists` when the name is in use.
-    pub async fn add_service(&self, name: ServiceName, policy: Policy) -> Result<Done, Error> {
+    pub async fn add_service(&self, name: &str, policy: Policy) -> Result<Done, Error> {
+        let name = names::service(name)?;
         self.execute(Command::AddService { name, policy }).await
     }
 
@@ -127,10 +131,11 @@ impl Admin {
     /// As for [`Admin::execute`].
     pub async fn add_instance(
         &self,
-        service: ServiceName,
+        service: &str,
         node: NodeRef,
         endpoint: Endpoint,
     ) -> Result<Done, Error> {
+        let service = names::service(service)?;
         self.execute(Command::AddInstance {
             service,
             node,
@@ -146,10 +151,11 @@ impl Admin {
     /// As for [`Admin::execute`]; rejected with `WrongIncarnation` when the node has joined again since.
     pub async fn report(
         &self,
-        service: ServiceName,
+        service: &str,
         member: Member,
         report: Report,
     ) -> Result<Done, Error> {
+        let service = names::service(service)?;
         self.execute(Command::ReportInstance {
             service,
             member,
@@ -168,12 +174,13 @@ impl Admin {
     /// `KeptByAgents` when the service has agents and a primary.
     pub async fn set_primary(
         &self,
-        service: ServiceName,
+        service: &str,
         to: NodeRef,
         succeeds: Epoch,
         accept_loss: bool,
         reason: Note,
     ) -> Result<Epoch, Error> {
+        let service = names::service(service)?;
         let command = Command::SetPrimary {
             service,
             to,

@@ -5,10 +5,11 @@ use crate::{
     Consistency, Error, Header,
     call::{self, Plan, Repeat, Route},
     discovery::{all_parsed, parsed, read_plan},
+    names,
 };
 use tenure_core::{
     Automation, Command, Done, Endpoint, Epoch, Filter, NodeId, NodeRef, Note, Receipt, RecordKind,
-    Revision, ServerId, ServiceName, State,
+    Revision, ServerId, State,
     controller::{Explanation, Forecast, Hearing},
 };
 use tenure_proto::v1;
@@ -62,10 +63,11 @@ impl Admin {
     /// the call had no effect, and [`Error::is_retryable`] says whether a retry may help.
     pub async fn switchover(
         &self,
-        service: &ServiceName,
+        service: &str,
         to: Option<NodeRef>,
         reason: Note,
     ) -> Result<MovedPrimary, Error> {
+        let service = &names::service(service)?;
         let request = v1::SwitchoverRequest {
             service: service.as_str().to_owned(),
             to: to.as_ref().map(Into::into),
@@ -81,9 +83,10 @@ impl Admin {
     /// As for [`Admin::switchover`].
     pub async fn failover(
         &self,
-        service: &ServiceName,
+        service: &str,
         options: FailoverOptions,
     ) -> Result<MovedPrimary, Error> {
+        let service = &names::service(service)?;
         let request = v1::FailoverRequest {
             service: service.as_str().to_owned(),
             to: options.to.as_ref().map(Into::into),
@@ -105,10 +108,11 @@ impl Admin {
     /// As for [`Admin::switchover`].
     pub async fn reseed(
         &self,
-        service: &ServiceName,
+        service: &str,
         from: &NodeRef,
         options: ReseedOptions,
     ) -> Result<MovedPrimary, Error> {
+        let service = &names::service(service)?;
         let request = v1::FailoverRequest {
             service: service.as_str().to_owned(),
             to: Some(from.into()),
@@ -127,7 +131,8 @@ impl Admin {
     /// # Errors
     /// [`Error::Refused`] with `NotFound` when the service does not exist; otherwise as for
     /// [`Admin::status`]. The call needs a leader. A retry is safe.
-    pub async fn explain(&self, service: &ServiceName) -> Result<(Header, Explanation), Error> {
+    pub async fn explain(&self, service: &str) -> Result<(Header, Explanation), Error> {
+        let service = &names::service(service)?;
         let service = service.as_str().to_owned();
         let request = v1::ExplainRequest { service };
         let wire = call::ask(&self.shared, &self.question(), request).await?;
@@ -165,9 +170,10 @@ impl Admin {
     /// As for [`Admin::status`].
     pub async fn receipts(
         &self,
-        service: Option<&ServiceName>,
+        service: Option<&str>,
         limit: u32,
     ) -> Result<(Header, Vec<Receipt>), Error> {
+        let service = service.map(names::service).transpose()?;
         let request = v1::ReceiptsRequest {
             service: service.map_or_else(String::new, |name| name.as_str().to_owned()),
             limit,

@@ -9,12 +9,11 @@ use crate::{
     call::{self, Plan, Repeat, Route},
     copies::ObstacleReport,
     discovery::{all_parsed, read_plan},
+    names,
     servers::Server,
 };
 use std::{sync::Arc, time::Duration};
-use tenure_core::{
-    Finding, HistoryEntry, LogIndex, NodeRef, Revision, ServerId, ServiceName, Topology,
-};
+use tenure_core::{Finding, HistoryEntry, LogIndex, NodeRef, Revision, ServerId, Topology};
 use tenure_proto::v1;
 
 /// For a health report, the leader waits for servers that do not answer, and for those that lag.
@@ -64,7 +63,8 @@ impl Admin {
     ///
     /// # Errors
     /// [`Error::Refused`] with `NotFound` for an unknown service; otherwise as for [`Admin::status`].
-    pub async fn findings(&self, service: &ServiceName) -> Result<Vec<Finding>, Error> {
+    pub async fn findings(&self, service: &str) -> Result<Vec<Finding>, Error> {
+        let service = &names::service(service)?;
         let mut plan = read_plan(&self.shared, Consistency::Linearizable);
         plan.route = Route::Leader;
         let request = v1::StatusRequest {

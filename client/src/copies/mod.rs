@@ -19,10 +19,10 @@ pub use types::{CopyOf, ItemCopies, Items, Located, Locations, PlaceItem, Storag
 use crate::call::{Plan, Repeat, Route};
 use crate::discovery::read_plan;
 use crate::shared::Shared;
-use crate::{Consistency, Error, Header, call};
+use crate::{Consistency, Error, Header, call, names};
 use std::sync::Arc;
+use tenure_core::ServiceName;
 use tenure_core::copies::Accepted;
-use tenure_core::{ServiceName, Zone};
 use tenure_proto::v1;
 
 /// The items of one service of the kind `copies`. [`Client::copies`](crate::Client::copies) returns it.
@@ -55,7 +55,11 @@ impl std::fmt::Debug for Copies {
 }
 
 impl Copies {
-    pub(crate) fn new(shared: Arc<Shared>, service: ServiceName) -> Self {
+    /// As [`Client::copies`](crate::Client::copies), for Tenure's gateway, which has checked the name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(client: &crate::Client, service: ServiceName) -> Self {
+        let shared = client.shared().clone();
         Self { shared, service }
     }
 
@@ -92,9 +96,10 @@ impl Copies {
     pub async fn locate(
         &self,
         items: &[ItemName],
-        zone: Option<&Zone>,
+        zone: Option<&str>,
         consistency: Consistency,
     ) -> Result<Locations, Error> {
+        let zone = zone.map(names::zone).transpose()?;
         let request = v1::LocateRequest {
             service: self.name(),
             items: items.iter().map(|it| it.as_str().to_owned()).collect(),

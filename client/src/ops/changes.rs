@@ -10,7 +10,7 @@ use super::{
     find_node, find_service, node_name, not_found,
     values::{self, Pair},
 };
-use crate::{Error, FailoverOptions, MovedPrimary, ReseedOptions};
+use crate::{Error, FailoverOptions, MovedPrimary, ReseedOptions, names};
 use serde::Serialize;
 use tenure_core::{
     Command, Created, Done, Epoch, Health, NodeId, NodeRef, Note, Period, Problem, RecordKind,
@@ -244,11 +244,12 @@ impl Ops {
     /// Repeating the call is safe: it changes nothing once the service has a primary, on whichever node.
     pub async fn start(
         &self,
-        service: &ServiceName,
+        service: &str,
         node: &NodeRef,
         loss: DataLoss,
         mut waiting: impl FnMut(String),
     ) -> Result<StartView, Error> {
+        let service = &names::service(service)?;
         let until = Instant::now() + self.client.shared().options.change_deadline;
         let mut changed = false;
         loop {
@@ -312,10 +313,11 @@ impl Ops {
     /// Moves a working primary, as [`Admin::switchover`](crate::Admin::switchover) does.
     pub async fn switchover(
         &self,
-        service: &ServiceName,
+        service: &str,
         to: Option<NodeRef>,
         reason: Note,
     ) -> Result<MovedView, Error> {
+        let service = &names::service(service)?;
         let state = self.node_records(Some(service)).await?;
         if let Some(node) = &to {
             find_node(&state, node)?;
@@ -328,9 +330,10 @@ impl Ops {
     /// service never had one: [`Ops::start`] names the first.
     pub async fn failover(
         &self,
-        service: &ServiceName,
+        service: &str,
         options: FailoverOptions,
     ) -> Result<MovedView, Error> {
+        let service = &names::service(service)?;
         // After a restore the servers name no primary until the roll call has ended.
         let assignment = self.assignment(service).await?;
         if assignment.primary.is_none() && assignment.epoch == Epoch(0) && !options.fenced {
@@ -350,10 +353,11 @@ impl Ops {
     /// Keeps the data of one instance and gives up others, as [`Admin::reseed`](crate::Admin::reseed) does.
     pub async fn reseed(
         &self,
-        service: &ServiceName,
+        service: &str,
         from: &NodeRef,
         options: ReseedOptions,
     ) -> Result<MovedView, Error> {
+        let service = &names::service(service)?;
         let state = self.node_records(Some(service)).await?;
         for node in options.only.iter().chain([from]) {
             find_node(&state, node)?;
@@ -366,10 +370,11 @@ impl Ops {
     /// node has no instance of the service.
     pub async fn plan_reseed(
         &self,
-        service: &ServiceName,
+        service: &str,
         from: &NodeRef,
         only: Option<&NodeRef>,
     ) -> Result<ReseedPlan, Error> {
+        let service = &names::service(service)?;
         let (_, explanation) = self.client.admin().explain(service).await?;
         let state = self.service_state(service).await?;
         let data_of = |wanted: &NodeRef| {
@@ -409,11 +414,8 @@ impl Ops {
     }
 
     /// Acknowledges the failovers of a service up to an epoch, or all. Repeating the call is safe.
-    pub async fn acknowledge(
-        &self,
-        service: &ServiceName,
-        up_to: Option<Epoch>,
-    ) -> Result<AckView, Error> {
+    pub async fn acknowledge(&self, service: &str, up_to: Option<Epoch>) -> Result<AckView, Error> {
+        let service = &names::service(service)?;
         let receipts = self
             .receipts(Some(service), RECEIPTS_PER_SERVICE_MAX as u32)
             .await?;
@@ -551,10 +553,11 @@ impl Ops {
     /// Changes keys of a service's policy.
     pub async fn set_policy(
         &self,
-        name: &ServiceName,
+        name: &str,
         given: &[Pair],
         expected: Option<Revision>,
     ) -> Result<DoneView, Error> {
+        let name = &names::service(name)?;
         let state = self.service_state(name).await?;
         let service = find_service(&state, name)?;
         let command = Command::UpdateService {

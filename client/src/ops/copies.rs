@@ -9,11 +9,11 @@ use crate::copies::{
     Balanced, CopyOf, ItemCopies, Items, ObstacleReport, RebalanceAction, RebalanceStatus,
     RepairStatus, StorageNodeSummary, VerifyStatus,
 };
-use crate::{Consistency, Copies, Error};
+use crate::{Consistency, Copies, Error, names};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use tenure_core::{
-    Endpoint, NodeId, NodeRef, RecordKind, ServiceKind, ServiceName, Severity, Zone,
+    Endpoint, NodeId, NodeRef, RecordKind, ServiceKind, ServiceName, Severity,
     copies::{CopyState, ITEMS_PER_REQUEST_MAX, ItemName, Summary},
     wording::listed,
 };
@@ -121,9 +121,10 @@ pub struct DryRunView {
 /// there are several.
 impl Ops {
     /// The items of a service.
-    pub async fn copies_of(&self, service: Option<ServiceName>) -> Result<Copies, Error> {
+    pub async fn copies_of(&self, service: Option<&str>) -> Result<Copies, Error> {
+        let service = service.map(names::service).transpose()?;
         match self.keeping_copies(service).await?.as_slice() {
-            [one] => Ok(self.client.copies(one.clone())),
+            [one] => self.client.copies(one),
             [] => Err(not_found(
                 "the cluster has no service of kind copies. To add one, run `tenure service add NAME kind=copies`"
                     .to_owned(),
@@ -147,20 +148,19 @@ impl Ops {
     }
 
     /// The status of each service that keeps copies, or of the named one.
-    pub async fn copies_status(
-        &self,
-        service: Option<ServiceName>,
-    ) -> Result<Vec<CopiesView>, Error> {
+    pub async fn copies_status(&self, service: Option<&str>) -> Result<Vec<CopiesView>, Error> {
+        let service = service.map(names::service).transpose()?;
         let mut all = Vec::new();
         for name in self.keeping_copies(service).await? {
-            all.push(self.copies(name).await?);
+            all.push(self.copies(&name).await?);
         }
         Ok(all)
     }
 
     /// The status of one service that keeps copies.
-    pub async fn copies(&self, service: ServiceName) -> Result<CopiesView, Error> {
-        let copies = self.client.copies(service.clone());
+    pub async fn copies(&self, service: &str) -> Result<CopiesView, Error> {
+        let service = names::service(service)?;
+        let copies = self.client.copies(&service)?;
         let current = copies.status(Consistency::Linearizable).await?;
         let has_unreadable = current
             .summary
@@ -199,11 +199,7 @@ impl Ops {
     }
 
     /// Items with the state of each copy.
-    pub async fn items(
-        &self,
-        service: Option<ServiceName>,
-        which: Selection,
-    ) -> Result<ItemsView, Error> {
+    pub async fn items(&self, service: Option<&str>, which: Selection) -> Result<ItemsView, Error> {
         let copies = self.copies_of(service).await?;
         let consistency = Consistency::Linearizable;
         let found = match &which {
@@ -249,14 +245,14 @@ impl Ops {
     /// The addresses of an item's storage nodes. Those in the reader's `zone` come first.
     pub async fn locate(
         &self,
-        service: Option<ServiceName>,
+        service: Option<&str>,
         item: ItemName,
-        zone: Option<Zone>,
+        zone: Option<&str>,
     ) -> Result<LocationView, Error> {
         let copies = self.copies_of(service).await?;
         let items = [item];
         let found = copies
-            .locate(&items, zone.as_ref(), Consistency::Linearizable)
+            .locate(&items, zone, Consistency::Linearizable)
             .await?;
         let Some(Ok(located)) = found.items.first() else {
             return Err(not_found(format!("there is no item {}", items[0])));
@@ -285,10 +281,7 @@ impl Ops {
     }
 
     /// What a rebalance would move. This changes nothing.
-    pub async fn rebalance_dry_run(
-        &self,
-        service: Option<ServiceName>,
-    ) -> Result<DryRunView, Error> {
+    pub async fn rebalance_dry_run(&self, service: Option<&str>) -> Result<DryRunView, Error> {
         let copies = self.copies_of(service).await?;
         let balanced = copies.rebalance(RebalanceAction::DryRun).await?;
         Ok(DryRunView {

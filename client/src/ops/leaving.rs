@@ -3,9 +3,8 @@
 
 use super::{End, Ops, Scoped, find_service};
 use crate::Error;
-use tenure_core::{
-    Command, Instance, InstanceRole, NodeName, NodeRef, Note, Pause, RecordKind, ServiceName, State,
-};
+use crate::names;
+use tenure_core::{Command, Instance, InstanceRole, NodeRef, Note, Pause, RecordKind, State};
 
 const KINDS: [RecordKind; 5] = [
     RecordKind::Node,
@@ -23,7 +22,8 @@ impl Ops {
 
     /// Orders a service to leave. [`Error::Invalid`] if an instance lacks its role, because that one would stay fenced.
     /// Repeating the call is safe.
-    pub async fn order_to_leave(&self, service: &ServiceName) -> Result<(), Error> {
+    pub async fn order_to_leave(&self, service: &str) -> Result<(), Error> {
+        let service = &names::service(service)?;
         let state = self.leaving_state().await?;
         find_service(&state, service)?;
         if state.is_leaving(service) {
@@ -58,7 +58,9 @@ impl Ops {
 
     /// Records that a node has given its instance back. A primary's instance cannot be removed, so it gets preference 0.
     /// Repeating the call is safe.
-    pub async fn note_released(&self, service: &ServiceName, node: &NodeName) -> Result<(), Error> {
+    pub async fn note_released(&self, service: &str, node: &str) -> Result<(), Error> {
+        let service = &names::service(service)?;
+        let node = &names::node(node)?;
         let state = self.leaving_state().await?;
         let Some(instance) = state
             .find_node(&node.into())
@@ -86,7 +88,8 @@ impl Ops {
 
     /// Removes a leaving service once all nodes have given their instances back. Returns the nodes that have not.
     /// Repeating the call is safe.
-    pub async fn finish_leaving(&self, service: &ServiceName) -> Result<Vec<NodeRef>, Error> {
+    pub async fn finish_leaving(&self, service: &str) -> Result<Vec<NodeRef>, Error> {
+        let service = &names::service(service)?;
         let state = self.leaving_state().await?;
         let left = state
             .instances(service)

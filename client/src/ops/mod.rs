@@ -47,7 +47,9 @@ pub use status::{DigestComparison, DigestView, FindingView, ServerView, StatusVi
 pub use stopping::StopView;
 pub use upgrade::{VersionView, VersionsView};
 
-use crate::{Client, Consistency, Error, Refusal, Target, access::Entry, admin::HEALTH_WITHIN};
+use crate::{
+    Client, Consistency, Error, Refusal, Target, access::Entry, admin::HEALTH_WITHIN, names,
+};
 use status::DigestError;
 use std::time::Duration;
 use tenure_core::{
@@ -141,7 +143,8 @@ impl Ops {
     }
 
     /// The current records of one service, and of its nodes only.
-    pub async fn service_state(&self, name: &ServiceName) -> Result<State, Error> {
+    pub async fn service_state(&self, name: &str) -> Result<State, Error> {
+        let name = &names::service(name)?;
         let found = self
             .client
             .discovery()
@@ -204,10 +207,8 @@ impl Ops {
     }
 
     /// The assignment of a service, and whether its primary serves. `NotFound` also for a kind of service that has no primary.
-    pub async fn primary(
-        &self,
-        service: &ServiceName,
-    ) -> Result<WithHealth<AssignmentView>, Error> {
+    pub async fn primary(&self, service: &str) -> Result<WithHealth<AssignmentView>, Error> {
+        let service = &names::service(service)?;
         let before = self.assignment(service).await?;
         let health_unknown = Problem::Incomplete.of(service.into(), Severity::Unknown);
         if self.consistency != Consistency::Linearizable {
@@ -234,10 +235,8 @@ impl Ops {
     }
 
     /// What the leader does about a service, or why it does nothing.
-    pub async fn explain(
-        &self,
-        service: &ServiceName,
-    ) -> Result<WithHealth<ExplanationView>, Error> {
+    pub async fn explain(&self, service: &str) -> Result<WithHealth<ExplanationView>, Error> {
+        let service = &names::service(service)?;
         self.service_state(service).await?;
         let admin = self.client.admin();
         let ((_, explained), findings) =
@@ -269,11 +268,16 @@ impl Ops {
     /// At most `limit` receipts of one service or of all, newest first.
     pub async fn receipts(
         &self,
-        service: Option<&ServiceName>,
+        service: Option<&str>,
         limit: u32,
     ) -> Result<Vec<ReceiptView>, Error> {
-        let state = self.node_records(service).await?;
-        let (_, receipts) = self.client.admin().receipts(service, limit).await?;
+        let service = service.map(names::service).transpose()?;
+        let state = self.node_records(service.as_ref()).await?;
+        let (_, receipts) = self
+            .client
+            .admin()
+            .receipts(service.as_deref(), limit)
+            .await?;
         Ok(receipts
             .into_iter()
             .map(|it| ReceiptView::new(&state, it))
@@ -282,7 +286,8 @@ impl Ops {
 
     /// Waits until the primary of an epoch has confirmed, and returns its receipt. After the client's deadline, it
     /// returns the receipt without that step, or `NotFound` if there is none.
-    pub async fn receipt(&self, service: &ServiceName, epoch: Epoch) -> Result<ReceiptView, Error> {
+    pub async fn receipt(&self, service: &str, epoch: Epoch) -> Result<ReceiptView, Error> {
+        let service = &names::service(service)?;
         let until = Instant::now() + self.client.shared().options.deadline;
         loop {
             let all = self
@@ -324,7 +329,8 @@ impl Ops {
     }
 
     /// One service with its instances.
-    pub async fn service(&self, name: &ServiceName) -> Result<ServiceDetail, Error> {
+    pub async fn service(&self, name: &str) -> Result<ServiceDetail, Error> {
+        let name = &names::service(name)?;
         let state = self.service_state(name).await?;
         Ok(ServiceDetail {
             service: ListedService::new(&state, find_service(&state, name)?),

@@ -5,7 +5,7 @@
 )]
 
 use super::{Ops, declined, find_service};
-use crate::{Error, FailoverOptions};
+use crate::{Error, FailoverOptions, names};
 use serde::Serialize;
 use tenure_core::{
     Epoch, Millis, NodeRef, Note, PinKind, Policy, Problem, RecordKind, ServiceName,
@@ -91,9 +91,10 @@ impl Ops {
     /// moved then. After any other error, look at the receipts before you repeat the call.
     pub async fn rehearse(
         &self,
-        service: &ServiceName,
+        service: &str,
         kind: RehearsalKind,
     ) -> Result<RehearsalView, Error> {
+        let service = &names::service(service)?;
         let PreparedRehearsal {
             mut view,
             successor,

@@ -169,7 +169,7 @@ async fn items_at_risk(
     policy: CopiesPolicy,
     lost: Option<NodeId>,
 ) -> Result<ItemsAtRisk, Error> {
-    let copies = ops.client.copies(service.clone());
+    let copies = ops.client.copies(service)?;
     let mut totals = ItemsAtRisk {
         wanted: policy.copies,
         repair_grace_ms: policy.repair_grace_ms.0,

@@ -104,7 +104,7 @@ async fn change(
     let invoked = shared.origin.elapsed();
     let ended = client
         .admin()
-        .set_primary(service.clone(), to, assignment.epoch, true, note("chaos"))
+        .set_primary(service, to, assignment.epoch, true, note("chaos"))
         .await;
     let returned = shared.origin.elapsed();
     if shared.count(&ended) {

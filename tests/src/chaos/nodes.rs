@@ -32,7 +32,7 @@ pub(super) async fn run(shared: Arc<Shared>, client: Client, at: usize) -> Accou
     while shared.goes_on() && number < NODES_PER_WRITER {
         number += 1;
         let name = name("node", at, number);
-        let added = client.admin().add_node(name.clone(), None).await;
+        let added = client.admin().add_node(&name, None).await;
         let unknown = shared.count(&added);
         match added {
             Ok(id) => drop(account.acknowledged.insert(name, id)),

@@ -6,9 +6,7 @@ use std::process::Output;
 
 use tenure_client::{Client, Consistency, Credentials, copies::PlaceItem};
 use tenure_core::copies::{ItemName, Reported};
-use tenure_core::{
-    Command, Filter, Health, Incarnation, NodeName, NodeRef, Report, ServiceName, State,
-};
+use tenure_core::{Command, Filter, Health, Incarnation, NodeName, NodeRef, Report, State};
 
 use super::processes::Deployment;
 use crate::cluster::{Cluster, Options};
@@ -164,7 +162,7 @@ async fn report(client: &Client, real: Option<&str>) -> Result<(), String> {
 /// Places the items, and reports their first write. A repetition is harmless.
 async fn write_items(client: &Client) -> Result<(), tenure_client::Error> {
     for (service, start, count) in ITEMS {
-        let copies = client.copies(ServiceName::new(service).expect("a valid name"));
+        let copies = client.copies(service).expect("a valid name");
         let name = |n| ItemName::new(&format!("{start}-{n}")).expect("a valid name");
         let items: Vec<PlaceItem> = (1..=count).map(name).map(PlaceItem::new).collect();
         let placed = copies.place(&items).await?.items;

@@ -36,7 +36,7 @@ pub async fn add_service(
     policy: Policy,
     wait: Wait,
 ) -> Result<(), Error> {
-    let add = async || match client.admin().add_service(service.clone(), policy).await {
+    let add = async || match client.admin().add_service(service, policy).await {
         // An attempt with an unknown outcome may have added the service.
         Err(error) if resolve(client, service).await.is_err() => Err(error.to_string()),
         Ok(_) | Err(_) => Ok(()),

@@ -192,7 +192,7 @@ impl Deployment {
     /// The items of a service.
     #[must_use]
     pub fn copies(&self, service: &str) -> Copies {
-        self.client.copies(name(service))
+        self.client.copies(service).expect("a valid name")
     }
 
     /// The directory that holds all files of the deployment.

@@ -56,7 +56,7 @@ impl Follower {
     /// # Errors
     /// No server answers. A retry is safe.
     pub async fn of(client: &Client, service: &ServiceName) -> Result<Self, Error> {
-        let follow = client.follow(service.clone()).await?;
+        let follow = client.follow(service).await?;
         let (teller, named) = watch::channel(Named {
             address: address_of(&follow),
             at: Moment::now(),

@@ -131,7 +131,7 @@ async fn change(message: Arc<Message>, pause: Duration) -> turmoil::Result {
     while !message.stopped() {
         at += 1;
         let name = format!("node-{at}");
-        let added = client.admin().add_node(NodeName::new(&name)?, None).await;
+        let added = client.admin().add_node(&name, None).await;
         let fate = match added {
             Ok(_) => Fate::Made,
             Err(Error::Rejected(reject)) if reject.code == RejectCode::AlreadyExists => {

@@ -155,7 +155,7 @@ async fn open(service: Option<ServiceName>, context: &Context) -> Result<Gateway
     let service = ops
         .clone()
         .stale()
-        .copies_of(service)
+        .copies_of(service.as_deref())
         .await?
         .service()
         .clone();

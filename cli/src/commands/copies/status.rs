@@ -23,7 +23,7 @@ pub(super) async fn run(
     let mut total = 0;
     let mut bar = Bar::new(context.out.json);
     let all = loop {
-        let all = ops.copies_status(service.clone()).await?;
+        let all = ops.copies_status(service.as_deref()).await?;
         let left: u64 = all.iter().map(|it| it.summary.under_replicated).sum();
         if !wait || left == 0 || !context.looks_again().await {
             break all;
