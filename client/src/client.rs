@@ -172,21 +172,21 @@ impl Client {
     /// Follows the primary of a service. Returns after the first answer of a server.
     ///
     /// # Errors
-    /// [`Error::Deadline`] or [`Error::Unreachable`] when no server answers within the deadline; a retry is
-    /// safe. A service that does not exist is no error: it has no primary.
+    /// [`Error::Refused`] with `NotFound` when the service does not exist, or with `WrongKind` when it is of another
+    /// kind. [`Error::Invalid`] when the name is malformed. [`Error::Deadline`] or [`Error::Unreachable`] when no server
+    /// answers within the deadline, or no leader can confirm that the service is missing. A retry is safe.
     pub async fn follow(&self, service: &str) -> Result<PrimaryWatcher, Error> {
         let service = names::service(service)?;
-        PrimaryWatcher::begin(self.shared.clone(), service).await
+        PrimaryWatcher::begin(self, service).await
     }
 
     /// Spreads requests over the peers of a service. Returns after the first answer of a server.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when an option is invalid; otherwise as for [`Client::follow`]. A service that does
-    /// not exist is no error: it has no peers.
+    /// [`Error::Invalid`] when an option is invalid; otherwise as for [`Client::follow`].
     pub async fn balance(&self, service: &str, options: BalanceOptions) -> Result<Balance, Error> {
         let service = names::service(service)?;
-        Balance::begin(self.shared.clone(), service, options).await
+        Balance::begin(self, service, options).await
     }
 
     /// The servers that this client knows. Servers whose id is still unknown are left out.

@@ -39,6 +39,8 @@ pub enum Refusal {
     NotFormed,
     /// A record that the call names does not exist.
     NotFound,
+    /// The service is not of the kind that the call needs.
+    WrongKind,
     /// This change of the servers is not possible now.
     Membership,
     /// The caller's role or services do not allow the call.
@@ -143,6 +145,7 @@ impl Error {
                 | Refusal::NotFormed
                 | Refusal::NoQuorum => true,
                 Refusal::NotFound
+                | Refusal::WrongKind
                 | Refusal::Membership
                 | Refusal::NotAllowed
                 | Refusal::UnknownCaller

@@ -242,6 +242,11 @@ impl<S: Kind> Deployment<S> {
         }
         let client = servers.admin.client().clone();
         let service = ServiceName::new(S::SERVICE).expect("a valid name");
+        let added = client
+            .admin()
+            .add_service(&service, operator::lossless_policy())
+            .await;
+        added.expect("the service is added");
         let follow = client.follow(&service).await.expect("a watch");
         let mut unshown = tokio::task::JoinSet::new();
         // Plain `cargo test` mixes the logs of several deployments in one process.
@@ -260,7 +265,7 @@ impl<S: Kind> Deployment<S> {
             plan,
             directory,
         };
-        deployment.declare().await;
+        deployment.add_nodes().await;
         deployment
     }
 
@@ -270,9 +275,7 @@ impl<S: Kind> Deployment<S> {
         set.expect("the settings are changed");
     }
 
-    async fn declare(&self) {
-        let (name, policy) = (self.service.clone(), operator::lossless_policy());
-        self.execute(Command::AddService { name, policy }).await;
+    async fn add_nodes(&self) {
         for node in ALL {
             self.execute(Command::AddNode {
                 name: node_name(node),

@@ -120,13 +120,12 @@ impl Prober {
         let config = crate::agent::load(&Home::find().agent()).ok();
         let tools = config.and_then(|it| Launch::new(it).tools().ok()?.remove(service));
         let state = ops.service_state(service).await?;
-        let primary = ops.client().follow(&service).await?;
         // Without a primary the rehearsal is refused anyway, with a better reason.
-        let (Some(mut tools), Policy::Primary(policy), Some(now)) = (
-            tools,
-            find_service(&state, service)?.policy,
-            primary.current(),
-        ) else {
+        let Policy::Primary(policy) = find_service(&state, service)?.policy else {
+            return Ok(None);
+        };
+        let primary = ops.client().follow(service).await?;
+        let (Some(mut tools), Some(now)) = (tools, primary.current()) else {
             return Ok(None);
         };
         let acks = policy.write_acks;

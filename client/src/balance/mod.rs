@@ -5,9 +5,9 @@ mod peer_stats;
 mod usable;
 
 use crate::{
-    Error,
+    Client, Error,
     shared::Shared,
-    watch::{Pair, Records},
+    watch::{Freshness, Pair, Records, watch_service},
 };
 use parking_lot::Mutex;
 use peer_stats::{Ejection, PeerStats};
@@ -15,7 +15,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tenure_core::{Endpoint, Filter, NodeId, RecordKind, ServiceName, Zone};
+use tenure_core::{Endpoint, NodeId, RecordKind, ServiceKind, ServiceName, Zone};
 use tokio::task::JoinHandle;
 use usable::{Peer, usable};
 
@@ -60,6 +60,7 @@ pub struct Balance {
     zone: Option<Zone>,
     ejection: Ejection,
     peers: Arc<Mutex<Peers>>,
+    freshness: Freshness,
     task: JoinHandle<()>,
 }
 
@@ -120,7 +121,7 @@ impl Drop for Picked {
 
 impl Balance {
     pub(crate) async fn begin(
-        shared: Arc<Shared>,
+        client: &Client,
         service: ServiceName,
         options: BalanceOptions,
     ) -> Result<Self, Error> {
@@ -128,13 +129,11 @@ impl Balance {
             let why = "the options `failures` and `eject` must not be 0";
             return Err(Error::Invalid(why.to_owned()));
         }
-        let filter = Filter {
-            kinds: [RecordKind::Instance, RecordKind::Node, RecordKind::Pin].into(),
-            services: [service].into(),
-        };
-        let mut pair = Pair::new(shared.clone(), &filter);
+        let kinds = [RecordKind::Instance, RecordKind::Node, RecordKind::Pin];
+        let (pair, first) = watch_service(client, service, ServiceKind::Peers, &kinds).await?;
         let peers = Arc::new(Mutex::new(Peers::default()));
-        show(&peers, pair.first().await?);
+        show(&peers, &first);
+        let freshness = pair.freshness();
         let shown = peers.clone();
         let task = tokio::spawn(async move {
             let error = follow(pair, &shown).await;
@@ -142,7 +141,8 @@ impl Balance {
                 error, then restart this program");
         });
         Ok(Self {
-            shared,
+            shared: client.shared().clone(),
+            freshness,
             zone: options.zone,
             ejection: Ejection {
                 failures: options.failures,
@@ -180,6 +180,12 @@ impl Balance {
             .iter()
             .map(|(peer, _)| peer.endpoint.clone())
             .collect()
+    }
+
+    /// How old the list of peers may be, as for [`PrimaryWatcher::age`](crate::PrimaryWatcher::age).
+    #[must_use]
+    pub fn age(&self) -> Duration {
+        self.freshness.age()
     }
 
     fn present(&self) -> Peers {

@@ -2,11 +2,19 @@
 
 mod primacy;
 
-use crate::{Error, shared::Shared, watch::Pair};
+use crate::{
+    Client, Error,
+    watch::{Freshness, Pair, watch_service},
+};
 use primacy::primacy_of;
-use std::sync::Arc;
-use tenure_core::{Endpoint, Epoch, Filter, Member, RecordKind, ServiceName};
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+use tenure_core::{Endpoint, Epoch, Member, RecordKind, ServiceKind, ServiceName};
 use tokio::{sync::watch, task::JoinHandle};
+use tokio_stream::{Stream, wrappers::WatchStream};
 
 /// An assigned primary and its address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +35,7 @@ pub struct Primary {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum Primacy {
-    /// The service has no primary, or does not exist.
+    /// The service has no primary, or was removed.
     Nobody,
     /// This instance is assigned as primary. It has not confirmed that it takes writes, or reports that it
     /// takes none.
@@ -60,10 +68,16 @@ impl Primacy {
 ///
 /// It watches in the background until it is dropped, and moves to another server when the watched one fails.
 /// It never returns an older state than before.
+///
+/// As a [`Stream`], it yields the present state and then each change, independently of [`changed`](Self::changed). Quick
+/// changes may be merged into one. The stream ends only after it has yielded an error.
 #[derive(Debug)]
 pub struct PrimaryWatcher {
     primacy: watch::Receiver<Primacy>,
     ended: watch::Receiver<Option<Error>>,
+    /// None once the stream has yielded its error.
+    stream: Option<WatchStream<Primacy>>,
+    freshness: Freshness,
     task: JoinHandle<()>,
 }
 
@@ -74,19 +88,19 @@ impl Drop for PrimaryWatcher {
 }
 
 impl PrimaryWatcher {
-    pub(crate) async fn begin(shared: Arc<Shared>, service: ServiceName) -> Result<Self, Error> {
-        let filter = Filter {
-            kinds: [RecordKind::Assignment, RecordKind::Instance].into(),
-            services: [service].into(),
-        };
-        let mut pair = Pair::new(shared, &filter);
-        let (tell, primacy) = watch::channel(primacy_of(pair.first().await?));
+    pub(crate) async fn begin(client: &Client, service: ServiceName) -> Result<Self, Error> {
+        let kinds = [RecordKind::Assignment, RecordKind::Instance];
+        let (pair, first) = watch_service(client, service, ServiceKind::Primary, &kinds).await?;
+        let (tell, primacy) = watch::channel(primacy_of(&first));
+        let freshness = pair.freshness();
         let (tell_end, ended) = watch::channel(None);
         let task = tokio::spawn(async move {
             let error = follow(pair, &tell).await;
             tell_end.send_replace(Some(error));
         });
         Ok(Self {
+            stream: Some(WatchStream::new(primacy.clone())),
+            freshness,
             primacy,
             ended,
             task,
@@ -94,7 +108,7 @@ impl PrimaryWatcher {
     }
 
     /// The primary that has confirmed that it takes writes in the current epoch. None while the role moves,
-    /// when there is no primary, and when the service does not exist. Hold writes back then, and wait with
+    /// when there is no primary, and when the service was removed. Hold writes back then, and wait with
     /// [`PrimaryWatcher::changed`] or [`PrimaryWatcher::serving`].
     ///
     /// Without agents, the instances of a service never confirm. Use [`PrimaryWatcher::assigned`] there.
@@ -115,6 +129,16 @@ impl PrimaryWatcher {
         self.primacy.borrow().clone()
     }
 
+    /// How old the watcher's knowledge may be: it has every change that was committed longer ago than this.
+    ///
+    /// Servers confirm an unchanged state about once a second. The age keeps growing while no server answers, and while
+    /// those that answer are cut off from the leader. It does not include the time that the latest update spent in queues
+    /// on its way here, so it cannot replace the epoch as a fencing token.
+    #[must_use]
+    pub fn age(&self) -> Duration {
+        self.freshness.age()
+    }
+
     /// Waits until the state has changed since the last call: the role has moved, or the new primary serves.
     /// Quick changes may be merged into one. You may drop the future and call again; no change is lost.
     ///
@@ -124,7 +148,7 @@ impl PrimaryWatcher {
         if self.primacy.changed().await.is_ok() {
             return Ok(());
         }
-        Err(self.why_it_ended().await)
+        Err(self.why_it_ended())
     }
 
     /// Waits for a primary that takes writes, and returns it. You may drop the future and call again.
@@ -136,14 +160,29 @@ impl PrimaryWatcher {
         let serves = serves.ok().and_then(|now| now.serves().cloned());
         match serves {
             Some(primary) => Ok(primary),
-            None => Err(self.why_it_ended().await),
+            None => Err(self.why_it_ended()),
         }
     }
 
-    async fn why_it_ended(&mut self) -> Error {
-        let ended = self.ended.wait_for(Option::is_some).await;
-        let error = ended.ok().and_then(|error| error.clone());
+    /// The task stores its error before it closes the channel of the states.
+    fn why_it_ended(&self) -> Error {
+        let error = self.ended.borrow().clone();
         error.unwrap_or_else(|| Error::Invalid("the runtime was shut down".to_owned()))
+    }
+}
+
+impl Stream for PrimaryWatcher {
+    type Item = Result<Primacy, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(stream) = &mut self.stream else {
+            return Poll::Ready(None);
+        };
+        let next = ready!(Pin::new(stream).poll_next(context));
+        if next.is_none() {
+            self.stream = None;
+        }
+        Poll::Ready(Some(next.ok_or_else(|| self.why_it_ended())))
     }
 }
 

@@ -60,6 +60,7 @@ impl OpsErrorKind {
     fn of(refusal: Refusal) -> Self {
         match refusal {
             Refusal::NotFound => Self::NotFound,
+            Refusal::WrongKind => Self::Invalid,
             Refusal::NotLeader
             | Refusal::NoLeader
             | Refusal::NoQuorum

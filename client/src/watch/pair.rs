@@ -1,7 +1,7 @@
 //! Combines two watches at two servers. A client notices only after seconds that a server hangs or is cut
 //! off. The other watch delivers the changes meanwhile.
 
-use super::{event::WatchEvent, slot::PairSlot, stream::Watch};
+use super::{Freshness, event::WatchEvent, slot::PairSlot, stream::Watch};
 use crate::{Error, shared::Shared};
 use std::{collections::BTreeMap, sync::Arc};
 use tenure_core::{Event, Filter, Key, Record, Revision};
@@ -42,6 +42,7 @@ pub(crate) struct Pair {
     shared: Arc<Shared>,
     sides: [Option<CachedWatch>; 2],
     shown: Option<Revision>,
+    freshness: Freshness,
     /// The last problem, for the error after a timeout.
     last: String,
 }
@@ -65,14 +66,36 @@ impl Pair {
             shared,
             sides,
             shown: None,
+            freshness: Freshness::default(),
             last: "no server has sent the state of the cluster".to_owned(),
         }
     }
 
-    /// Waits for the first view, for at most the deadline of a call.
-    pub(crate) async fn first(&mut self) -> Result<&Records, Error> {
+    /// The age of the returned views, from now on. Call this after you have published the latest view.
+    pub(crate) fn freshness(&self) -> Freshness {
+        self.note_ages();
+        self.freshness.clone()
+    }
+
+    /// The returned view is at least as new as that of either watch, so the age of either holds for it.
+    fn note_ages(&self) {
+        for age in self.sides.iter().flatten().filter_map(|it| it.watch.age) {
+            self.freshness.note(age);
+        }
+    }
+
+    /// Waits for a new view that includes a revision, for at most the deadline of a call.
+    pub(super) async fn reach(&mut self, revision: Revision) -> Result<&Records, Error> {
         let deadline = self.shared.until(self.shared.options.deadline);
-        match tokio::time::timeout_at(deadline, self.step()).await {
+        let reached = async {
+            loop {
+                let at = self.step().await?;
+                if self.shown >= Some(revision) {
+                    return Ok::<_, Error>(at);
+                }
+            }
+        };
+        match tokio::time::timeout_at(deadline, reached).await {
             Ok(at) => self.cache(at?),
             Err(_) => Err(Error::Deadline {
                 after: self.shared.options.deadline,
@@ -98,6 +121,8 @@ impl Pair {
     /// index of that watch. The future may be dropped and called again.
     async fn step(&mut self) -> Result<usize, Error> {
         loop {
+            // Only now has the caller published the last view. Any earlier, its predecessor would get its age.
+            self.note_ages();
             let [one, other] = &mut self.sides;
             // With a single known server, a second watch would deliver nothing new.
             let both = self.shared.servers.count() > 1;

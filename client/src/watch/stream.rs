@@ -3,6 +3,7 @@
 use super::{
     connect::{Choice, Lost, Opened, open},
     event::{Cursor, StreamError, WatchEvent},
+    freshness::ReportedAge,
     slot::PairSlot,
 };
 use crate::{
@@ -43,6 +44,8 @@ pub struct Watch {
     /// Open connections that the watch uses instead of a new one.
     over: Option<Connections>,
     heard: Instant,
+    /// The age of the state that the watch has delivered.
+    pub(super) age: Option<ReportedAge>,
     silence_max: Duration,
     silence: Pin<Box<Sleep>>,
     /// Attempts since the last message.
@@ -78,6 +81,7 @@ impl Watch {
             slot,
             over: None,
             heard: now,
+            age: None,
             silence: Box::pin(tokio::time::sleep_until(now)),
             attempts: 0,
             interrupted: false,
@@ -188,10 +192,17 @@ impl Watch {
 
     fn take(&mut self, message: v1::WatchResponse) -> Result<Option<WatchEvent>, Lost> {
         self.heard = Instant::now();
+        let age = message.header.map(|it| ReportedAge::new(it.age_ms));
         let event = self.cursor.take(message).map_err(|error| match error {
             StreamError::Elsewhere(why) => Lost::Elsewhere(why),
             StreamError::End(error) => Lost::End(error),
         })?;
+        if let Some(
+            WatchEvent::Snapshot { .. } | WatchEvent::Changes { .. } | WatchEvent::Progress { .. },
+        ) = &event
+        {
+            self.age = age;
+        }
         if let Some(WatchEvent::Progress { age, .. }) = &event {
             self.refuse_outdated(*age)?;
             self.spread();
