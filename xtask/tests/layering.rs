@@ -23,6 +23,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         ],
     ),
     ("client", &["core", "host", "identity", "proto", GARBLE]),
+    ("testing", &["core", "client", "server", PORTS]),
     ("web", &["core", "client", "server"]),
     ("agent", &["core", "host", "proto", "client", GARBLE, PORTS]),
     (

@@ -15,6 +15,8 @@ mod facts;
 mod lease;
 mod presence;
 mod reconciler;
+#[doc(hidden)]
+pub mod test_lease;
 
 pub use error::{StoreCause, StoreError};
 pub use facts::{Facts, Mode};
