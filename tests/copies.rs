@@ -7,6 +7,7 @@
 mod faults;
 mod files;
 mod git;
+mod git_clients;
 mod operators;
 mod oracle;
 mod traffic;
