@@ -8,6 +8,7 @@ mod faults;
 mod files;
 mod git;
 mod git_clients;
+mod odd_pushes;
 mod operators;
 mod oracle;
 mod traffic;
