@@ -20,6 +20,7 @@ mod namespaces;
 mod nodes;
 mod operator;
 mod ports;
+mod protos;
 mod redis;
 mod stores;
 mod watches;
