@@ -385,6 +385,11 @@ pub enum Command {
         /// When that was.
         #[n(0)] at: Timestamp,
     },
+    /// Removes an ephemeral node with its instances, because its process is gone.
+    #[n(42)] DismissNode {
+        /// The node, in the incarnation that the leader has missed.
+        #[n(0)] member: Member,
+    },
 }
 
 impl Command {
@@ -413,6 +418,7 @@ impl Command {
             | Self::ConfirmRecovery { .. }
             | Self::ShareTables { .. }
             | Self::NoteBackup { .. }
+            | Self::DismissNode { .. }
             | Self::ReturnNode { .. }
             | Self::OpenClient
             | Self::CloseClient { .. }

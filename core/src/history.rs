@@ -96,9 +96,38 @@ pub enum HistoryEvent {
     #[n(25)] Readmitted(#[n(0)] Subject),
     /// An operator has confirmed the recovery that began this era.
     #[n(27)] RecoveryConfirmed(#[n(0)] u64),
+    /// A program has stopped on purpose. Nothing waits for it to come back.
+    #[n(28)] Left(#[n(0)] NodeRef),
+}
+
+/// What an entry is about. A topic that floods the history pushes out its own entries first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Topic {
+    /// The changes of primary in one service.
+    Primary(ServiceName),
+    /// Nodes and instances that come and go.
+    Turnover,
+    Other,
 }
 
 impl HistoryEvent {
+    pub(crate) fn topic(&self) -> Topic {
+        if let Self::Promoted { service, .. } = self {
+            return Topic::Primary(service.clone());
+        }
+        let is_turnover =
+            if let Self::Added(subject) | Self::Changed(subject) | Self::Removed(subject) = self {
+                matches!(subject, Subject::Node(_) | Subject::Instance { .. })
+            } else {
+                matches!(self, Self::Joined(_) | Self::Left(_) | Self::KeyRenewed(_))
+            };
+        if is_turnover {
+            Topic::Turnover
+        } else {
+            Topic::Other
+        }
+    }
+
     /// Whether an admin changed who may do what. Owners renew their keys at will, so a renewal does not count.
     #[must_use]
     pub fn is_about_access(&self) -> bool {

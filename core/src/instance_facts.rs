@@ -55,6 +55,24 @@ pub struct InstanceFacts {
     #[n(20)] pub ack_control: Option<AckControl>,
     /// Whether the leader has found the replica's data to be older than the policy `max_lag` allows. It then gets no reads.
     #[cbor(n(21), default)] pub lags: bool,
+    /// What a program has done with its latest lease. None for any other instance. A program takes a pause as the request
+    /// to stop, and keeps its lease until it has.
+    #[n(22)] pub program: Option<ProgramLease>,
+    /// Whether this storage node makes the writes for its callers. Applications must then leave the catalog alone.
+    #[cbor(n(23), default)] pub is_gateway: bool,
+}
+
+/// What a program has done with its latest lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum ProgramLease {
+    /// It has finished its work and let go, or never had a lease.
+    #[n(0)] Released,
+    /// It has not let go. The lease may have run out all the same.
+    #[n(1)] Kept,
 }
 
 /// A setting of the store by which an operator keeps an instance from becoming primary.

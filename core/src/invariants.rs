@@ -352,7 +352,8 @@ fn describe(was: &Assignment, now: &Assignment) -> String {
 fn node_steps(before: &State, after: &State, found: &mut Found) {
     for (id, was) in &before.nodes {
         let Some(now) = after.nodes.get(id) else {
-            found.check(8, false, || format!("node {id} was forgotten"));
+            let is_spent = !was.is_present() && before.is_ephemeral(*id) && after.next_node() > *id;
+            found.check(8, is_spent, || format!("node {id} was forgotten"));
             continue;
         };
         let removed = now.lifecycle == Lifecycle::Removed;

@@ -30,6 +30,7 @@ pub mod controller;
 pub mod copies;
 pub mod decision;
 mod delivery;
+mod departure;
 mod digest;
 mod era;
 mod event;
@@ -86,8 +87,8 @@ pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};
 pub use instance::{Health, Instance, InstanceRole, Report};
 pub use instance_facts::{
-    AckControl, AgentFacts, BarrierKind, InstanceFacts, MemoryLimit, OptOut, TestWrite, Unfit,
-    Unmanaged,
+    AckControl, AgentFacts, BarrierKind, InstanceFacts, MemoryLimit, OptOut, ProgramLease,
+    TestWrite, Unfit, Unmanaged,
 };
 pub use name::{HookName, NameError, NodeName, ServiceName, UserName, Zone};
 pub use node::{Lifecycle, NodeRecord, NodeRef};

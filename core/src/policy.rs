@@ -100,6 +100,8 @@ pub struct PrimaryPolicy {
     #[n(8)] pub stuck_after_ms: Millis,
     /// The replication lag at which a replica gets no more reads; 1 s to a week. 0 means 5 s.
     #[cbor(n(9), default)] pub max_lag_ms: Millis,
+    /// How long a planned move waits for a program to stop; 100 ms to an hour. 0 means 30 s.
+    #[cbor(n(10), default)] pub stop_timeout_ms: Millis,
 }
 
 impl Default for PrimaryPolicy {
@@ -115,6 +117,7 @@ impl Default for PrimaryPolicy {
             lease_ms: Millis(0),
             stuck_after_ms: Millis(0),
             max_lag_ms: Millis(0),
+            stop_timeout_ms: Millis(0),
         }
     }
 }
@@ -125,6 +128,15 @@ impl PrimaryPolicy {
     pub fn max_lag(&self) -> Millis {
         match self.max_lag_ms {
             Millis(0) => Millis(5_000),
+            limit => limit,
+        }
+    }
+
+    /// The time that a program gets to stop in a planned move.
+    #[must_use]
+    pub fn stop_timeout(&self) -> Millis {
+        match self.stop_timeout_ms {
+            Millis(0) => Millis(30_000),
             limit => limit,
         }
     }
@@ -331,6 +343,7 @@ impl Policy {
                     time_within("stuck_after", p.stuck_after_ms, 100, 3_600_000)?;
                 }
                 time_within("max_lag", p.max_lag(), 1_000, 604_800_000)?;
+                time_within("stop_timeout", p.stop_timeout(), 100, 3_600_000)?;
                 let about_data = [
                     ("write_acks", p.write_acks > 0),
                     ("loss", p.loss != LossPolicy::Never),

@@ -104,6 +104,8 @@ pub enum FenceProof {
     },
     /// An operator vouched that the old primary no longer serves.
     #[n(4)] Operator,
+    /// The old primary's node says that its lease has run out, and that its program had not let go by then.
+    #[n(5)] LeaseRanOut,
 }
 
 /// How complete the new primary is known to be (promise 3).

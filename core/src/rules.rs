@@ -2,9 +2,9 @@
 //!
 //! Everything is denied unless a rule allows it. A new command does not compile without a rule.
 
-use crate::access::{AccessCommand, AccessRole, Denied, Identity, Principal};
+use crate::access::{AccessCommand, AccessRole, Denied, Identity, ItemRight, Principal};
 use crate::copies::CopiesCommand;
-use crate::{ClientId, Command, NodeId, NodeRef, ServiceName, State};
+use crate::{ClientId, Command, NodeId, NodeRef, ServiceName, State, Timestamp};
 
 /// What a caller wants to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub enum Ask<'a> {
     Administer,
     /// Send heartbeats for a node.
     Attend(NodeId),
+    /// Read the items of a service.
+    ReadItems(&'a ServiceName),
     /// Write the items of a service.
     Items(&'a ServiceName),
     /// Use the registration of a client.
@@ -37,10 +39,40 @@ impl Ask<'_> {
             Self::Operate => rules.at_least(AccessRole::Operator),
             Self::Administer => rules.at_least(AccessRole::Admin),
             Self::Attend(node) => rules.is(&Principal::Node(node)),
-            Self::Items(service) => rules.own_service(service),
+            Self::ReadItems(service) if caller.rights.role == AccessRole::Reader => require(
+                caller.rights.services.contains(service),
+                Denied::OtherService(service.clone()),
+            ),
+            Self::ReadItems(service) | Self::Items(service) => rules.own_service(service),
             Self::Client(id) => rules.own_client(id),
             Self::Command(command) => rules.command(command),
         }
+    }
+}
+
+impl State {
+    /// The highest right of `who` at the storage nodes of a service, at the time `now`.
+    ///
+    /// # Errors
+    /// The identity is not valid, or may not even read.
+    pub fn item_right(
+        &self,
+        who: &Principal,
+        service: &ServiceName,
+        now: Timestamp,
+    ) -> Result<ItemRight, Denied> {
+        self.may(who, Ask::ReadItems(service), now)?;
+        Ok(match self.identity(who, now)?.rights.role {
+            AccessRole::Reader => ItemRight::Read,
+            AccessRole::Service => ItemRight::Write,
+            AccessRole::Node => match who {
+                Principal::Node(id) if self.instance(service, *id).is_some() => {
+                    ItemRight::Replicate
+                }
+                Principal::Node(_) | Principal::Server(_) | Principal::User(_) => ItemRight::Write,
+            },
+            AccessRole::Operator | AccessRole::Admin | AccessRole::Server => ItemRight::Operate,
+        })
     }
 }
 
@@ -65,7 +97,11 @@ impl Rules<'_> {
                 self.own_node(&member.node.into())
             }
             Command::AddInstance { service, node, .. } => {
-                self.own_node(node).and(self.own_service(service))
+                self.own_node(node).and(self.own_service(service))?;
+                self.caller
+                    .sponsor
+                    .as_ref()
+                    .map_or(Ok(()), |_| self.for_ephemeral_nodes(service))
             }
             Command::RemoveInstance { service, node, .. } if self.state.is_leaving(service) => {
                 self.own_node(node)
@@ -96,6 +132,7 @@ impl Rules<'_> {
             | Command::TakeOver { .. }
             | Command::ShareTables { .. }
             | Command::NoteBackup { .. }
+            | Command::DismissNode { .. }
             | Command::Promote { .. }
             | Command::SetMembers { .. }
             | Command::LimitLease { .. }
@@ -114,7 +151,18 @@ impl Rules<'_> {
     fn copies(&self, service: &ServiceName, what: &CopiesCommand) -> Result<(), Denied> {
         match what {
             CopiesCommand::Place(_) | CopiesCommand::Report(_) | CopiesCommand::Remove(_) => {
-                self.own_service(service)
+                self.own_service(service)?;
+                // An application could otherwise report a version that no disk has, and the true one would be lost.
+                let has_gateways = || {
+                    self.state
+                        .instances(service)
+                        .any(|it| it.report.facts.is_gateway)
+                };
+                let is_application = self.caller.rights.role == AccessRole::Service;
+                require(
+                    !(is_application && has_gateways()),
+                    Denied::StorageNodesOnly(service.clone()),
+                )
             }
             CopiesCommand::Empty { .. }
             | CopiesCommand::Rebalance(_)
@@ -135,6 +183,16 @@ impl Rules<'_> {
             AccessCommand::Invite(invite) => {
                 self.at_least(AccessRole::Admin).and(self.is(&invite.by))
             }
+            AccessCommand::Sponsor { by, services, .. } => {
+                let (has, needs) = (self.caller.rights.role, AccessRole::Service);
+                require(has == needs, Denied::NeedsRole { has, needs })?;
+                require(!services.is_empty(), Denied::NotOwn)?;
+                for service in services {
+                    self.own_service(service)
+                        .and(self.for_ephemeral_nodes(service))?;
+                }
+                self.is(by)
+            }
             AccessCommand::AddCa { .. }
             | AccessCommand::RetireCas { .. }
             | AccessCommand::Withdraw(_)
@@ -145,6 +203,13 @@ impl Rules<'_> {
             | AccessCommand::Expire { .. }
             | AccessCommand::Readmit { .. } => Err(Denied::LeaderOnly),
         }
+    }
+
+    fn for_ephemeral_nodes(&self, service: &ServiceName) -> Result<(), Denied> {
+        require(
+            self.state.is_without_data(service),
+            Denied::NotForEphemeralNodes(service.clone()),
+        )
     }
 
     fn at_least(&self, needs: AccessRole) -> Result<(), Denied> {

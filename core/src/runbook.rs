@@ -250,7 +250,7 @@ impl Blocker {
             Self::NotProven { gap, .. } => of_gap(gap),
             Self::MayHaveMore { .. } => Code::NewerCopyAwaited,
             Self::NoCandidate { .. } => Code::NoCandidate,
-            Self::AntiFlap { .. } => Code::RecentFailover,
+            Self::AntiFlap { .. } | Self::CrashLoop { .. } => Code::RecentFailover,
             Self::Paused { .. } => Code::AutomationPaused,
             Self::PinnedUp { .. } => Code::PrimaryPinned,
             Self::LaterEpoch { .. } | Self::SetBack { .. } => Code::LogOutdated,

@@ -53,6 +53,8 @@ pub(crate) struct Derived {
     pub(crate) endpoints: BTreeMap<crate::Endpoint, BTreeSet<(ServiceName, NodeId)>>,
     /// The entries of the history that are not about access.
     pub(crate) routine_history: BTreeSet<Revision>,
+    /// The same entries, by what they are about.
+    pub(crate) topics: BTreeMap<crate::history::Topic, BTreeSet<Revision>>,
     pub(crate) clients_by_activity: BTreeSet<(LogIndex, ClientId)>,
 }
 
@@ -241,12 +243,7 @@ impl State {
             }
             Record::Instance(instance) => self.put_instance(instance),
             Record::Pin(pin) => drop(self.pins.insert(pin.node, pin)),
-            Record::History(entry) => {
-                if !entry.what.is_about_access() {
-                    self.derived.routine_history.insert(entry.revision);
-                }
-                self.history.insert(entry.revision, entry);
-            }
+            Record::History(entry) => self.put_history(entry),
             Record::Delivery(one) => drop(self.deliveries.insert(one.hook.clone(), one)),
             Record::Client(client) => self.put_client(client),
             Record::Automation(automation) => self.automation = automation,
@@ -273,10 +270,7 @@ impl State {
             Key::Assignment(name) => drop(self.assignments.remove(name)),
             Key::Instance(service, node) => self.delete_instance(service, *node),
             Key::Pin(node) => drop(self.pins.remove(node)),
-            Key::History(revision) => {
-                self.derived.routine_history.remove(revision);
-                self.history.remove(revision);
-            }
+            Key::History(revision) => self.delete_history(*revision),
             Key::Delivery(hook) => drop(self.deliveries.remove(hook)),
             Key::Client(id) => self.delete_client(*id),
             Key::Automation => self.automation = Arc::default(),
@@ -357,6 +351,31 @@ impl State {
     pub(crate) fn next_node(&self) -> NodeId {
         let last = self.nodes.last_key_value().map_or(0, |(id, _)| id.0);
         NodeId(last.max(self.era().node_floor().0)).next()
+    }
+
+    fn put_history(&mut self, entry: Arc<HistoryEntry>) {
+        self.delete_history(entry.revision);
+        if !entry.what.is_about_access() {
+            self.derived.routine_history.insert(entry.revision);
+            self.derived
+                .topics
+                .entry(entry.what.topic())
+                .or_default()
+                .insert(entry.revision);
+        }
+        self.history.insert(entry.revision, entry);
+    }
+
+    fn delete_history(&mut self, revision: Revision) {
+        self.derived.routine_history.remove(&revision);
+        if let Some(topic) = self.history.remove(&revision).map(|it| it.what.topic())
+            && let Some(entries) = self.derived.topics.get_mut(&topic)
+        {
+            entries.remove(&revision);
+            if entries.is_empty() {
+                self.derived.topics.remove(&topic);
+            }
+        }
     }
 
     fn put_node(&mut self, node: Arc<NodeRecord>) {

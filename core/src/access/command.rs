@@ -1,8 +1,9 @@
 //! Commands on identities, invites and CAs. A retry is harmless, so these commands have no request id.
 
 use super::{Ca, Fingerprint, JoinTokenRecord, KeyEntry, Principal, Rights};
-use crate::{Endpoint, NodeId, NodeName, Revision, ServerId, Timestamp};
+use crate::{Endpoint, NodeId, NodeName, Revision, ServerId, ServiceName, Timestamp};
 use minicbor::{Decode, Encode};
+use std::collections::BTreeSet;
 
 /// A command about access.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -40,4 +41,12 @@ pub enum AccessCommand {
     #[n(10)] Readmit { #[n(0)] of: Principal, #[n(1)] predecessor: Fingerprint, #[n(2)] key: KeyEntry },
     /// Ends a user whose time is over although the wall clock has not reached `until`.
     #[n(11)] Expire { #[n(0)] of: Principal, #[n(1)] until: Timestamp },
+    /// Adds an ephemeral node for a process that has the shared credentials of the user `by`. If that user has added the
+    /// node before, `key` becomes its next key.
+    #[n(12)] Sponsor {
+        #[n(0)] by: Principal,
+        #[n(1)] name: NodeName,
+        #[n(2)] services: BTreeSet<ServiceName>,
+        #[n(3)] key: KeyEntry,
+    },
 }

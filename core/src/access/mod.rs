@@ -14,7 +14,7 @@ pub use command::AccessCommand;
 pub use principal::{Fingerprint, Principal};
 pub use reasons::{AccessProblem, Denied};
 pub use records::{
-    AccessKey, AccessRecord, AccessRole, Ca, Identity, JoinTokenRecord, KeyEntry, Rights,
+    AccessKey, AccessRecord, AccessRole, Ca, Identity, ItemRight, JoinTokenRecord, KeyEntry, Rights,
 };
 pub use registry::Registry;
 
@@ -32,3 +32,5 @@ pub const INVITES_MAX: usize = 10_000;
 pub const IDENTITIES_MAX: usize = 200_000;
 /// The maximum number of services in the rights of one identity. This many fit into one stored row.
 pub const RIGHTS_SERVICES_MAX: usize = 512;
+/// The maximum number of nodes that have joined with the credentials of one user, and are not removed yet.
+pub const SPONSORED_MAX: usize = 1_000;

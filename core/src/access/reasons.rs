@@ -43,6 +43,10 @@ pub enum Denied {
     #[n(14)] NotRenewed { #[n(0)] count: u64, #[n(1)] first: Vec<NodeName> },
     /// A node of this name has a valid key, and the join token was not made to replace it.
     #[n(15)] NameTaken(#[n(0)] NodeName),
+    /// The storage nodes of this service make all changes to its catalog.
+    #[n(16)] StorageNodesOnly(#[n(0)] ServiceName),
+    /// An ephemeral node cannot run this service, which has data or does not exist.
+    #[n(17)] NotForEphemeralNodes(#[n(0)] ServiceName),
 }
 
 /// A finding about access.

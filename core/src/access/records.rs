@@ -12,9 +12,9 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 #[cbor(index_only)]
 #[rustfmt::skip]
 pub enum AccessRole {
-    /// Sees topology, history and receipts.
+    /// Sees topology, history and receipts, and reads the items of its own services.
     #[n(0)] Reader,
-    /// Sees the topology, and writes the items of its own services.
+    /// Sees the topology. In its own services, it writes items and runs ephemeral nodes.
     #[n(1)] Service,
     /// Changes nodes and services, and moves primaries.
     #[n(2)] Operator,
@@ -69,8 +69,21 @@ impl fmt::Display for AccessRole {
 pub struct Rights {
     /// The role, which decides the commands that the identity may use.
     #[n(0)] pub role: AccessRole,
-    /// The services that a node may run, or whose items a user of the role `service` may write.
+    /// The services that a node may run, or that a user of the role `reader` or `service` may use.
     #[n(1)] pub services: BTreeSet<ServiceName>,
+}
+
+/// What a caller may ask of a storage node. Each right includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ItemRight {
+    /// Download, clone and fetch.
+    Read,
+    /// Upload, push and remove.
+    Write,
+    /// Send the requests by which storage nodes copy data among themselves.
+    Replicate,
+    /// Change what the disks count as the truth, and destroy what could undo a mistake.
+    Operate,
 }
 
 /// One public key of an identity.
@@ -123,6 +136,8 @@ pub struct Identity {
     #[n(8)] pub lasts: Option<Millis>,
     /// The revision that last changed `key` or `next`, if that was before `modified`.
     #[n(9)] pub keys_modified: Option<Revision>,
+    /// For an ephemeral node: the user with whose shared credentials it has joined. The node loses its rights with that user.
+    #[n(10)] pub sponsor: Option<Principal>,
 }
 
 impl Identity {

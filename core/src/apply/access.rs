@@ -4,11 +4,12 @@ use super::{ApplyResult, at_most, node, server, unchanged, within_limit};
 use crate::access::{
     AccessCommand, AccessKey, AccessRecord, AccessRole, CAS_MAX, Ca, Denied, Fingerprint,
     IDENTITIES_MAX, INVITES_MAX, Identity, JoinTokenRecord, KeyEntry, Principal,
-    RIGHTS_SERVICES_MAX, Rights,
+    RIGHTS_SERVICES_MAX, Rights, SPONSORED_MAX,
 };
 use crate::{
-    Attributes, Detail, Endpoint, Incarnation, Key, Member, NodeId, NodeName, NodeRef, Record,
-    Reject, RejectCode, ServerId, ServerStatus, Subject, Timestamp, change::Change,
+    Attributes, Detail, Endpoint, Incarnation, Key, Member, NodeId, NodeName, NodeRecord, NodeRef,
+    Record, Reject, RejectCode, ServerId, ServerStatus, ServiceName, State, Subject, Timestamp,
+    change::Change,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -69,23 +70,109 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
             of,
             expected,
             rights,
-        } => {
-            let (subject, mut identity) = changeable(change, of)?;
-            unchanged(&subject, *expected, identity.modified)?;
-            let (old, new) = (identity.rights.role, rights.role);
-            if old != new && !(old.is_of_users() && new.is_of_users()) {
-                return Err(Reject::new(RejectCode::KindIsFixed, subject));
-            }
-            identity.rights = rights.clone();
-            put(change, identity)
+        } => set_rights(change, of, *expected, rights),
+        AccessCommand::Sponsor {
+            by,
+            name,
+            services,
+            key,
+        } => sponsor(change, by, name, services, *key),
+    }
+}
+
+fn set_rights(
+    change: &mut Change<'_>,
+    of: &Principal,
+    expected: crate::Revision,
+    rights: &Rights,
+) -> ApplyResult {
+    let (subject, mut identity) = changeable(change, of)?;
+    unchanged(&subject, expected, identity.modified)?;
+    let (old, new) = (identity.rights.role, rights.role);
+    if old != new && !(old.is_of_users() && new.is_of_users()) {
+        return Err(Reject::new(RejectCode::KindIsFixed, subject));
+    }
+    for node in sponsored_by(change.state, of) {
+        if new != AccessRole::Service || !node.rights.services.is_subset(&rights.services) {
+            revoke(change, &node.principal, true)?;
         }
     }
+    identity.rights = rights.clone();
+    put(change, identity)
+}
+
+/// The identities of the present nodes that have joined with a user's credentials.
+fn sponsored_by(state: &State, user: &Principal) -> Vec<Arc<Identity>> {
+    let present = state.nodes.values().filter(|it| it.is_present());
+    let identities = present.filter_map(|it| state.access.identities.get(&Principal::Node(it.id)));
+    identities
+        .filter(|it| it.sponsor.as_ref() == Some(user))
+        .cloned()
+        .collect()
+}
+
+fn sponsor(
+    change: &mut Change<'_>,
+    by: &Principal,
+    name: &NodeName,
+    services: &BTreeSet<ServiceName>,
+    key: KeyEntry,
+) -> ApplyResult {
+    let (subject, user) = changeable(change, by)?;
+    let known = change.state.find_node(&NodeRef::from(name)).map(|it| it.id);
+    let id = known.unwrap_or_else(|| change.state.next_node());
+    let mut identity = Identity {
+        principal: Principal::Node(id),
+        rights: Rights {
+            role: AccessRole::Node,
+            services: services.clone(),
+        },
+        key,
+        next: None,
+        until: user.until,
+        lasts: None,
+        keys_modified: None,
+        sponsor: Some(by.clone()),
+        revoked: false,
+        invite: None,
+        modified: change.revision,
+    };
+    let is_own = change.state.sponsor_of(id) == Some(by)
+        && change
+            .state
+            .services_on(id)
+            .all(|it| user.rights.services.contains(it) && change.state.is_without_data(it));
+    if is_own {
+        // An earlier process of this name may be alive. It keeps its key until the new one has joined.
+        let (_, earlier) = changeable(change, &identity.principal)?;
+        if earlier.revoked {
+            return Err(Reject::denied(name, Denied::Revoked));
+        }
+        // Its rights stay too, or taking a service from the user would miss it.
+        identity.rights.services.extend(earlier.rights.services);
+        if earlier.key.key != key.key {
+            (identity.key, identity.next) = (earlier.key, Some(key));
+        }
+    } else {
+        within_limit(subject, sponsored_by(change.state, by).len(), SPONSORED_MAX)?;
+        node::add(
+            change,
+            name,
+            None,
+            &NodeRecord::ephemeral_labels(),
+            USUAL_WEIGHT,
+        )?;
+    }
+    put(change, identity)
 }
 
 fn expire(change: &mut Change<'_>, of: &Principal, until: Timestamp) -> ApplyResult {
     let (subject, identity) = changeable(change, of)?;
     if identity.until != Some(until) {
         return Err(Reject::new(RejectCode::Changed, subject));
+    }
+    for node in sponsored_by(change.state, of) {
+        revoke(change, &node.principal, true)?;
     }
     let until = Some(Identity::EXPIRED);
     put(change, Identity { until, ..identity })
@@ -206,6 +293,7 @@ fn bind(change: &mut Change<'_>, id: ServerId, key: KeyEntry) -> ApplyResult {
         until: None,
         lasts: None,
         keys_modified: None,
+        sponsor: None,
         revoked: false,
         invite: None,
         modified: change.revision,
@@ -279,8 +367,11 @@ fn redeem(
         (role, Some(name), None) if role.is_of_users() => Principal::User(name.clone()),
         (_, _, _) => return Err(Reject::new(RejectCode::Invalid, Subject::Invite)),
     };
-    // A thief may have made invites with the key that is replaced here. So withdraw this identity's invites.
+    // A thief may have made invites and nodes with the key that is replaced here. So those end too.
     withdraw(change, |it| it.by == principal);
+    for node in sponsored_by(change.state, &principal) {
+        revoke(change, &node.principal, true)?;
+    }
     let identity = Identity {
         principal,
         rights: invite.rights.clone(),
@@ -291,6 +382,7 @@ fn redeem(
             .map(|lasts| Timestamp(now.0.saturating_add(lasts.0))),
         lasts: invite.lasts,
         keys_modified: None,
+        sponsor: None,
         revoked: false,
         invite: Some(*id),
         modified: change.revision,
@@ -379,7 +471,12 @@ fn revoke(change: &mut Change<'_>, of: &Principal, now: bool) -> ApplyResult {
             }
             found.name.to_string()
         }
-        Principal::User(name) => name.to_string(),
+        Principal::User(name) => {
+            for node in sponsored_by(change.state, of) {
+                revoke(change, &node.principal, now)?;
+            }
+            name.to_string()
+        }
         Principal::Server(_) => String::new(),
     };
     // An open join token for the same name would undo the revocation.

@@ -34,7 +34,7 @@ pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
     let max = usize::try_from(state.settings.history_max).unwrap_or(usize::MAX);
     while let routine = &state.derived.routine_history
         && routine.len() > max
-        && let Some(&oldest) = routine.first()
+        && let Some(oldest) = next_to_forget(state, max)
     {
         let is_needed = state.deliveries.values().any(|it| it.upto < oldest);
         if is_needed && routine.len() <= HOOK_QUEUE_MAX as usize {
@@ -51,6 +51,17 @@ pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
     {
         forget(state, oldest.revision, hidden);
     }
+}
+
+/// The oldest entry of a topic that fills more than a quarter of the history, or else the oldest of all. Otherwise one
+/// program in a crash loop would erase the past of every other service.
+fn next_to_forget(state: &State, max: usize) -> Option<Revision> {
+    let largest = state.derived.topics.values().max_by_key(|it| it.len());
+    let flooding = largest.filter(|it| it.len() > (max / 4).max(1));
+    flooding
+        .unwrap_or(&state.derived.routine_history)
+        .first()
+        .copied()
 }
 
 fn forget(state: &mut State, entry: Revision, hidden: &mut Vec<Key>) {

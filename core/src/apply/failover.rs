@@ -105,7 +105,8 @@ fn promote(
     // A restarted primary goes on in a new epoch, whose receipt records the loss. A stateless one gets a new token.
     let needs_epoch =
         !account.completeness.is_lossless() || account.completeness == Completeness::Stateless;
-    let goes_on = account.fence == FenceProof::Exited && needs_epoch;
+    let goes_on =
+        matches!(account.fence, FenceProof::Exited | FenceProof::LeaseRanOut) && needs_epoch;
     // A primary that has kept its data gets no new role, so it goes on in maintenance too.
     let is_kept = account.completeness == Completeness::Kept;
     if now.primary != Some(to) && !is_kept {
@@ -166,6 +167,9 @@ fn check_fence(now: &Assignment, account: &Account) -> Result<(), Reject> {
     let fits = match account.fence {
         FenceProof::Nobody => now.primary.is_none(),
         FenceProof::Operator => now.primary.is_some() && account.cause == Cause::Operator,
+        FenceProof::LeaseRanOut => {
+            now.primary.is_some() && account.completeness == Completeness::Stateless
+        }
         FenceProof::Confirmed | FenceProof::Exited | FenceProof::LeaseOver { .. } => {
             now.primary.is_some()
         }

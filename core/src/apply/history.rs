@@ -45,6 +45,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         Command::AddNode { name, .. } => Event::Added(name.into()),
         Command::UpdateNode { node, .. } => Event::Changed(Subject::Node(named(node))),
         Command::RemoveNode { node, .. } => Event::Removed(Subject::Node(named(node))),
+        Command::DismissNode { member } => Event::Removed(Subject::Node(state.named(member.node))),
         Command::JoinNode { node, .. } => Event::Joined(named(node)),
         Command::ReturnNode { name, .. } => Event::Joined(name.into()),
         Command::BeginEra { .. } | Command::ConfirmRecovery { after: Some(_), .. } => Event::EraBegun(state.era().0),
@@ -85,6 +86,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
             Event::Accepted { service: service.clone(), items: items.len() as u64, first: Note::truncated(items.first()?.item.as_str()) }
         }
         Command::Acknowledge { service, epoch } => Event::Acknowledged { service: service.clone(), epoch: *epoch },
+        Command::ReportInstance { member, report, .. } if report.facts.is_clean_exit() => Event::Left(state.named(member.node)),
         // An agent repeats its latest act in each report, so that no change of leader loses it.
         Command::ReportInstance { service, member, report, .. } => {
             let what = report.facts.destroyed.clone()?;
@@ -123,6 +125,8 @@ fn access_event(state: &State, what: &AccessCommand) -> Option<Event> {
         AccessCommand::Redeem { invite, key, .. } => {
             Event::Enrolled(state.subject(&state.access.redeemed(invite, &key.key)?.principal))
         }
+        // This happens at each start of a process, and must not push the acts of admins out of the history.
+        AccessCommand::Sponsor { name, .. } => Event::Added(name.into()),
         AccessCommand::Renew { .. } => return None,
         AccessCommand::Readmit { of, .. } => Event::Readmitted(state.subject(of)),
         AccessCommand::Confirm { of, .. } => Event::KeyRenewed(state.subject(of)),

@@ -147,7 +147,7 @@ fn check_endpoint(
     }
 }
 
-fn remove(
+pub(super) fn remove(
     change: &mut Change<'_>,
     name: &ServiceName,
     wanted: &NodeRef,
@@ -204,7 +204,9 @@ fn take_report(
 /// Removes an instance from the members. A write that it acknowledged may exist only there and on the primary. So where
 /// agents manage the service, only the primary stays in sync. The replicas are in sync again once they have caught up.
 fn leave_members(change: &mut Change<'_>, now: &Assignment, node: NodeId) {
-    let mut next = if change.state.is_kept_by_agents(&now.service) {
+    let mut next = if change.state.is_kept_by_agents(&now.service)
+        && !change.state.is_without_data(&now.service)
+    {
         now.restated()
     } else {
         now.clone()

@@ -8,6 +8,7 @@ mod client;
 mod copies;
 mod counters;
 mod delivery;
+mod ephemeral;
 mod era;
 mod failover;
 mod history;
@@ -261,6 +262,7 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         | Command::Acknowledge { .. } => failover::run(change, envelope.stamp, command),
         Command::Copies { service, what } => copies::run(change, service, what),
         Command::BeginEra { succeeds, above } => era::begin(change, *succeeds, *above),
+        Command::DismissNode { member } => ephemeral::dismiss(change, *member),
         Command::TakeOver { era } => era::take_over(change, *era),
         Command::ConfirmRecovery { era, after } => era::confirm(change, *era, *after),
         Command::Adopt {

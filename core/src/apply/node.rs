@@ -190,7 +190,7 @@ pub(super) fn holds_no_primary(change: &Change<'_>, node: &NodeRecord) -> Result
 }
 
 /// Promise 9: removes only a node that has no instances. There is no exception.
-fn remove(
+pub(super) fn remove(
     change: &mut Change<'_>,
     wanted: &NodeRef,
     expected: Revision,

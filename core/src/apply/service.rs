@@ -167,7 +167,11 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ap
         .instances(name)
         .map(|instance| instance.node)
         .collect();
-    let others = nodes.iter().filter(|node| Some(**node) != primary).count();
+    let others = change
+        .state
+        .instances(name)
+        .filter(|it| Some(it.node) != primary && !change.state.has_left(it))
+        .count();
     if others > 0 {
         return Err(Reject::new(RejectCode::ServiceHasInstances, name)
             .detail(Detail::Replicas(others as u64)));
@@ -175,7 +179,7 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ap
     check_stopped(change.state, &now)?;
     change.delete(&Key::Rebalance(name.clone()));
     change.delete(&Key::Floor(name.clone()));
-    if let Some(node) = primary {
+    for node in nodes {
         change.delete(&Key::Instance(name.clone(), node));
     }
     if let Some(now) = assignment {

@@ -21,8 +21,8 @@ pub(super) enum Proposal {
     Recovery,
     /// The longest lease of a primary. The replicated state shows the outcome.
     LeaseLimit,
-    /// The pin of a node that was away too long.
-    Ineligible,
+    /// The pin or the removal of a node that was away too long.
+    Absence,
     /// Reports of instances.
     Reports(Vec<(ServiceName, NodeId)>),
     /// An addition to a receipt.
@@ -89,9 +89,9 @@ impl Effects {
     }
 
     /// Whether the pin of a node is proposed, and has no outcome yet.
-    pub fn is_pinning(&self) -> bool {
+    pub fn is_handling_absence(&self) -> bool {
         let mut open = self.proposals.values();
-        open.any(|it| matches!(it, Proposal::Ineligible))
+        open.any(|it| matches!(it, Proposal::Absence))
     }
 
     /// Forgets a proposal whose outcome has arrived, and returns its purpose.

@@ -18,8 +18,6 @@ use crate::{
 
 /// A health report names this many instances with trouble, and counts the rest.
 const NAMED_MAX: usize = 10;
-/// A storage node's disk is low when less than this part of it is free.
-const LOW_PART: u64 = 20;
 
 /// What the leader hears of one service's instances.
 pub(super) struct Heard<'a> {
@@ -45,7 +43,11 @@ impl<'a> Heard<'a> {
                 .status(name)
                 .filter(|_| known.silent(ctx.now).0 < fresh)
         };
-        let nodes = ctx.state.instances(name).map(|it| it.node);
+        let nodes = ctx
+            .state
+            .instances(name)
+            .filter(|it| !ctx.state.has_left(it))
+            .map(|it| it.node);
         Some(Self {
             ctx,
             service,
@@ -133,7 +135,8 @@ impl<'a> Heard<'a> {
             let storage_node = status.storage_node.as_ref()?;
             let (free, total) = storage_node.free.zip(storage_node.total)?;
             let subject = Subject::Node(self.ctx.state.named(node));
-            (free < total / LOW_PART).then(|| Problem::DiskLow { free, total }.of(subject, Warning))
+            crate::copies::is_disk_low(free, total)
+                .then(|| Problem::DiskLow { free, total }.of(subject, Warning))
         });
         let first = too_few.or(lacking).into_iter().chain(self.of_items());
         first.chain(disks).collect()

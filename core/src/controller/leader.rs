@@ -156,10 +156,13 @@ impl LeaderState {
             self.step(ctx, service, |_, _, _| {});
         }
         self.reports.on_tick(ctx, &self.cluster, &mut self.effects);
-        if let Some(pin) = self.cluster.ineligible(ctx)
-            && !self.effects.is_pinning()
+        if let Some(command) = self
+            .cluster
+            .dismissal(ctx)
+            .or_else(|| self.cluster.ineligible(ctx))
+            && !self.effects.is_handling_absence()
         {
-            self.effects.propose(Proposal::Ineligible, pin);
+            self.effects.propose(Proposal::Absence, command);
         }
     }
 
@@ -269,7 +272,7 @@ impl LeaderState {
 
     fn on_outcome(&mut self, ctx: Context<'_>, proposal: u64, outcome: Option<Outcome>) {
         match self.effects.settle(proposal) {
-            None | Some(Proposal::Recovery | Proposal::Ineligible | Proposal::LeaseLimit) => {}
+            None | Some(Proposal::Recovery | Proposal::Absence | Proposal::LeaseLimit) => {}
             Some(Proposal::Promotion(service)) => {
                 if let Some(state) = self.services.get_mut(&service) {
                     state.on_promotion_outcome(ctx, &service, outcome, &mut self.effects);

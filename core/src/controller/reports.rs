@@ -79,6 +79,8 @@ impl Reports {
     /// All members that were lost together go into one log entry. Their last heartbeats may be one heartbeat
     /// interval apart. So the leader waits one interval before it proposes the first report.
     pub fn on_tick(&mut self, ctx: Context<'_>, cluster: &Cluster, effects: &mut Effects) {
+        self.proposed_at
+            .retain(|_, at| ctx.now.since(*at) < LOAD_EVERY);
         // `intervals` walks all services of a node. One call for each instance would stall a leader of 2,000 services.
         let is_quiet = |node: &&NodeId| {
             cluster
@@ -175,7 +177,7 @@ fn is_silent(
     instance: &Instance,
     overdue: bool,
 ) -> bool {
-    if instance.report.health == Health::Unknown {
+    if instance.report.health == Health::Unknown || ctx.state.has_left(instance) {
         return false;
     }
     let known = cluster.members.get(instance.node);

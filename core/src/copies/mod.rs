@@ -60,3 +60,9 @@ pub use refusal::{CopiesRefusal, Counted, NameFault, Obstacles};
 pub(crate) use row::STORAGE_NODES_MAX;
 pub use storage_nodes::StorageNodeState;
 pub use writes::{Accepted, Checked, Reported};
+
+/// Whether a storage node's disk is at least 85 % full. Both sizes are in bytes.
+#[must_use]
+pub fn is_disk_low(free: u64, total: u64) -> bool {
+    total > 0 && u128::from(free).saturating_mul(100) <= u128::from(total).saturating_mul(15)
+}

@@ -110,6 +110,8 @@ pub enum Blocker {
     NotServing { service: ServiceName, node: NodeName },
     /// No operator has acknowledged the failover to `epoch`. `left` is the rest of the anti-flap window.
     AntiFlap { service: ServiceName, epoch: Epoch, left: Millis },
+    /// A program keeps failing. Its next start comes `pause` after its last one.
+    CrashLoop { service: ServiceName, crashes: u32, pause: Millis },
     /// An operator has paused automation.
     Paused { scope: Subject, reason: Note },
     /// An operator has pinned the primary's node up.
@@ -191,7 +193,7 @@ impl Blocker {
             | Self::FirstHasNonMembers { .. }
             | Self::FirstIsUnhealthy { .. }
             | Self::NotServing { .. } => BlockerKind::NotThatOne,
-            Self::AntiFlap { .. } => BlockerKind::AntiFlap,
+            Self::AntiFlap { .. } | Self::CrashLoop { .. } => BlockerKind::AntiFlap,
             Self::Paused { .. } => BlockerKind::Paused,
             Self::PinnedUp { .. } => BlockerKind::Pinned,
             Self::NoQuorum => BlockerKind::NoQuorum,

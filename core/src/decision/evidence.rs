@@ -52,6 +52,8 @@ pub enum Evidence {
     /// Only an instance that must not be primary has every acknowledged write. It takes no writes, and hands over as soon
     /// as another instance has caught up from it.
     #[n(17)] Interim,
+    /// The program has crashed, or has failed its check. `note` quotes its node.
+    #[n(18)] ProgramFailed { #[n(0)] node: NodeName, #[n(1)] note: Note },
 }
 
 impl From<Unknown> for Evidence {

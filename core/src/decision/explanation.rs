@@ -56,6 +56,8 @@ pub enum SwitchoverStep {
     Fence,
     /// The leader surveys the candidate once more: it must have every write from before the fence.
     Verify,
+    /// A program was asked to stop, and keeps its lease until it has.
+    WindDown,
 }
 
 /// One thing that the leader knows about a service. `silent` is the age of the latest heartbeat.

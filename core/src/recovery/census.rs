@@ -122,8 +122,13 @@ impl Census {
         let is_partial =
             counted.is_empty() || (state.awaits_agents() && state.recovery().others_are_gone);
         if counted.is_empty() {
-            // A backup can be older than all instances.
-            counted.extend(self.heard.keys());
+            // A backup can be older than all instances. The nodes of one shared login count as one.
+            let mut sponsors = std::collections::BTreeSet::new();
+            counted.extend(self.heard.keys().filter(|it| {
+                state
+                    .sponsor_of(**it)
+                    .is_none_or(|user| sponsors.insert(user))
+            }));
         }
         let (mut own, mut others, mut proven) = (Vec::new(), Vec::new(), Vec::new());
         for (node, heard) in counted.iter().filter_map(|it| self.heard.get_key_value(it)) {
@@ -163,8 +168,12 @@ impl Census {
         let mut instances = state
             .services_on(node)
             .filter_map(|it| state.instance(it, node));
+        // One shared credentials file can make any number of nodes, and must not outvote the others.
         if self.heard.contains_key(&node) {
-            return instances.next().is_some();
+            return instances.next().is_some() && state.sponsor_of(node).is_none();
+        }
+        if state.is_ephemeral(node) || state.has_node_left(node) {
+            return false;
         }
         let is_expected = match state.recovery().stage {
             RecoveryStage::AwaitsAgents if state.recovery().others_are_gone => false,

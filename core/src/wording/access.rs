@@ -4,6 +4,10 @@ use crate::access::Denied;
 use std::fmt;
 
 impl fmt::Display for Denied {
+    #[expect(
+        clippy::too_many_lines,
+        reason = "a table with one row for each reason"
+    )]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const JOIN: &str = "Ask an admin for a join token (`tenure invite`), and run `tenure join`";
         match self {
@@ -33,6 +37,14 @@ impl fmt::Display for Denied {
             Self::OtherService(name) => write!(
                 f,
                 "{name} is not one of its services. An admin can add it with `tenure access set`"
+            ),
+            Self::StorageNodesOnly(name) => write!(
+                f,
+                "only the storage nodes of {name} may change its catalog. Send the write to one of them"
+            ),
+            Self::NotForEphemeralNodes(name) => write!(
+                f,
+                "{name} is neither stateless nor of kind peers, so each of its nodes needs credentials of its own"
             ),
             Self::LeaderOnly => write!(f, "only the leader may do this"),
             Self::UnknownJoinToken => {

@@ -248,6 +248,10 @@ impl Blocker {
             Self::NotServing { node, .. } => {
                 format!("A switchover needs a working primary, and {node} takes no writes now.")
             }
+            Self::CrashLoop { crashes, pause, .. } => format!(
+                "The program has failed {crashes} times in a row, so Tenure starts it only once in {pause}. Its log \
+                 should say why it fails."
+            ),
             Self::AntiFlap { left, .. } => format!(
                 "The service failed over a moment ago. To keep the primary from bouncing between machines, Tenure \
                  waits another {left} (anti_flap)."
@@ -397,7 +401,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
         Blocker::NotServing { service, .. } => {
             format!("To replace it, run `tenure failover {service}`.")
         }
-        Blocker::AntiFlap { service, .. } => {
+        Blocker::AntiFlap { service, .. } | Blocker::CrashLoop { service, .. } => {
             format!("To end the wait, run `tenure service ack {service}`.")
         }
         Blocker::Paused { scope, .. } => format!(
@@ -496,6 +500,7 @@ fn roll_call(missing: &[NodeName]) -> String {
 
 fn missed(step: SwitchoverStep, from: &NodeName, to: &NodeName) -> String {
     match step {
+        SwitchoverStep::WindDown => format!("the program on {from} did not stop"),
         SwitchoverStep::Quiesce => format!("{from} did not pause its writes"),
         SwitchoverStep::Approach | SwitchoverStep::CatchUp | SwitchoverStep::Verify => {
             format!("{to} did not catch up")

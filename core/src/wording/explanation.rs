@@ -65,6 +65,9 @@ impl Display for SwitchoverStep {
             Self::Quiesce => "Writes are being paused.",
             Self::CatchUp | Self::Verify => "Writes are paused while the new primary catches up.",
             Self::Fence => "The old primary is being made read-only.",
+            Self::WindDown => {
+                "The program was asked to stop, and its successor waits until it has."
+            }
         })
     }
 }

@@ -35,6 +35,7 @@ impl fmt::Display for HistoryEvent {
             Self::LevelRaised(level) => write!(f, "feature level was raised to {level}"),
             Self::Admitted { id, raft } => write!(f, "server {id} was added at {raft}"),
             Self::Retired(id) => write!(f, "server {id} was removed"),
+            Self::Left(node) => write!(f, "node {node} left after a clean exit"),
             Self::Joined(node) => write!(f, "node {node} joined"),
             Self::Lifecycle { node, to } => write!(f, "node {node} is {}", super::stage(*to)),
             Self::Pinned { node, kind } => write!(f, "node {node} was pinned {kind}"),

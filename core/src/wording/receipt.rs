@@ -39,6 +39,9 @@ impl Display for Evidence {
             Self::Exited { service, node } => {
                 write!(f, "the agent of {node} saw {service} exit")
             }
+            Self::ProgramFailed { node, note } => {
+                write!(f, "the program on {node} has failed ({note})")
+            }
             Self::Resigned { node } => write!(f, "the program on {node} has given up the role"),
             Self::Restarted { service, node } => {
                 write!(f, "the agent of {node} saw that {service} had restarted")
@@ -234,6 +237,7 @@ impl Display for FenceProof {
         match self {
             Self::Nobody => write!(f, "There was no earlier primary."),
             Self::Confirmed => write!(f, "Its agent confirmed that it takes no more writes."),
+            Self::LeaseRanOut => write!(f, "Its lease ran out before its program had stopped."),
             Self::Exited => write!(f, "Its agent saw the process exit."),
             Self::LeaseOver { silent } => {
                 write!(f, "Its lease expired after {silent} without a heartbeat.")

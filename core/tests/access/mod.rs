@@ -1,5 +1,6 @@
 //! The rules of access, and the commands on identities.
 
+mod ephemeral;
 mod table;
 
 use crate::fixture::{World, add_instance, add_node, endpoint, envelope, join, node_name, service};

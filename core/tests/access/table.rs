@@ -65,6 +65,7 @@ fn commands() -> Vec<Command> {
         Command::TakeOver { era: none() },
         Command::ConfirmRecovery { era: none(), after: None },
         Command::ShareTables { expected, tables: none() },
+        Command::DismissNode { member: to },
         Command::NoteBackup { at: none() },
         Command::BeginEra { succeeds: none(), above: none() },
         Command::Adopt { service: git(), expected, membership_record: none() },
@@ -90,6 +91,7 @@ fn all() -> Vec<(String, Command)> {
         Access::Invite(invite.clone()), Access::Withdraw(hash(1)), revoke("node/1"),
         Access::Renew { of: of(), expected, key: key(9) }, Access::Confirm { of: of(), key: hash(9) },
         Access::Readmit { of: of(), predecessor: key(8).key, key: key(9) },
+        Access::Sponsor { by: of(), name: "a".parse().expect("a name"), services: invite.rights.services.clone(), key: key(9) },
         Access::Expire { of: of(), until: none() },
         Access::SetRights { of: of(), expected, rights: invite.rights },
     ];

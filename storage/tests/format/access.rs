@@ -60,6 +60,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         ("renew key", AccessCommand::Renew { of: of(), expected, key: KEY }),
         ("confirm key", AccessCommand::Confirm { of: of(), key: HASH }),
         ("readmit", AccessCommand::Readmit { of: of(), predecessor: HASH, key: KEY }),
+        ("sponsor", AccessCommand::Sponsor { by: of(), name: "a".parse().expect("a name"), services: invite().rights.services, key: KEY }),
         ("expire", AccessCommand::Expire { of: of(), until: Timestamp(8) }),
         ("revoke", AccessCommand::Revoke { of: of(), now: true }),
         ("set rights", AccessCommand::SetRights { of: of(), expected, rights: invite().rights }),
@@ -70,6 +71,7 @@ pub fn records() -> Vec<Record> {
     let identity = |principal| {
         AccessRecord::Identity(Arc::new(Identity {
             keys_modified: Some(Revision(2)),
+            sponsor: None,
             principal,
             rights: invite().rights,
             key: KEY,

@@ -50,6 +50,8 @@ pub fn report() -> Report {
         note: note("slow disk"),
         attributes: attributes(&[("version", "7.2"), ("a", "")]),
         facts: InstanceFacts {
+            program: Some(tenure_core::ProgramLease::Kept),
+            is_gateway: true,
             version: Some(note("8.4.3")),
             load: Some(40),
             apply_lag: Some(Millis(2_000)),
@@ -180,6 +182,15 @@ fn recovery_commands() -> Vec<(&'static str, Command)> {
         ("TakeOver", Command::TakeOver { era }),
         ("ConfirmRecovery", Command::ConfirmRecovery { era, after }),
         ("ShareTables", Command::ShareTables { expected, tables }),
+        (
+            "DismissNode",
+            Command::DismissNode {
+                member: Member {
+                    node: NodeId(3),
+                    incarnation: Incarnation(4),
+                },
+            },
+        ),
         ("NoteBackup", Command::NoteBackup { at: Timestamp(12) }),
     ]
 }

@@ -45,6 +45,7 @@ fn may_be_kept_out(ctx: Context<'_>, node: &NodeRecord) -> bool {
             && others.any(|it| ctx.state.takes_load(it.node) && ctx.state.health(it).serves())
     };
     node.lifecycle == Lifecycle::Active
+        && !ctx.state.has_node_left(node.id)
         && !ctx.state.pins().contains_key(&node.id)
         && ctx.paused(&Scope::Node(node.id)).is_none()
         && ctx.state.services_on(node.id).all(does_without)

@@ -69,7 +69,7 @@ impl Cluster {
     /// How recently this leader heard each node that ever had an agent.
     pub fn hearing(&self, ctx: Context<'_>) -> Vec<Hearing> {
         let nodes = ctx.state.nodes().values();
-        let nodes = nodes.filter(|node| node.is_present());
+        let nodes = nodes.filter(|node| node.is_present() && !ctx.state.has_node_left(node.id));
         nodes
             .filter_map(|node| self.hearing_of(ctx, node))
             .collect()

@@ -1,6 +1,7 @@
 //! What the leader knows about the cluster: its own lease, the members, and recent losses. Services and
 //! copies only read this.
 
+mod dismissal;
 mod eligibility;
 mod fit;
 mod hearing;
@@ -35,6 +36,7 @@ pub(super) struct Cluster {
     fast: BTreeSet<NodeId>,
     /// The members that were lost within the storm window.
     losses: Vec<Lost>,
+    ephemeral: dismissal::FirstSeen,
 }
 
 #[derive(Debug, Clone)]
@@ -54,6 +56,7 @@ impl Cluster {
             epochs_seen: BTreeMap::new(),
             fast: BTreeSet::new(),
             losses: Vec::new(),
+            ephemeral: BTreeMap::new(),
         }
     }
 
@@ -135,6 +138,7 @@ impl Cluster {
     /// A service's longer lease does not apply. Otherwise nodes that fail together would not count as one storm.
     pub fn on_tick(&mut self, ctx: Context<'_>) {
         let window = ctx.automation().storm_window;
+        self.fast.retain(|node| self.members.get(*node).is_some());
         self.losses.retain(|lost| ctx.now.since(lost.at) < window);
         if !self.lease.may_judge(ctx) {
             return;
@@ -147,6 +151,10 @@ impl Cluster {
                     >= ctx.with_drift(ctx.tempo(ctx.is_fast(node)).0)
             {
                 known.lost = true;
+                // A process that has said goodbye, or that is meant to vanish, is no sign of a failing network.
+                if known.has_ended() || ctx.state.is_ephemeral(node) {
+                    continue;
+                }
                 let (at, zone) = (ctx.now, ctx.zone_of(node));
                 self.losses.push(Lost { at, node, zone });
             }

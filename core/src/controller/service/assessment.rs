@@ -36,7 +36,7 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
     let Some(primary) = view.assignment.primary else {
         return Assessment::Fine;
     };
-    if let Some(assessment) = rebooted(view, primary) {
+    if let Some(assessment) = rebooted(view, observed, primary) {
         return assessment;
     }
     let Some(known) = view.primary().filter(|known| known.is_heard(view.ctx)) else {
@@ -54,19 +54,25 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
 }
 
 /// The primary's node has joined again as a new incarnation. No process of the old incarnation is left.
-fn rebooted(view: &View<'_>, primary: Member) -> Option<Assessment> {
+fn rebooted(view: &View<'_>, observed: &Observed, primary: Member) -> Option<Assessment> {
     let current = view.ctx.member(primary.node).filter(|it| *it != primary)?;
     let known = view.heard(primary.node)?;
     let idle = known.status(view.name)?.primary_state.writes_in().is_none();
+    let node = view.ctx.name_of(primary.node);
+    let evidence = if observed.clean_exit_in == Some(view.assignment.epoch) {
+        Evidence::Resigned { node }
+    } else {
+        Evidence::Rebooted {
+            node,
+            incarnation: current.incarnation,
+            primary_in: primary.incarnation,
+        }
+    };
     Some(Assessment::Failed(Failed {
         cause: Cause::Exited,
         base: known.heard_at,
         fence: idle.then_some(FenceProof::Exited),
-        evidence: vec![Evidence::Rebooted {
-            node: view.ctx.name_of(primary.node),
-            incarnation: current.incarnation,
-            primary_in: primary.incarnation,
-        }],
+        evidence: vec![evidence],
     }))
 }
 
@@ -102,7 +108,7 @@ fn exited(
         }
         Presence::Running | Presence::Unknown => return None,
     };
-    let evidence = resigned(view, &view.ctx.name_of(known.member.node)).unwrap_or(evidence);
+    let evidence = programs_word(view, &view.ctx.name_of(known.member.node)).unwrap_or(evidence);
     let elected_at = view.cluster.lease.since;
     Some(Assessment::Failed(Failed {
         cause: Cause::Exited,
@@ -180,10 +186,19 @@ fn idle(
     })
 }
 
-fn resigned(view: &View<'_>, node: &crate::NodeName) -> Option<Evidence> {
+/// What a program says about the end of its role.
+fn programs_word(view: &View<'_>, node: &crate::NodeName) -> Option<Evidence> {
     let node = node.clone();
-    (view.policy.stateless && view.primary_says(|facts| facts.resigned))
-        .then_some(Evidence::Resigned { node })
+    if !view.policy.stateless {
+        return None;
+    }
+    if view.primary_says(|facts| facts.resigned) {
+        return Some(Evidence::Resigned { node });
+    }
+    let report = &view.primary_status()?.report;
+    let note = report.note.clone();
+    (report.facts.program.is_some() && report.health == Health::Failing)
+        .then_some(Evidence::ProgramFailed { node, note })
 }
 
 /// The primary's last word was that it has stopped for good. Without this, its silence would leave open whether it lives
@@ -195,7 +210,9 @@ fn ended(view: &View<'_>, primary: Member) -> Option<Assessment> {
             cause: Cause::Exited,
             base: view.primary().map_or(view.now, |known| known.heard_at),
             fence: Some(FenceProof::Exited),
-            evidence: vec![resigned(view, &node).unwrap_or(Evidence::Exited { service, node })],
+            evidence: vec![
+                programs_word(view, &node).unwrap_or(Evidence::Exited { service, node }),
+            ],
         })
     })
 }

@@ -5,7 +5,7 @@ use crate::controller::effects::{Effects, Proposal};
 use crate::controller::{Moved, TICK};
 use crate::{
     Account, Cause, Command, Completeness, Considered, Epoch, FenceProof, Member, Millis, Moment,
-    NodeId, Note, Phase, Position, Receipt, Timeline, decision::Evidence,
+    NodeId, Note, Phase, Position, ProgramLease, Receipt, Timeline, decision::Evidence,
 };
 use std::collections::BTreeSet;
 
@@ -94,7 +94,7 @@ impl Change {
             syncing: promotion.syncing,
             account: Account {
                 cause: self.cause,
-                fence: promotion.fence,
+                fence: as_witnessed(view, promotion.fence),
                 completeness: promotion.completeness,
                 evidence: promotion.evidence,
                 considered: promotion.considered,
@@ -163,6 +163,20 @@ impl Change {
             clock: (self.base, Millis(0)),
             retry_at: now,
         }
+    }
+}
+
+/// A node confirms a fence once the lease has run out, whatever its program does. The receipt must not claim more.
+fn as_witnessed(view: &View<'_>, fence: FenceProof) -> FenceProof {
+    let has_outstayed = view.primary_status().is_some_and(|status| {
+        status.primary_state.writes_in().is_none()
+            && status.report.facts.program == Some(ProgramLease::Kept)
+    });
+    let is_confirmation = matches!(fence, FenceProof::Confirmed | FenceProof::Exited);
+    if view.policy.stateless && has_outstayed && is_confirmation {
+        FenceProof::LeaseRanOut
+    } else {
+        fence
     }
 }
 

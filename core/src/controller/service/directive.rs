@@ -44,6 +44,7 @@ impl ServiceState {
             Stage::Failover(_) => return standby,
             Stage::Switchover(switchover) => match switchover.step() {
                 SwitchoverStep::Approach => None,
+                SwitchoverStep::WindDown => Some(view.policy.stop_timeout()),
                 SwitchoverStep::Quiesce | SwitchoverStep::CatchUp => {
                     Some(view.ctx.automation().switchover.plus(QUIESCE_SPARE))
                 }

@@ -51,8 +51,8 @@ impl Membership {
         }
         self.note_unfit(view, leaving);
         self.note_goals(view, observed, effects.latest_number());
-        let next = self
-            .with_newcomers(view, leaving)
+        let next = without_departed(view)
+            .or_else(|| self.with_newcomers(view, leaving))
             .or_else(|| self.with_synced(view, observed))
             .or_else(|| self.without_lost(view, leaving, effects.latest_number()));
         let Some((in_sync, syncing)) = next else {
@@ -282,6 +282,37 @@ impl Membership {
         syncing.remove(&lost);
         Some((stay, syncing))
     }
+}
+
+/// Drops the standbys that have left. They have no data, and the primary would ask them for pledges in vain.
+///
+/// The last in-sync one stays if it may come back. Should the primary die meanwhile, only its word can prove that.
+fn without_departed(view: &View<'_>) -> Option<Sets> {
+    if !view.policy.stateless {
+        return None;
+    }
+    let has_left = |node: &NodeId| {
+        view.instance(*node)
+            .is_some_and(|it| view.ctx.state.has_left(it))
+    };
+    let mut departed: BTreeSet<NodeId> = view.assignment.acknowledgers().filter(has_left).collect();
+    let Assignment {
+        in_sync, syncing, ..
+    } = view.assignment;
+    let witnesses = || {
+        view.assignment
+            .acknowledgers()
+            .filter(|it| in_sync.contains(it))
+    };
+    if !view.policy.needs_quorum
+        && view.policy.replicas > 0
+        && witnesses().all(|it| departed.contains(&it))
+        && let Some(last) = witnesses().find(|it| !view.ctx.state.is_ephemeral(*it))
+    {
+        departed.remove(&last);
+    }
+    let without = |set: &BTreeSet<NodeId>| set.difference(&departed).copied().collect();
+    (!departed.is_empty()).then(|| (without(in_sync), without(syncing)))
 }
 
 /// When an instance that did not link to the primary of this epoch may become a member again.

@@ -119,6 +119,9 @@ impl ServiceState {
         self.answer_rebuilds(view, effects);
         self.observed.lags.measure(view);
         self.observed.note_writes(view);
+        self.observed.note_clean_exit(view);
+        self.directives
+            .retain(|node, _| view.instance(*node).is_some());
         self.observed.cut_off = self.observed.cut_off.next(view, &self.observed);
         if let Err(blocker) = self.advance(view, effects) {
             self.blocker(view.name, view.now, blocker, effects);
@@ -216,7 +219,9 @@ impl ServiceState {
         let may_retry = view.now >= self.retry_at;
         match assessment::judge(view, &self.observed) {
             Assessment::Failed(failed) if may_retry => {
-                let (is_held, aborted_at) = (self.blocked.is_some(), self.aborted_at);
+                // After the pause of a crash loop, another machine gets its turn as usual.
+                let is_held = !matches!(self.blocked, None | Some((Blocker::CrashLoop { .. }, _)));
+                let aborted_at = self.aborted_at;
                 return start::on_failure(
                     view,
                     &self.observed,

@@ -26,6 +26,8 @@ pub(super) struct Observed {
     pub confirmed_since: Option<Moment>,
     /// When this leader promoted the primary. None if an earlier leader did.
     pub promoted_at: Option<Moment>,
+    /// The latest epoch whose primary has said that it exits cleanly. The next process of its node overwrites that report.
+    pub clean_exit_in: Option<Epoch>,
     /// Restarted members that may lack writes which they had acknowledged. The value is the latest grant
     /// number when the leader first heard the member follow again.
     pub restarted: BTreeMap<NodeId, Option<u64>>,
@@ -149,6 +151,12 @@ impl Observed {
         let idle = status.is_some_and(|status| status.primary_state.writes_in().is_none());
         let since = self.idle_since.filter(|_| !is_leader_late(view));
         self.idle_since = (idle && view.may_grant()).then(|| since.unwrap_or(view.now));
+    }
+
+    pub fn note_clean_exit(&mut self, view: &View<'_>) {
+        if view.policy.stateless && view.primary_says(crate::InstanceFacts::is_clean_exit) {
+            self.clean_exit_in = Some(view.assignment.epoch);
+        }
     }
 
     pub fn note_writes(&mut self, view: &View<'_>) {

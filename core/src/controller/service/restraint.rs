@@ -3,8 +3,14 @@
 use super::{View, candidates, failover::choose_automatically, observed::Observed};
 use crate::controller::cluster::AgentEvidence;
 use crate::{
-    Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, Subject, Timestamp, decision::Blocker,
+    Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, Subject, Timestamp,
+    decision::Blocker, status::count,
 };
+
+/// From this many crashes on, the starts of a program are a second apart. Each further crash doubles that.
+const CRASHES_IN_A_LOOP: u32 = 5;
+const CRASH_PAUSE_MAX: Millis = Millis(15_000);
+const CRASHES_COUNT_FOR: Millis = Millis(120_000);
 
 /// Whether an automatic failover may begin now.
 pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
@@ -89,7 +95,7 @@ fn has_failed_lately(view: &View<'_>) -> bool {
     view.ctx.state.receipts(view.name).any(|receipt| {
         receipt.account.is_failover()
             && receipt.from.map(|it| it.node) == view.primary_node()
-            && window_left(view, receipt.stamp) > Millis(0)
+            && window_left(view, receipt.stamp, view.policy.anti_flap_ms) > Millis(0)
     })
 }
 
@@ -152,7 +158,7 @@ pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
     }) else {
         return Ok(());
     };
-    match window_left(view, last.stamp) {
+    match window_left(view, last.stamp, view.policy.anti_flap_ms) {
         Millis(0) => Ok(()),
         left => Err(Blocker::AntiFlap {
             service: view.name.clone(),
@@ -162,12 +168,49 @@ pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
     }
 }
 
-/// The rest of the anti-flap window that began at `stamp`.
+/// Spaces the starts of a program that keeps failing. The pause counts from the latest start, so a program that has
+/// worked for a while is replaced at once. A handover or an operator's acknowledgement ends the series.
+pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
+    let is_program = view
+        .primary_node()
+        .and_then(|it| view.instance(it))
+        .is_some_and(|it| it.report.facts.program.is_some());
+    if !view.policy.stateless || !is_program {
+        return Ok(());
+    }
+    let series = view
+        .ctx
+        .state
+        .receipts(view.name)
+        .rev()
+        .take_while(|receipt| {
+            receipt.account.cause == Cause::Exited
+                && !receipt.acknowledged
+                && window_left(view, receipt.stamp, CRASHES_COUNT_FOR) > Millis(0)
+        });
+    let stamps = Vec::from_iter(series.map(|it| it.stamp));
+    let crashes = count(stamps.iter()).saturating_add(1);
+    let (Some(latest), Some(doublings)) = (stamps.first(), crashes.checked_sub(CRASHES_IN_A_LOOP))
+    else {
+        return Ok(());
+    };
+    let pause = Millis(2_u64.saturating_pow(doublings).saturating_mul(1_000)).min(CRASH_PAUSE_MAX);
+    match window_left(view, *latest, pause) {
+        Millis(0) => Ok(()),
+        _ => Err(Blocker::CrashLoop {
+            service: view.name.clone(),
+            crashes,
+            pause,
+        }),
+    }
+}
+
+/// The rest of a window that began at `stamp`.
 ///
 /// Promise 12: a stamp that lies more than a window ahead comes from a wrong clock, and must not hold a failover back for
 /// as long as that clock was wrong.
-fn window_left(view: &View<'_>, stamp: Timestamp) -> Millis {
-    let (window, now) = (view.policy.anti_flap_ms.0, view.ctx.wall.0);
+fn window_left(view: &View<'_>, stamp: Timestamp, window: Millis) -> Millis {
+    let (window, now) = (window.0, view.ctx.wall.0);
     if stamp.0.abs_diff(now) >= window {
         return Millis(0);
     }

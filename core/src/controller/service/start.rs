@@ -34,6 +34,9 @@ pub(super) fn on_failure(
         return Ok(Stage::Steady);
     };
     let cause = failed.cause;
+    if cause == Cause::Exited && !matches!(failed.evidence[..], [Evidence::Resigned { .. }]) {
+        restraint::crash_loop(view)?;
+    }
     // A new epoch records a restart. It does not help a stuck primary, which would get one after the other.
     if cause == Cause::Exited
         && let Some(stage) = after_restart(view, observed, primary, &failed, is_blocked, effects)?

@@ -4,6 +4,8 @@
 //! the candidate catches up. The leader fences the primary, and checks that the candidate has every write from
 //! before the fence. Last, it commits the change. If the budget runs out first, the leader cancels the switchover
 //! and the old primary keeps its role.
+//!
+//! A program has no data. It is asked to stop, and its lease is renewed until it has, for at most `stop_timeout`.
 
 use super::{
     View,
@@ -41,6 +43,7 @@ enum Step {
     CatchUp(Goal),
     Fence,
     Verify(Goal),
+    WindDown,
 }
 
 /// A position that the candidate must reach, and the survey that asks the candidate.
@@ -76,6 +79,11 @@ fn goal_of(status: &InstanceStatus) -> Option<&Position> {
     Some(&status.report.position).filter(|it| **it != Position::Unknown)
 }
 
+/// No candidate has to catch up with a stateless primary, but it may take the rest of its lease to stop.
+fn stateless_fence_time(view: &View<'_>) -> Millis {
+    view.ctx.automation().switchover.plus(view.primary_lease())
+}
+
 impl Switchover {
     /// Begins a switchover, if there is a candidate.
     pub fn begin(
@@ -107,11 +115,12 @@ impl Switchover {
         let to = candidates::for_switchover(view, to, initiator)?;
         // A stuck primary takes no writes. There is nothing to wait for.
         let (step, budget) = match goal_of(status).filter(|_| !is_stuck) {
-            // No candidate has to catch up. The primary may take the rest of its lease to stop.
-            _ if view.policy.stateless => (
-                Step::Fence,
-                view.ctx.automation().switchover.plus(view.primary_lease()),
+            // The node itself ends the lease after `stop_timeout`. A stuck program does no work that is worth the wait.
+            _ if view.policy.stateless && status.report.facts.program.is_some() && !is_stuck => (
+                Step::WindDown,
+                view.policy.stop_timeout().plus(stateless_fence_time(view)),
             ),
+            _ if view.policy.stateless => (Step::Fence, stateless_fence_time(view)),
             Some(at) => (Step::Approach(Goal::new(at, view.now, effects)), APPROACH),
             None => (Step::Quiesce, view.ctx.automation().switchover),
         };
@@ -133,6 +142,8 @@ impl Switchover {
                 self.status(view).map(|it| it.primary_state),
                 Some(PrimaryState::Idle(_))
             ) {
+                // The answer to this heartbeat must not renew the lease.
+                self.step = Step::Fence;
                 self.change.mark(Phase::Fenced, now);
                 self.promote(view, Position::Empty, Position::Empty, effects);
             }
@@ -227,7 +238,7 @@ impl Switchover {
         let (goal, pause) = match &mut self.step {
             Step::Approach(goal) => (goal, ASK_AGAIN_AFTER),
             Step::CatchUp(goal) | Step::Verify(goal) => (goal, Millis(0)),
-            Step::Quiesce | Step::Fence => return,
+            Step::Quiesce | Step::Fence | Step::WindDown => return,
         };
         let to = self.to.node;
         let is_behind = view.answer(to, goal.survey_id).is_some() && !goal.is_reached(view, to);
@@ -276,6 +287,7 @@ impl Switchover {
             Step::Approach(_) => SwitchoverStep::Approach,
             Step::Quiesce => SwitchoverStep::Quiesce,
             Step::CatchUp(_) => SwitchoverStep::CatchUp,
+            Step::WindDown => SwitchoverStep::WindDown,
             Step::Fence => SwitchoverStep::Fence,
             Step::Verify(_) => SwitchoverStep::Verify,
         }
@@ -285,7 +297,7 @@ impl Switchover {
     pub fn survey_id(&self) -> Option<u64> {
         match &self.step {
             Step::Approach(goal) | Step::CatchUp(goal) | Step::Verify(goal) => Some(goal.survey_id),
-            Step::Quiesce | Step::Fence => None,
+            Step::Quiesce | Step::Fence | Step::WindDown => None,
         }
     }
 }

@@ -61,9 +61,11 @@ impl<'a> View<'a> {
         self.instances?.get(&node).map(AsRef::as_ref)
     }
 
-    /// The nodes of all instances.
+    /// The nodes of the primary, and of all instances that have not left.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.instances.into_iter().flat_map(BTreeMap::keys).copied()
+        let all = self.instances.into_iter().flat_map(BTreeMap::values);
+        all.filter(|it| !self.ctx.state.has_left(it) || self.primary_node() == Some(it.node))
+            .map(|it| it.node)
     }
 
     /// The nodes of all instances but the primary. If the primary's node has joined again, it is one of

@@ -1,0 +1,71 @@
+//! Decides when an ephemeral node is gone for good.
+
+use super::Cluster;
+use crate::controller::Context;
+use crate::{Command, Member, Millis, Moment, NodeRecord, Scope, ServiceName};
+use std::collections::BTreeMap;
+
+/// How long the node of a process that has ended stays. A supervisor may restart the process under the same name.
+const AFTER_EXIT: Millis = Millis(5_000);
+/// How long a silent node stays. Its process may only be cut off.
+const AFTER_SILENCE: Millis = Millis(300_000);
+/// How long a node stays that is drained, pinned or paused. A reboot must not undo the operator's decision.
+const WHILE_RESTRAINED: Millis = crate::access::DAY;
+
+/// When this leader first saw each ephemeral member in the log. One that has only just joined has sent no heartbeat yet.
+pub(super) type FirstSeen = BTreeMap<Member, Moment>;
+
+impl Cluster {
+    /// The command that removes one ephemeral node whose process is gone.
+    pub fn dismissal(&mut self, ctx: Context<'_>) -> Option<Command> {
+        let nodes = ctx.state.nodes().values();
+        let ephemeral =
+            Vec::from_iter(nodes.filter(|it| it.is_present() && ctx.state.is_ephemeral(it.id)));
+        let first_seen = |member| {
+            (
+                member,
+                self.ephemeral.get(&member).copied().unwrap_or(ctx.now),
+            )
+        };
+        self.ephemeral = ephemeral.iter().map(|it| first_seen(it.member())).collect();
+        if !self.lease.may_judge(ctx) {
+            return None;
+        }
+        let gone = ephemeral
+            .into_iter()
+            .find(|it| self.is_gone(ctx, it) && !is_needed(ctx, it))?;
+        Some(Command::DismissNode {
+            member: gone.member(),
+        })
+    }
+
+    fn is_gone(&self, ctx: Context<'_>, node: &NodeRecord) -> bool {
+        let known = self.members.member(node.member());
+        let has_ended = known.is_some_and(|it| it.has_ended()) || ctx.state.has_node_left(node.id);
+        let age = self
+            .ephemeral
+            .get(&node.member())
+            .map_or(Millis(0), |at| ctx.now.since(*at));
+        let is_restrained = !node.lifecycle.accepts_placement()
+            || ctx.state.pins().contains_key(&node.id)
+            || ctx.paused(&Scope::Node(node.id)).is_some();
+        let stays = match (is_restrained, has_ended) {
+            (true, _) => WHILE_RESTRAINED,
+            (false, true) => AFTER_EXIT,
+            (false, false) => AFTER_SILENCE,
+        };
+        self.lease.silence(ctx, known).min(age) >= stays
+    }
+}
+
+/// Whether the node is a primary, or could still prove that a silent primary gets no pledges.
+fn is_needed(ctx: Context<'_>, node: &NodeRecord) -> bool {
+    let needs_it = |service: &ServiceName| {
+        ctx.state.assignment(service).is_some_and(|now| {
+            now.recovering.is_some()
+                || now.primary.is_some_and(|it| it.node == node.id)
+                || (now.in_sync.contains(&node.id) && !ctx.state.has_confirmed_primary(service))
+        })
+    };
+    ctx.state.services_on(node.id).any(needs_it)
+}
