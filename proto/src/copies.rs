@@ -2,7 +2,9 @@
 //! The refusal takes the place of that item's answer.
 
 use crate::v1;
+use crate::v1::admit_response::Right;
 use bytes::Bytes;
+use tenure_core::access::{Denied, ItemRight};
 use tenure_core::{
     NodeId,
     controller::{RebalanceProgress, RepairProgress, VerifyProgress},
@@ -240,5 +242,38 @@ impl From<&StorageNodeState> for v1::StorageNodeSummary {
             fresh_bytes,
             ..Self::default()
         }
+    }
+}
+
+/// The answer to a storage node that has asked about a caller.
+#[must_use]
+pub fn admission_to_wire(decision: Result<ItemRight, Denied>) -> v1::AdmitResponse {
+    let right = match decision {
+        Ok(ItemRight::Read) => Right::Read,
+        Ok(ItemRight::Write) => Right::Write,
+        Ok(ItemRight::Replicate) => Right::Replicate,
+        Ok(ItemRight::Operate) => Right::Operate,
+        Err(_) => Right::Unspecified,
+    };
+    v1::AdmitResponse {
+        refusal: decision
+            .err()
+            .map(|why| why.to_string())
+            .unwrap_or_default(),
+        right: right.into(),
+    }
+}
+
+/// The right of a storage node's caller.
+///
+/// # Errors
+/// Why the caller has none, as a sentence.
+pub fn admission(answer: v1::AdmitResponse) -> Result<ItemRight, String> {
+    match answer.right() {
+        Right::Read => Ok(ItemRight::Read),
+        Right::Write => Ok(ItemRight::Write),
+        Right::Replicate => Ok(ItemRight::Replicate),
+        Right::Operate => Ok(ItemRight::Operate),
+        Right::Unspecified => Err(answer.refusal),
     }
 }

@@ -7,7 +7,7 @@ use crate::{
 };
 use tenure_core::{
     AckControl, AgentFacts, BarrierKind, Epoch, InstanceFacts, MemoryLimit, Millis, Note, OptOut,
-    TestWrite, Unfit, Unmanaged,
+    ProgramLease, TestWrite, Unfit, Unmanaged,
 };
 
 fn note(name: &str, text: Option<String>) -> Result<Option<Note>, ParseError> {
@@ -66,6 +66,11 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
                 wire::AckControl::RefusesWrites => Some(AckControl::RefusesWrites),
             },
             lags: facts.lags,
+            program: facts.keeps_lease.map(|keeps| match keeps {
+                true => ProgramLease::Kept,
+                false => ProgramLease::Released,
+            }),
+            is_gateway: facts.is_gateway,
             agent: field::optional("agent", facts.agent)?,
         })
     }
@@ -135,6 +140,8 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
                 Some(AckControl::RefusesWrites) => wire::AckControl::RefusesWrites,
             }),
             lags: facts.lags,
+            keeps_lease: facts.program.map(|it| it == ProgramLease::Kept),
+            is_gateway: facts.is_gateway,
             agent: facts.agent.as_ref().map(|it| wire::Agent {
                 version: it.version.to_string(),
                 feature_level: it.feature_level,

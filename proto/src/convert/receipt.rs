@@ -69,6 +69,7 @@ impl TryFrom<v1::FenceProof> for FenceProof {
         Ok(match wire.kind.ok_or_else(field::no_kind)? {
             Kind::Nobody(_) => Self::Nobody,
             Kind::Confirmed(_) => Self::Confirmed,
+            Kind::LeaseRanOut(_) => Self::LeaseRanOut,
             Kind::Exited(_) => Self::Exited,
             Kind::LeaseOverMs(silent) => Self::LeaseOver {
                 silent: Millis(silent),
@@ -84,6 +85,7 @@ impl From<FenceProof> for v1::FenceProof {
         let kind = match proof {
             FenceProof::Nobody => Kind::Nobody(true),
             FenceProof::Confirmed => Kind::Confirmed(true),
+            FenceProof::LeaseRanOut => Kind::LeaseRanOut(true),
             FenceProof::Exited => Kind::Exited(true),
             FenceProof::LeaseOver { silent } => Kind::LeaseOverMs(silent.0),
             FenceProof::Operator => Kind::Operator(true),

@@ -61,6 +61,7 @@ impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
             lease_ms: Millis(wire.lease_ms),
             stuck_after_ms: Millis(wire.stuck_after_ms),
             max_lag_ms: Millis(wire.max_lag_ms),
+            stop_timeout_ms: Millis(wire.stop_timeout_ms),
         })
     }
 }
@@ -113,6 +114,7 @@ impl From<&PrimaryPolicy> for v1::PrimaryPolicy {
             lease_ms: policy.lease_ms.0,
             stuck_after_ms: policy.stuck_after_ms.0,
             max_lag_ms: policy.max_lag_ms.0,
+            stop_timeout_ms: policy.stop_timeout_ms.0,
         }
     }
 }

@@ -76,6 +76,9 @@ pub struct PrimaryPolicy {
     /// The replication lag at which a replica gets no more reads. 0 means 5 s.
     #[prost(uint64, tag = "11")]
     pub max_lag_ms: u64,
+    /// How long a planned move waits for a program to stop. 0 means 30 s.
+    #[prost(uint64, tag = "12")]
+    pub stop_timeout_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeersPolicy {
@@ -220,6 +223,12 @@ pub struct InstanceFacts {
     /// The replica's data are older than the policy max_lag allows.
     #[prost(bool, tag = "23")]
     pub lags: bool,
+    /// Whether a program still keeps its latest lease. Absent for any other instance.
+    #[prost(bool, optional, tag = "24")]
+    pub keeps_lease: ::core::option::Option<bool>,
+    /// This storage node makes the writes for its callers, so applications may not change the catalog.
+    #[prost(bool, tag = "25")]
+    pub is_gateway: bool,
     /// The setting behind never_primary. Absent if the instance's data are the reason.
     #[prost(oneof = "instance_facts::OptOut", tags = "20, 21")]
     pub opt_out: ::core::option::Option<instance_facts::OptOut>,
@@ -562,7 +571,7 @@ pub struct Pause {
 /// The proof that the old primary no longer serves.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FenceProof {
-    #[prost(oneof = "fence_proof::Kind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "fence_proof::Kind", tags = "1, 2, 3, 4, 5, 6")]
     pub kind: ::core::option::Option<fence_proof::Kind>,
 }
 /// Nested message and enum types in `FenceProof`.
@@ -580,6 +589,9 @@ pub mod fence_proof {
         LeaseOverMs(u64),
         #[prost(bool, tag = "5")]
         Operator(bool),
+        /// The lease of a program ran out before the program had stopped.
+        #[prost(bool, tag = "6")]
+        LeaseRanOut(bool),
     }
 }
 /// The proof of how complete the new primary's data is.
@@ -6541,6 +6553,59 @@ pub struct AdmitResponse {
     /// Why the caller is refused, as a sentence. Empty if it is admitted.
     #[prost(string, tag = "1")]
     pub refusal: ::prost::alloc::string::String,
+    /// The highest right of a caller that is admitted.
+    #[prost(enumeration = "admit_response::Right", tag = "2")]
+    pub right: i32,
+}
+/// Nested message and enum types in `AdmitResponse`.
+pub mod admit_response {
+    /// Each right includes those before it.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Right {
+        Unspecified = 0,
+        Read = 1,
+        Write = 2,
+        /// The requests of storage nodes among themselves.
+        Replicate = 3,
+        Operate = 4,
+    }
+    impl Right {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "RIGHT_UNSPECIFIED",
+                Self::Read => "RIGHT_READ",
+                Self::Write => "RIGHT_WRITE",
+                Self::Replicate => "RIGHT_REPLICATE",
+                Self::Operate => "RIGHT_OPERATE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "RIGHT_UNSPECIFIED" => Some(Self::Unspecified),
+                "RIGHT_READ" => Some(Self::Read),
+                "RIGHT_WRITE" => Some(Self::Write),
+                "RIGHT_REPLICATE" => Some(Self::Replicate),
+                "RIGHT_OPERATE" => Some(Self::Operate),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -7718,6 +7783,18 @@ pub struct EnrolRequest {
     #[prost(uint64, tag = "6")]
     pub was: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SponsorRequest {
+    /// The name of the node.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// The services that it will run. Each is stateless or of the kind peers.
+    #[prost(string, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The node's public key, in the same form as in EnrolRequest.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub public_key: ::prost::bytes::Bytes,
+}
 /// A certificate for the key of the request.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Issued {
@@ -7996,6 +8073,26 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Enrol"));
             self.inner.unary(req, path, codec).await
         }
+        /// Gives a process an ephemeral node with a key of its own. The caller is a user of the role "service", whose credentials
+        /// all processes of a program share. A retry with the same key is safe.
+        pub async fn sponsor(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SponsorRequest>,
+        ) -> std::result::Result<tonic::Response<super::Issued>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Small::default();
+            let path = http::uri::PathAndQuery::from_static("/tenure.v1.Access/Sponsor");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Sponsor"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Tells the caller whether to renew its key, and which CAs to trust.
         pub async fn standing(
             &mut self,
@@ -8178,6 +8275,12 @@ pub mod access_server {
             &self,
             request: tonic::Request<super::EnrolRequest>,
         ) -> std::result::Result<tonic::Response<super::Issued>, tonic::Status>;
+        /// Gives a process an ephemeral node with a key of its own. The caller is a user of the role "service", whose credentials
+        /// all processes of a program share. A retry with the same key is safe.
+        async fn sponsor(
+            &self,
+            request: tonic::Request<super::SponsorRequest>,
+        ) -> std::result::Result<tonic::Response<super::Issued>, tonic::Status>;
         /// Tells the caller whether to renew its key, and which CAs to trust.
         async fn standing(
             &self,
@@ -8326,6 +8429,49 @@ pub mod access_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = EnrolSvc(inner);
+                        let codec = crate::codec::Small::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tenure.v1.Access/Sponsor" => {
+                    #[allow(non_camel_case_types)]
+                    struct SponsorSvc<T: Access>(pub Arc<T>);
+                    impl<T: Access> tonic::server::UnaryService<super::SponsorRequest>
+                    for SponsorSvc<T> {
+                        type Response = super::Issued;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SponsorRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Access>::sponsor(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SponsorSvc(inner);
                         let codec = crate::codec::Small::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -59,6 +59,7 @@ pub(super) fn policies() -> Vec<Policy> {
             lease_ms: Millis(4_000),
             stuck_after_ms: Millis(9_000),
             max_lag_ms: Millis(7_000),
+            stop_timeout_ms: Millis(8_000),
             ..PrimaryPolicy::default()
         })
     };
@@ -360,6 +361,8 @@ pub(super) fn commands() -> Vec<Command> {
 
 fn instance_facts() -> InstanceFacts {
     InstanceFacts {
+        program: Some(tenure_core::ProgramLease::Kept),
+        is_gateway: true,
         version: Some(note("8.4.3")),
         load: Some(40),
         apply_lag: Some(Millis(2_000)),
