@@ -240,13 +240,9 @@ impl v1::copies_server::Copies for Service {
             })?;
         let decision = self.consensus.reader().read(|state| {
             state.identify(&who, &key, now)?;
-            state.may(&who, ask, now)
+            state.item_right(&who, &service, now)
         });
-        let refusal = decision
-            .err()
-            .map(|why| why.to_string())
-            .unwrap_or_default();
-        Ok(Response::new(v1::AdmitResponse { refusal }))
+        Ok(Response::new(wire::admission_to_wire(decision)))
     }
 
     async fn locate(&self, request: Request<v1::LocateRequest>) -> Reply<v1::LocateResponse> {

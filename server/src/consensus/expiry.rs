@@ -215,6 +215,7 @@ mod tests {
             modified: Revision(1),
             lasts: hour,
             keys_modified: None,
+            sponsor: None,
         };
         state.put(Record::Access(AccessRecord::Invite(token.into())));
         state.put(Record::Access(AccessRecord::Identity(user.into())));

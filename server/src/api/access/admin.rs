@@ -174,6 +174,6 @@ fn role(text: &str) -> Result<AccessRole, Status> {
     })
 }
 
-fn services(names: &[String]) -> Result<BTreeSet<ServiceName>, Status> {
+pub(super) fn services(names: &[String]) -> Result<BTreeSet<ServiceName>, Status> {
     names.iter().map(|it| parse::service(it)).collect()
 }

@@ -64,6 +64,40 @@ impl Service {
         self.issue(&signer, &identity.principal, &public, since, &[])
     }
 
+    pub(super) async fn add_ephemeral_node(
+        &self,
+        caller: Caller,
+        request: v1::SponsorRequest,
+    ) -> Result<v1::Issued, Status> {
+        let by = self.owner(&caller)?.principal;
+        let public = public_key(&request.public_key)?;
+        let name = NodeName::new(&request.node).map_err(refusal::invalid)?;
+        let services = super::admin::services(&request.services)?;
+        let signer = self.signer().await?;
+        // A thief could start this request early, and finish it after its key was replaced.
+        refusal::unless_allowed(&self.consensus, &caller, Ask::Read, "to add a node")?;
+        let what = AccessCommand::Sponsor {
+            by,
+            name: name.clone(),
+            services,
+            key: entry(&public, &signer),
+        };
+        let since = self.commit(&caller.author(Note::default()), what).await?;
+        let node = self.consensus.reader().read(|state| {
+            let node = Principal::Node(state.find_node(&(&name).into())?.id);
+            state
+                .identify(&node, &public.fingerprint(), clock::wall())
+                .ok()?;
+            Some(node)
+        });
+        let node = node.ok_or_else(|| {
+            refusal::not_found(format!(
+                "node {name} was removed, or taken by another process, while it joined"
+            ))
+        })?;
+        self.issue(&signer, &node, &public, since, &[])
+    }
+
     /// The certificate of a caller who asks about its own key.
     pub(super) fn owner(&self, caller: &Caller) -> Result<Presented, Status> {
         self.access()?;

@@ -115,7 +115,13 @@ impl Service {
             let automation = state.automation();
             let lease = automation.longest_lease();
             let lease = lease.plus(lease);
-            lease.plus(automation.survey).plus(automation.switchover)
+            let usual = lease.plus(automation.survey).plus(automation.switchover);
+            match state.services().get(&service).map(|it| it.policy) {
+                Some(tenure_core::Policy::Primary(it)) if it.stateless => {
+                    usual.plus(it.stop_timeout())
+                }
+                Some(_) | None => usual,
+            }
         });
         let within = TIME_LIMIT + Duration::from_millis(allowed.0);
         let answer = self.answered(self.control.ask(request, within).await)?;
