@@ -192,6 +192,7 @@ pub(crate) fn register(
         instances: instances.collect(),
         session_states: Some(session_states),
         waits_for_placement: false,
+        is_ephemeral: false,
     };
     let (publish, problems) = watch::channel(Vec::new());
     tasks.spawn(registrar.run(move |problems| {

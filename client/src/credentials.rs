@@ -26,6 +26,8 @@ pub struct Credentials(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     path: PathBuf,
+    /// Whether the key is that of an ephemeral node. It exists only in memory, and `path` has the key of its sponsor.
+    is_in_memory: bool,
     tls_identity: TlsIdentity,
     /// The bytes of the file when it was last read. Locked while the file is read or written.
     loaded: Mutex<Loaded>,
@@ -37,7 +39,7 @@ type Loaded = Option<tenure_core::access::Fingerprint>;
 
 impl PartialEq for Credentials {
     fn eq(&self, other: &Self) -> bool {
-        self.0.path == other.0.path
+        self.0.path == other.0.path && self.principal() == other.principal()
     }
 }
 
@@ -55,10 +57,27 @@ impl Credentials {
             .map_err(local)?;
         Ok(Self(Arc::new(Inner {
             path,
+            is_in_memory: false,
             tls_identity,
             loaded: Mutex::default(),
             reloader: Mutex::default(),
         })))
+    }
+
+    /// The credentials of an ephemeral node that has joined with these.
+    pub(crate) fn sponsored(&self, own: CredentialsFile) -> Result<Self, Error> {
+        Ok(Self(Arc::new(Inner {
+            path: self.0.path.clone(),
+            is_in_memory: true,
+            tls_identity: TlsIdentity::new(own).map_err(local)?,
+            loaded: Mutex::default(),
+            reloader: Mutex::default(),
+        })))
+    }
+
+    /// The file that has the key. None if the key exists only in memory.
+    pub(crate) fn own_file(&self) -> Option<PathBuf> {
+        (!self.0.is_in_memory).then(|| self.0.path.clone())
     }
 
     /// Reads the file that the variable `TENURE_CREDENTIALS` names. None if the variable is not set.
@@ -143,10 +162,13 @@ impl Credentials {
     }
 
     pub(crate) async fn reload(&self) -> Result<(), Error> {
+        let Some(path) = self.own_file() else {
+            return Ok(());
+        };
         let this = self.0.clone();
         on_disk(move || {
             let mut loaded = this.loaded.lock();
-            let bytes = tenure_host::secret::read(&this.path)?;
+            let bytes = tenure_host::secret::read(&path)?;
             let now = Some(tenure_identity::fingerprint(&bytes));
             if *loaded != now {
                 this.tls_identity.replace(CredentialsFile::parse(&bytes)?)?;
@@ -159,7 +181,9 @@ impl Credentials {
 
     /// Writes the file. The client uses the new credentials file only after the write has succeeded.
     pub(crate) async fn save(&self, file: CredentialsFile) -> Result<(), Error> {
-        let path = self.0.path.clone();
+        let Some(path) = self.own_file() else {
+            return self.tls_identity().replace(file).map_err(local);
+        };
         on_disk(move || file.write(&path)).await?;
         self.reload().await
     }

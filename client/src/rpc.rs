@@ -33,6 +33,7 @@ requests! {
     access.confirm(ConfirmRequest) -> AccessChanged;
     access.enrol(EnrolRequest) -> Issued;
     access.invite(InviteRequest) -> InviteResponse;
+    access.sponsor(SponsorRequest) -> Issued;
     access.renew(RenewRequest) -> Issued;
     access.revoke(RevokeRequest) -> AccessChanged;
     access.rotate_ca(RotateCaRequest) -> AccessChanged;

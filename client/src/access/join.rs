@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tenure_core::access::AccessRole;
-use tenure_core::{Endpoint, NodeId, NodeName};
+use tenure_core::{Endpoint, NodeId, NodeName, ServiceName};
 use tenure_host::secret;
 use tenure_identity::{JoinToken, PrivateKey};
 use tenure_proto::net::Security;
@@ -15,7 +15,7 @@ use super::Access;
 use crate::call::Repeat;
 use crate::credentials::{local, on_disk};
 use crate::shared::Shared;
-use crate::{Credentials, Error, Options};
+use crate::{Client, Credentials, Error, Options};
 
 /// The join token that `tenure invite` has printed. It is a secret, so it has no `Debug`.
 #[derive(Clone)]
@@ -123,6 +123,43 @@ impl Invitation {
             credentials: Credentials::load(path.await?)?,
             name,
         })
+    }
+}
+
+impl Access {
+    /// Adds an ephemeral node on the word of this client's user, and returns a client with the node's own key. Waits
+    /// without a limit while no leader answers.
+    pub(crate) async fn sponsor(
+        &self,
+        node: &NodeName,
+        services: &[ServiceName],
+    ) -> Result<Client, Error> {
+        let options = &self.shared.options;
+        let shared = options
+            .credentials
+            .as_ref()
+            .ok_or_else(|| local("the client has no credentials"))?;
+        let key = PrivateKey::generate().map_err(local)?;
+        let request = v1::SponsorRequest {
+            node: node.to_string(),
+            services: services.iter().map(ToString::to_string).collect(),
+            public_key: key.public().into_point().into(),
+        };
+        let issued = loop {
+            match self.ask(Repeat::Harmless, request.clone()).await {
+                Err(why) if why.is_retryable() || why.may_have_happened() => {
+                    tracing::warn!(%why, "cannot join the cluster yet; retrying");
+                    tokio::time::sleep(options.attempt).await;
+                }
+                answer => break answer?,
+            }
+        };
+        let own = shared.sponsored(issued.into_file(key))?;
+        let servers = self.shared.servers.all();
+        Client::new(
+            servers.iter().map(|it| it.api().to_owned()),
+            options.clone().with_credentials(Some(own)),
+        )
     }
 }
 

@@ -77,8 +77,8 @@ impl Access {
         if !(now || standing.due || is_waiting(credentials, &standing) || trusting.is_some()) {
             return Ok(false);
         }
-        let path = credentials.path().to_owned();
-        match on_disk(move || lock_file(&path)).await {
+        let path = credentials.own_file();
+        match on_disk(move || path.as_deref().map(lock_file).transpose()).await {
             Ok(_lock) => self.renew_locked(credentials, now).await,
             Err(error) => {
                 // This process must stop trusting a retired CA, even if the file cannot change.

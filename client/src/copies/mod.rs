@@ -261,17 +261,16 @@ impl Copies {
         same_number(results.collect(), items.len())
     }
 
-    /// For a storage node: why the owner of this certificate may not read and write the items. None if it may. This needs no
-    /// quorum.
+    /// For a storage node: the highest right of this certificate's owner, or why it has none. This needs no quorum.
     ///
     /// # Errors
     /// No server answers. A retry is safe.
     #[doc(hidden)]
     #[cfg(feature = "tls")]
-    pub async fn refusal_of(
+    pub async fn right_of(
         &self,
         caller: &tenure_identity::Presented,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Result<tenure_core::access::ItemRight, String>, Error> {
         let request = v1::AdmitRequest {
             service: self.name(),
             principal: caller.principal.to_string(),
@@ -279,7 +278,7 @@ impl Copies {
         };
         let plan = read_plan(&self.shared, Consistency::Linearizable);
         let answer = call::ask(&self.shared, &plan, request).await?;
-        Ok(Some(answer.refusal).filter(|it| !it.is_empty()))
+        Ok(tenure_proto::copies::admission(answer))
     }
 
     /// Removes items that still have these versions, and orders their nodes to delete the copies. The answers

@@ -292,3 +292,13 @@ fn verify(wire: v1::VerifyStatus) -> VerifyStatus {
         differing: wire.differing.into_iter().map(differing).collect(),
     }
 }
+
+impl StorageNodeSummary {
+    /// Whether the node's disk is at least 85 % full.
+    #[must_use]
+    pub fn is_disk_low(&self) -> bool {
+        self.free
+            .zip(self.total)
+            .is_some_and(|(free, total)| tenure_core::copies::is_disk_low(free, total))
+    }
+}

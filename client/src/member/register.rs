@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 use tenure_core::{
     Command, Done, Endpoint, Era, Event, Filter, Incarnation, Instance, Key, Lifecycle, Member,
     NodeName, NodeRecord, NodeRef, Record, RecordKind, RejectCode, Revision, ServiceName,
+    access::Denied,
 };
 use tokio::{task::JoinSet, time::timeout};
 
@@ -34,6 +35,9 @@ pub enum RegistrationProblem {
     /// An operator has removed the node.
     #[error("node {} was removed from the cluster ({})", .0.name, .0.reason)]
     Removed(Arc<NodeRecord>),
+    /// The node was ephemeral, and the cluster has forgotten it, or no longer accepts its key.
+    #[error("this ephemeral node was removed from the cluster. Restart its process")]
+    Erased,
     /// Another process has joined as the same node.
     #[error(
         "another agent has joined as node {} (incarnation {}, this one is {own}). Two agents have the same \
@@ -77,6 +81,8 @@ struct Cache {
     /// The revision up to which the records are complete.
     revision: Revision,
     node: Option<Arc<NodeRecord>>,
+    /// Whether the records have a node that was added after this one.
+    has_later_node: bool,
     /// The configured services that exist in the cluster, each with this node's instance.
     services: BTreeMap<ServiceName, Option<Arc<Instance>>>,
     /// The revision of each instance's registration. An entry stays until the cache has reached its revision.
@@ -107,6 +113,8 @@ pub struct Registrar {
     /// A node that drains or is under maintenance takes no new instance. If this is set, the registrar waits
     /// silently. Otherwise it reports the rejection.
     pub waits_for_placement: bool,
+    /// Whether the cluster may remove and forget the node while it is silent.
+    pub is_ephemeral: bool,
 }
 
 impl Registrar {
@@ -133,6 +141,15 @@ impl Registrar {
                     }
                 },
                 Ok(false) => continue,
+                Err(error)
+                    if self.is_ephemeral
+                        && matches!(
+                            error.denied(),
+                            Some(Denied::UnknownIdentity | Denied::Revoked | Denied::Ended { .. })
+                        ) =>
+                {
+                    vec![RegistrationProblem::Erased]
+                }
                 Err(error) => vec![RegistrationProblem::Watch(error)],
             };
             if let ControlFlow::Break(end) = report(&found) {
@@ -208,6 +225,7 @@ impl Registrar {
     fn set(&self, cache: &mut Cache, record: Record) -> bool {
         if let Record::Node(node) = record {
             let own = node.id == self.member.node;
+            cache.has_later_node |= node.id > self.member.node;
             if own {
                 cache.node = Some(node);
             }
@@ -308,6 +326,10 @@ impl Registrar {
 
     /// Why this process may no longer act for its node. None if it may.
     fn displaced(&self, cache: &Cache) -> Option<RegistrationProblem> {
+        let is_of_this_era = self.member.node > cache.revision.era().node_floor();
+        if cache.node.is_none() && cache.has_later_node && is_of_this_era && self.is_ephemeral {
+            return Some(RegistrationProblem::Erased);
+        }
         let (node, own) = (cache.node.clone()?, self.member.incarnation);
         if node.lifecycle == Lifecycle::Removed {
             return Some(RegistrationProblem::Removed(node));

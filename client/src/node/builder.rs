@@ -18,6 +18,7 @@ pub struct NodeBuilder {
     zone: Option<String>,
     preference: Option<u32>,
     pledges: Option<SocketAddr>,
+    is_ephemeral: bool,
     instances: Vec<Named>,
 }
 
@@ -40,6 +41,7 @@ impl NodeBuilder {
             zone: None,
             preference: None,
             pledges: None,
+            is_ephemeral: false,
             instances: Vec::new(),
         }
     }
@@ -87,6 +89,14 @@ impl NodeBuilder {
         self
     }
 
+    /// Has the cluster remove the node a few seconds after it has left, or after five minutes of silence. Use this if each
+    /// process has a new name. A node that joins with the shared credentials of a user is always ephemeral, and a node with
+    /// a [`Store`] never is.
+    pub fn ephemeral(mut self) -> Self {
+        self.is_ephemeral = true;
+        self
+    }
+
     /// Joins the cluster, and registers the instances. The cluster adds a node that it does not know.
     ///
     /// The call waits without a limit while no leader answers. If an earlier process of this node has just died, it
@@ -112,7 +122,9 @@ impl NodeBuilder {
                 name,
                 id: None,
                 zone,
-                labels: None,
+                labels: self
+                    .is_ephemeral
+                    .then(tenure_core::NodeRecord::ephemeral_labels),
                 weight: None,
             },
             preference: self.preference,

@@ -26,7 +26,7 @@ pub enum NodeError {
     /// The credentials file is not that of this node, or may not run the service.
     #[error("{0}")]
     NotAllowed(String),
-    /// An operator has removed the node.
+    /// An operator has removed the node, or it was ephemeral and silent for too long.
     #[error(
         "node {node} was removed from the cluster ({reason}). Joining again creates a new node with that name"
     )]
@@ -60,8 +60,8 @@ impl NodeError {
     ) -> Self {
         let services: Vec<&str> = services.iter().map(ServiceName::as_str).collect();
         Self::NotAllowed(format!(
-            "{why}. Each node needs a credentials file of its own. An admin runs \
-             `tenure invite node {node} --services {}`, and you \
+            "{why}. An admin runs `tenure invite node {node} --services {0}`, or for credentials that all processes of a \
+             program share, `tenure invite user NAME --role service --services {0}`. Then you \
              run `tenure join TOKEN --out FILE` and set TENURE_CREDENTIALS=FILE",
             services.join(",")
         ))
@@ -101,6 +101,12 @@ impl NodeError {
                     reason: Note::truncated("see `tenure history` for the reason"),
                 })
             }
+            RegistrationProblem::Erased => Some(Self::Removed {
+                node: node.clone(),
+                reason: Note::truncated(
+                    "it was ephemeral, and the cluster has forgotten it or revoked its key",
+                ),
+            }),
             RegistrationProblem::Displaced { .. } => Some(Self::Taken(node.clone())),
             RegistrationProblem::NoService(service) => Some(Self::NoService(service.clone())),
             RegistrationProblem::Command(..) if has_joined => None,

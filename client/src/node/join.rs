@@ -11,7 +11,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::{collections::BTreeMap, ops::ControlFlow, time::Duration};
 use tenure_core::agent::{PersistentState, Start};
 use tenure_core::{
-    Automation, Endpoint, Filter, Incarnation, Policy, Record, RecordKind, ServiceName, lease,
+    Automation, Endpoint, Filter, Incarnation, Policy, PrimaryPolicy, Record, RecordKind,
+    ServiceName, lease,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -19,6 +20,23 @@ use tokio::sync::{oneshot, watch};
 const NO_PORT: u16 = 9;
 /// The pause before the node asks again whether a leader answers.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
+
+/// How long a node that leaves waits for the present policies of its services.
+const POLICIES_WITHIN: Duration = Duration::from_millis(500);
+
+/// How long a node that has stopped waits for the leader to hear that.
+const HEARD_WITHIN: Duration = Duration::from_millis(300);
+/// The same for a program that was primary. Without its last word, a successor that joins later could not take over.
+const PRIMARY_HEARD_WITHIN: Duration = Duration::from_secs(10);
+
+/// What happens to the leases of a node that leaves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Departure {
+    /// They are renewed while the program winds down.
+    Patient,
+    /// They are renewed no more, because the process may be about to exit.
+    Immediate,
+}
 
 /// An instance that the program wants to run.
 pub(super) struct Wanted {
@@ -81,7 +99,7 @@ pub(super) fn live(
     client: &Client,
     config: NodeConfig,
     joined: oneshot::Sender<()>,
-    left: oneshot::Receiver<()>,
+    left: oneshot::Receiver<Departure>,
     end: &watch::Sender<Option<NodeError>>,
 ) {
     let fail = |why| drop(end.send_replace(Some(why)));
@@ -104,11 +122,16 @@ async fn serve(
     client: &Client,
     config: NodeConfig,
     joined: oneshot::Sender<()>,
-    mut left: oneshot::Receiver<()>,
+    mut left: oneshot::Receiver<Departure>,
     fail: impl Fn(NodeError),
 ) {
     let stores = config.instances.iter().filter(|(_, it)| it.slot.is_none());
     let stores: Vec<ServiceName> = stores.map(|(name, _)| name.clone()).collect();
+    let slots = config
+        .instances
+        .iter()
+        .filter_map(|(name, it)| Some((name.clone(), it.slot.clone()?)));
+    let slots = BTreeMap::from_iter(slots);
     let (mut tasks, registrar) = tokio::select! {
         begun = begin(client, config) => match begun {
             Ok(parts) => parts,
@@ -117,6 +140,12 @@ async fn serve(
         _ = &mut left => return,
     };
     let (name, mut joined) = (registrar.name.clone(), Some(joined));
+    let own_client = registrar.client.clone();
+    let leaving = async {
+        if left.await == Ok(Departure::Patient) {
+            wind_down(&own_client, &slots).await;
+        }
+    };
     let registering = registrar.run(|problems: &[RegistrationProblem]| {
         let _gone = joined
             .take_if(|_| problems.is_empty())
@@ -130,24 +159,95 @@ async fn serve(
     let why = tokio::select! {
         why = registering => Some(why),
         why = tasks.serve() => Some(why),
-        _ = left => None,
+        () = leaving => None,
     };
+    let is_awaited = why.is_none() && slots.values().any(|it| it.borrow().is_latest_primary);
     match why {
         Some(why) => fail(why),
         None => tasks.hand_over(&stores).await,
     }
-    tasks.end().await;
+    tasks
+        .end(if is_awaited {
+            PRIMARY_HEARD_WITHIN
+        } else {
+            HEARD_WITHIN
+        })
+        .await;
+}
+
+/// Asks the program to give up its leases, and waits until it has, or until they have run out.
+async fn wind_down(client: &Client, slots: &BTreeMap<ServiceName, watch::Sender<RoleSlot>>) {
+    let working = Vec::from_iter(slots.iter().filter(|(_, slot)| slot.borrow().is_working()));
+    if working.is_empty() {
+        return;
+    }
+    let records = tokio::time::timeout(POLICIES_WITHIN, read(client)).await;
+    let records = records.ok().and_then(Result::ok).unwrap_or_default();
+    for (service, slot) in &working {
+        let policy = match policy_of(service, &records) {
+            Some(Policy::Primary(policy)) => policy,
+            Some(_) | None => PrimaryPolicy::stateless(),
+        };
+        slot.send_modify(|it| it.wind_down(policy.stop_timeout()));
+    }
+    for (_, slot) in working {
+        drop(slot.subscribe().wait_for(|it| !it.is_working()).await);
+    }
+}
+
+#[cfg(feature = "tls")]
+fn has_shared_credentials(client: &Client) -> bool {
+    client
+        .credentials()
+        .is_some_and(|it| matches!(it.principal(), tenure_core::access::Principal::User(_)))
+}
+
+#[cfg(not(feature = "tls"))]
+fn has_shared_credentials(_: &Client) -> bool {
+    false
+}
+
+/// A client that acts as the node, and the cluster's records. With the shared credentials of a user, the node first gets a
+/// key of its own.
+async fn connect(client: &Client, config: &NodeConfig) -> Result<(Client, Vec<Record>), NodeError> {
+    let (name, services) = (
+        &config.spec.name,
+        Vec::from_iter(config.instances.keys().cloned()),
+    );
+    let denied = |why| NodeError::needs_credentials(why, name, &services);
+    let client = client.with_own_connections().map_err(NodeError::Refused)?;
+    let records = read(&client).await.map_err(denied)?;
+    #[cfg(feature = "tls")]
+    if client.credentials().is_some()
+        && !has_shared_credentials(&client)
+        && config.spec.labels.is_some()
+    {
+        return Err(NodeError::Invalid(format!(
+            "node {name} cannot be ephemeral, because its credentials file would end with it. Use shared credentials from \
+             `tenure invite user NAME --role service`"
+        )));
+    }
+    #[cfg(feature = "tls")]
+    if has_shared_credentials(&client) {
+        for (service, wanted) in &config.instances {
+            is_peer(service, wanted, &records)?;
+        }
+        let client = client
+            .access()
+            .sponsor(name, &services)
+            .await
+            .map_err(denied)?;
+        let records = read(&client).await.map_err(denied)?;
+        return Ok((client, records));
+    }
+    Ok((client, records))
 }
 
 async fn begin(client: &Client, config: NodeConfig) -> Result<(Tasks, Registrar), NodeError> {
-    let client = client.with_own_connections().map_err(NodeError::Refused)?;
-    #[cfg(feature = "tls")]
-    tokio::spawn(client.access().keep_credentials());
+    let is_ephemeral = config.spec.labels.is_some() || has_shared_credentials(client);
+    let (client, records) = connect(client, &config).await?;
     let name = config.spec.name.clone();
     let services = Vec::from_iter(config.instances.keys().cloned());
-    let records = read(&client)
-        .await
-        .map_err(|why| NodeError::needs_credentials(why, &name, &services))?;
     check_name(&client, &config, &records)?;
     let wanted = config.instances.iter();
     let are_peers = wanted.map(|(service, it)| is_peer(service, it, &records));
@@ -160,6 +260,9 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Tasks, Registrar)
     let joined = member::join_alone(&client, &config.spec).await;
     let joined = joined.map_err(|why| NodeError::of_join(why, &name, &services))?;
     tracing::info!(node = %name, incarnation = %joined.member.incarnation, "joined");
+    // Before the join, this could replace the key of another process that still runs under this name.
+    #[cfg(feature = "tls")]
+    tokio::spawn(client.access().keep_credentials());
 
     // Only a node that never ran before is known to have no open pledge.
     let is_new = joined.member.incarnation == Incarnation(1);
@@ -205,6 +308,7 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Tasks, Registrar)
         instances: specs,
         session_states: None,
         waits_for_placement: true,
+        is_ephemeral,
     };
     Ok((tasks, registrar))
 }
@@ -275,14 +379,18 @@ fn check_name(client: &Client, config: &NodeConfig, records: &[Record]) -> Resul
     Ok(())
 }
 
-/// Whether the service is of the kind `peers`. Fails if the instance does not fit its service.
-fn is_peer(service: &ServiceName, wanted: &Wanted, records: &[Record]) -> Result<bool, NodeError> {
-    let policy = records.iter().find_map(|record| {
+fn policy_of(service: &ServiceName, records: &[Record]) -> Option<Policy> {
+    records.iter().find_map(|record| {
         let Record::Service(it) = record else {
             return None;
         };
         (it.name == *service).then_some(it.policy)
-    });
+    })
+}
+
+/// Whether the service is of the kind `peers`. Fails if the instance does not fit its service.
+fn is_peer(service: &ServiceName, wanted: &Wanted, records: &[Record]) -> Result<bool, NodeError> {
+    let policy = policy_of(service, records);
     let has_store = wanted.slot.is_none();
     let why = match policy.ok_or_else(|| NodeError::NoService(service.clone()))? {
         Policy::Primary(it) if it.stateless != has_store => return Ok(false),

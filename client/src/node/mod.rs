@@ -12,6 +12,7 @@ pub use error::NodeError;
 
 pub use program::{Lease, Role};
 
+use join::Departure;
 use parking_lot::Mutex;
 use program::RoleSlot;
 use std::sync::mpsc;
@@ -34,7 +35,7 @@ pub struct Node {
     slots: BTreeMap<ServiceName, watch::Sender<RoleSlot>>,
     /// The thread closes this when it has ended.
     ended: watch::Receiver<Option<NodeError>>,
-    leave: Option<oneshot::Sender<()>>,
+    leave: Option<oneshot::Sender<Departure>>,
     /// As `ended`, for a wait without a runtime.
     gone: Mutex<mpsc::Receiver<()>>,
 }
@@ -99,19 +100,23 @@ impl Node {
     }
 
     /// Hands all roles over, and leaves. A [`Store`](crate::Store) that is primary gets up to 5 s for a switchover. A [`Lease`] is lost
-    /// at once, and the call waits until it is dropped or has run out.
+    /// at once, but is renewed until it is dropped, for up to the service's `stop_timeout`. The call waits for that.
     ///
-    /// The cluster keeps the node's records, and expects it back. An operator removes the instances, and then the node.
+    /// The cluster records a clean exit, and does not wait for an instance without data to come back. It keeps the node's
+    /// records unless the node is [ephemeral](NodeBuilder::ephemeral).
     pub async fn leave(mut self) {
-        self.begin_to_leave();
+        self.begin_to_leave(Departure::Patient);
         while self.ended.changed().await.is_ok() {}
     }
 
-    fn begin_to_leave(&mut self) {
-        for slot in self.slots.values().filter(|_| self.leave.is_some()) {
+    fn begin_to_leave(&mut self, how: Departure) {
+        let Some(leave) = self.leave.take() else {
+            return;
+        };
+        for slot in self.slots.values() {
             slot.send_modify(RoleSlot::resign);
         }
-        self.leave = None;
+        let _has_ended = leave.send(how);
     }
 
     fn slot(&self, service: &str) -> Result<&watch::Sender<RoleSlot>, NodeError> {
@@ -126,7 +131,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        self.begin_to_leave();
+        self.begin_to_leave(Departure::Immediate);
         let _still_leaves = self.gone.lock().recv_timeout(DROPPED_WITHIN);
     }
 }

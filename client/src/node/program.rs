@@ -1,11 +1,11 @@
 //! An instance without data: the program itself. To the node it is one more [`Store`], whose goals become roles.
 
 use crate::store::{
-    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, Purpose, Store,
-    StoreError, Validity, WriteAccess,
+    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, PrimaryGoal, Purpose,
+    Store, StoreError, Validity, WriteAccess,
 };
 use std::{ops::Deref, time::Duration};
-use tenure_core::{Endpoint, Note, Writes};
+use tenure_core::{Endpoint, Millis, Note, ProgramLease, Writes};
 use tokio::{sync::watch, time::timeout};
 
 /// After this time, a program that has not asked for its lease counts as failing.
@@ -32,7 +32,8 @@ pub enum Role {
 /// The role of primary, for one epoch. It has the methods of [`Validity`].
 ///
 /// Drop it when the work has stopped: the successor begins at once. If you keep it after it is
-/// [lost](Validity::lost), the successor waits until no time [remains](Validity::remaining).
+/// [lost](Validity::lost), the successor waits until no time [remains](Validity::remaining). In a planned move, that takes
+/// up to the service's `stop_timeout`.
 ///
 /// If you drop it while it is valid, another instance takes over. This one is a candidate again from its next call
 /// of [`Node::next_lease`](super::Node::next_lease) or [`Node::next_role`](super::Node::next_role).
@@ -48,6 +49,11 @@ impl Lease {
     #[must_use]
     pub fn validity(&self) -> Validity {
         self.validity.clone()
+    }
+
+    /// Drops the lease after the work had to be broken off for lack of time. The receipt then says that the lease ran out.
+    pub fn cut_short(self) {
+        self.slot.send_modify(|slot| slot.was_cut_short = true);
     }
 }
 
@@ -66,10 +72,11 @@ impl Drop for Lease {
         } else {
             LeaseState::Free
         };
+        let is_in_time = self.is_renewable();
         self.slot.send_modify(|slot| {
             self.validity.revoke();
             if matches!(&slot.lease_state, LeaseState::Holds(it) if it.epoch() == self.epoch()) {
-                if matches!(next, LeaseState::Withdrawn) {
+                if is_in_time && !slot.was_cut_short {
                     slot.resign();
                 }
                 slot.lease_state = next;
@@ -93,6 +100,10 @@ pub(super) struct RoleSlot {
     pub(super) unproven: Option<String>,
     /// Whether the program has ended its latest lease on purpose, and without trouble.
     has_resigned: bool,
+    /// Whether the work of the latest lease was [broken off](Lease::cut_short).
+    was_cut_short: bool,
+    /// Whether the instance has been primary, and has heard of no successor.
+    pub(super) is_latest_primary: bool,
     /// How many leases have ended. Each lease is a run of its own, so that the leader gives the next one a new epoch, also
     /// on this node.
     leases_ended: u64,
@@ -165,12 +176,42 @@ impl RoleSlot {
         let is_primary = matches!(next, Offer::Primary(_));
         self.leases_ended += u64::from(was_primary && !is_primary);
         self.has_resigned &= !is_primary;
+        self.was_cut_short &= !is_primary;
+        self.is_latest_primary =
+            is_primary || (self.is_latest_primary && matches!(next, Offer::Idle));
         self.offer = next;
         self.is_taken = false;
     }
 
     pub(super) fn resign(&mut self) {
         self.has_resigned = self.error.is_none() && !std::thread::panicking();
+    }
+
+    /// Asks the program to stop within this time. A lease that it has not taken yet ends at once.
+    pub(super) fn wind_down(&mut self, within: Millis) {
+        let Offer::Primary(lease) = &self.offer else {
+            return;
+        };
+        if self.is_working() {
+            lease.wind_down(within);
+        } else {
+            lease.revoke();
+            self.set_offer(Offer::Idle);
+        }
+    }
+
+    /// Whether the program has taken the lease that is on offer, and has not dropped it.
+    pub(super) fn is_working(&self) -> bool {
+        matches!((&self.offer, &self.lease_state), (Offer::Primary(offered), LeaseState::Holds(held)) if offered.epoch() == held.epoch())
+    }
+
+    fn program_lease(&self) -> ProgramLease {
+        match self.lease_state {
+            LeaseState::Free | LeaseState::Withdrawn if !self.was_cut_short => {
+                ProgramLease::Released
+            }
+            LeaseState::Free | LeaseState::Withdrawn | LeaseState::Holds(_) => ProgramLease::Kept,
+        }
     }
 
     pub(super) fn make_peer(&mut self) {
@@ -238,10 +279,12 @@ impl Store for Program {
                 error = error.or(Some("the program has given up the role"));
                 Mode::Gone
             }
-            (Offer::Primary(_), _) => {
+            (Offer::Primary(lease), _) => {
                 error = error.or((!slot.is_taken)
                     .then_some("your program was made primary but does not ask for its lease, so it does no work. Its code must call `Node::next_lease`"));
-                Mode::Primary { confirms: true }
+                Mode::Primary {
+                    confirms: lease.is_valid(),
+                }
             }
             (Offer::Replica(_), _) => Mode::Replica { linked: true },
             (Offer::Idle | Offer::Peer, _) => Mode::Idle,
@@ -268,6 +311,13 @@ impl Store for Program {
             (Goal::Primary(_), None) | (Goal::Idle, _) => Offer::Idle,
         };
         self.offer(next).await;
+        if let Goal::Primary(PrimaryGoal {
+            pause: Some(within),
+            ..
+        }) = goal
+        {
+            self.slot.send_modify(|slot| slot.wind_down(*within));
+        }
         Ok(())
     }
 
@@ -282,6 +332,7 @@ impl Store for Program {
 
     fn report(&mut self, facts: Facts) -> Observation {
         let mut seen = facts.report();
+        seen.facts.program = Some(self.slot.borrow().program_lease());
         if let Some(why) = &self.slot.borrow().unproven
             && seen.writes == Writes::Confirmed
             && seen.health.serves()

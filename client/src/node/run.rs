@@ -16,8 +16,6 @@ use tokio::time::timeout;
 const HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
 /// How long it waits for its instances to stop. The longest lease is a minute.
 const STOPPED_WITHIN: Duration = Duration::from_secs(61);
-/// How long it waits for the leader to hear that they have stopped.
-const HEARD_WITHIN: Duration = Duration::from_millis(300);
 
 /// The number of the latest heartbeat, and of the latest one that a leader has answered.
 #[derive(Debug, Clone, Copy, Default)]
@@ -126,7 +124,7 @@ impl Tasks {
     }
 
     /// Stops every instance, and tells the leader. Without that, a successor would wait for the end of the lease.
-    pub(super) async fn end(mut self) {
+    pub(super) async fn end(mut self, heard_within: Duration) {
         let _has_ended = self.control.send(Control::StopInstances).await;
         let stopping = async {
             while self.instances.join_next().await.is_some() {}
@@ -140,7 +138,7 @@ impl Tasks {
         let last = self.progress.borrow().sent;
         drop(
             timeout(
-                HEARD_WITHIN,
+                heard_within,
                 self.progress.wait_for(|it| it.answered > last),
             )
             .await,

@@ -167,11 +167,14 @@ impl Ops {
             .by_usable
             .get(&0)
             .is_some_and(|items| *items > 0);
-        let has_lost_node = current.storage_nodes.iter().any(|it| it.lost);
+        let has_troubled_node = current
+            .storage_nodes
+            .iter()
+            .any(|it| it.lost || it.is_disk_low());
         let copies_differ = current.verify.as_ref().is_some_and(|it| it.differ > 0);
         let status = if has_unreadable {
             Severity::Critical
-        } else if current.summary.under_replicated > 0 || has_lost_node || copies_differ {
+        } else if current.summary.under_replicated > 0 || has_troubled_node || copies_differ {
             Severity::Warning
         } else {
             Severity::Ok

@@ -297,6 +297,7 @@ fn fence_view(fence: FenceProof) -> FenceView {
     match fence {
         FenceProof::Nobody => plain("nobody"),
         FenceProof::Confirmed => plain("confirmed"),
+        FenceProof::LeaseRanOut => plain("lease_ran_out"),
         FenceProof::Exited => plain("exited"),
         FenceProof::LeaseOver { silent } => FenceView {
             proof: "lease_over",

@@ -198,7 +198,8 @@ pub struct InstanceView {
     pub endpoint: Endpoint,
     pub preference: u32,
     pub assigned: Option<Assigned>,
-    /// unknown, starting, healthy, degraded or failing. A report from an earlier incarnation of the node is unknown.
+    /// unknown, starting, healthy, degraded, failing, or left after a clean exit. A report from an earlier
+    /// incarnation of the node is unknown.
     pub health: String,
     /// The role that the instance reports: primary, replica, peer or null.
     pub role: Option<String>,
@@ -223,7 +224,11 @@ impl InstanceView {
             endpoint: instance.endpoint.clone(),
             preference: instance.preference,
             assigned: Assigned::of(state, instance),
-            health: state.health(instance).to_string(),
+            health: if state.has_left(instance) {
+                "left".to_owned()
+            } else {
+                state.health(instance).to_string()
+            },
             role: report.role.map(|(role, _)| role.to_string()),
             role_epoch: report.role.map(|(_, epoch)| epoch),
             position: report.position.clone(),

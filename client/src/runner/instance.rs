@@ -234,7 +234,8 @@ impl Instance {
 
     /// Why an order must not begin any more. None if it may.
     fn too_late(&self, order: &Order) -> Option<&'static str> {
-        if order.request.needs_lease() && !order.lease.as_ref().is_some_and(Validity::is_valid) {
+        if order.request.needs_lease() && !order.lease.as_ref().is_some_and(Validity::is_renewable)
+        {
             return Some("the lease expired before the action started");
         }
         let is_restarted = order

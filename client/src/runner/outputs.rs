@@ -266,10 +266,10 @@ impl<S: StateSaver> Outputs<S> {
                 lease.revoke();
             }
             // Without this, a grant that is already waiting could renew the role while the store's lease stays dead.
-            if !lease.is_valid() {
+            if !lease.is_renewable() {
                 self.lapsed.push(service.clone());
             }
-            lease.is_valid()
+            lease.is_renewable()
         });
     }
 

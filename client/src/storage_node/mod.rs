@@ -166,6 +166,7 @@ impl StorageNode {
             // Each process joins with its own incarnation, so two processes never act as the same member.
             session_states: None,
             waits_for_placement: true,
+            is_ephemeral: false,
         };
         tasks.spawn(async move {
             let why = registrar.run(end_of_membership).await;

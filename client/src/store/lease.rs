@@ -2,7 +2,7 @@
 
 use crate::clock;
 use std::time::Duration;
-use tenure_core::{Epoch, Moment};
+use tenure_core::{Epoch, Millis, Moment};
 use tokio::sync::watch;
 
 /// Tells whether this instance may act as primary. All clones tell the same.
@@ -19,23 +19,37 @@ pub struct Validity {
 #[derive(Debug)]
 struct Term {
     until: Moment,
-    is_revoked: bool,
+    stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Active,
+    /// The holder was asked to stop. The lease is still renewed, but not beyond this moment.
+    WindingDown(Moment),
+    Revoked,
 }
 
 impl Term {
-    /// Zero once the lease is over.
+    /// Zero once the holder must stop.
     fn valid_for(&self) -> Duration {
-        match self.is_revoked {
-            true => Duration::ZERO,
-            false => clock::until(self.until),
+        match self.stage {
+            Stage::Active => clock::until(self.until),
+            Stage::WindingDown(_) | Stage::Revoked => Duration::ZERO,
         }
+    }
+
+    fn is_renewable(&self) -> bool {
+        self.stage != Stage::Revoked && !clock::until(self.until).is_zero()
     }
 }
 
 impl Validity {
     pub(crate) fn new(epoch: Epoch, until: Moment) -> Self {
-        let is_revoked = false;
-        let term = watch::Sender::new(Term { until, is_revoked });
+        let term = watch::Sender::new(Term {
+            until,
+            stage: Stage::Active,
+        });
         Self { epoch, term }
     }
 
@@ -55,7 +69,8 @@ impl Validity {
     }
 
     /// The time after which a successor may begin without waiting for this instance. Each renewal raises it, to
-    /// 1 s by default. After [`lost`](Self::lost) it is the time that is left to wind down, and may be zero.
+    /// 1 s by default. In a planned move the renewals go on after [`lost`](Self::lost), for up to the service's
+    /// `stop_timeout`. So work may be finished for as long as this is not zero.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         clock::until(self.term.borrow().until)
@@ -76,8 +91,11 @@ impl Validity {
 
     pub(crate) fn renew(&self, until: Moment) {
         self.term.send_if_modified(|term| {
-            if !term.valid_for().is_zero() {
-                term.until = until;
+            if term.is_renewable() {
+                term.until = match term.stage {
+                    Stage::WindingDown(limit) => until.min(limit),
+                    Stage::Active | Stage::Revoked => until,
+                };
             }
             // A waiter checks again at the earlier end, so a renewal need not wake it.
             term.valid_for().is_zero()
@@ -85,8 +103,24 @@ impl Validity {
     }
 
     pub(crate) fn revoke(&self) {
-        self.term
-            .send_if_modified(|term| !std::mem::replace(&mut term.is_revoked, true));
+        self.term.send_if_modified(|term| {
+            std::mem::replace(&mut term.stage, Stage::Revoked) != Stage::Revoked
+        });
+    }
+
+    /// Asks the holder to stop within this time. A second request does not prolong it.
+    pub(crate) fn wind_down(&self, within: Millis) {
+        self.term.send_modify(|term| {
+            if term.stage == Stage::Active {
+                // The time that remains was promised already.
+                term.stage = Stage::WindingDown(clock::now().after(within).max(term.until));
+            }
+        });
+    }
+
+    /// Whether the lease is valid, or its holder is winding down in time.
+    pub(crate) fn is_renewable(&self) -> bool {
+        self.term.borrow().is_renewable()
     }
 }
 
