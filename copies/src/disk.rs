@@ -83,3 +83,13 @@ pub(crate) fn make_directory(directory: &Path) -> Result<(), Error> {
     fs::create_dir_all(directory).map_err(at(directory))?;
     sync(parent)
 }
+
+/// Deletes a directory, however the work in it ends.
+pub(crate) struct DeleteOnDrop(pub(crate) PathBuf);
+
+impl Drop for DeleteOnDrop {
+    fn drop(&mut self) {
+        // A later sweep tries again.
+        let _stays = delete(&self.0);
+    }
+}

@@ -4,6 +4,7 @@
 
 use crate::{
     Error, Gateway, ItemKind, blocking,
+    git::OperatorHooks,
     local_store::LocalStore,
     random,
     storage_node::{DirectoryState, HealthReport, StorageServer},
@@ -24,8 +25,8 @@ use tenure_client::store::{
     StoreError, StoreRequest, WriteAccess,
 };
 use tenure_core::{
-    Attributes, CopyOrder, Health, NodeName, Note, Presence, ServiceName, StoredCopy,
-    copies::ItemName,
+    Attributes, CopyOrder, Health, InstanceFacts, NodeName, Note, Presence, ServiceName,
+    StoredCopy, copies::ItemName,
 };
 use tokio::{
     runtime::{Builder, Handle},
@@ -39,6 +40,39 @@ struct Settings {
     directory: PathBuf,
     /// Needed only if the instance's endpoint is not an address of this machine.
     listen: Option<SocketAddr>,
+    /// How long a removed item can be restored.
+    keep_trash: Option<tenure_core::Period>,
+    /// A program that can refuse a push.
+    pre_receive: Option<PathBuf>,
+    /// A program that runs after each push.
+    post_receive: Option<PathBuf>,
+}
+
+impl Settings {
+    /// A mistyped hook would otherwise show only when every push fails.
+    fn check_hooks(&self, kind: ItemKind) -> Result<(), SettingsError> {
+        for (key, path) in [
+            ("pre_receive", &self.pre_receive),
+            ("post_receive", &self.post_receive),
+        ] {
+            let Some(path) = path else {
+                continue;
+            };
+            if kind != ItemKind::Git {
+                return Err(SettingsError(format!("`{key}` is only for the driver git")));
+            }
+            if !(path.is_absolute()
+                && path.is_file()
+                && rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok())
+            {
+                return Err(SettingsError(format!(
+                    "`{key}` must be the absolute path of an executable file, but it is \"{}\"",
+                    path.display()
+                )));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The storage node as an instance without a role. Dropping this stops it.
@@ -68,6 +102,7 @@ struct StartedServer {
 /// What the storage node's first thread needs.
 struct ServerThread {
     local_store: LocalStore,
+    operator_hooks: OperatorHooks,
     client: Client,
     service: ServiceName,
     node: NodeName,
@@ -87,6 +122,7 @@ pub(crate) fn make(
             settings.directory.display()
         )));
     }
+    settings.check_hooks(kind)?;
     let handle = Arc::new(ServerHandle {
         kind,
         at,
@@ -118,7 +154,12 @@ impl ServerThread {
             .build()?;
         let ended = runtime.block_on(async {
             let gateway = Gateway::new(self.client.with_own_connections()?, self.service);
-            let server = Arc::new(StorageServer::new(self.local_store, gateway, self.node));
+            let server = Arc::new(StorageServer::new(
+                self.local_store,
+                gateway,
+                self.node,
+                self.operator_hooks,
+            ));
             let started = StartedServer {
                 server: server.clone(),
                 runtime: Handle::current(),
@@ -158,6 +199,15 @@ impl StorageNodeStore {
             role: Observed::Peer,
             note: Note::truncated(&report.note),
             attributes: Attributes::new(attributes.into()).unwrap_or_default(),
+            facts: InstanceFacts {
+                is_gateway: true,
+                warning: self
+                    .handle
+                    .started
+                    .get()
+                    .and_then(|it| it.as_ref().ok()?.server.warning.lock().clone()),
+                ..InstanceFacts::default()
+            },
             ..Observation::nothing()
         }
     }
@@ -238,8 +288,16 @@ impl CopyDriver for ServerHandle {
             Some(address) => address.to_string(),
             None => self.at.endpoint.to_string(),
         };
+        let mut local_store = LocalStore::new(self.kind, self.settings.directory.clone());
+        if let Some(period) = self.settings.keep_trash {
+            local_store.keep_trash = period.into();
+        }
         let thread = ServerThread {
-            local_store: LocalStore::new(self.kind, self.settings.directory.clone()),
+            local_store,
+            operator_hooks: OperatorHooks {
+                pre_receive: self.settings.pre_receive.clone(),
+                post_receive: self.settings.post_receive.clone(),
+            },
             client: client.clone(),
             service: self.at.service.clone(),
             node: node.clone(),
@@ -295,12 +353,7 @@ impl CopyDriver for ServerHandle {
 
 /// Blocks.
 fn capacity_of(server: &StorageServer) -> Capacity {
-    let disk = rustix::fs::statvfs(&server.local_store.directory).ok();
-    let bytes = disk.map(|disk| {
-        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        let total = disk.f_blocks.saturating_mul(disk.f_frsize);
-        (free, total)
-    });
+    let bytes = server.local_store.space();
     let directory = match server.directory_state() {
         DirectoryState::Claimed(id) | DirectoryState::Bound(id) => id,
         DirectoryState::Unknown | DirectoryState::Foreign | DirectoryState::Broken(_) => 0,

@@ -120,7 +120,7 @@ impl From<io::Error> for Error {
         if matches!(source.kind(), StorageFull | QuotaExceeded) {
             ErrorKind::Full
                 .caused_by(source)
-                .reword(|why| format!("{why}. Free some disk space, or add a storage node"))
+                .reword(|why| format!("{why}. Free some disk space, such as with `tenure copies trash --empty`, or add a storage node"))
         } else {
             ErrorKind::Unavailable.caused_by(source)
         }
@@ -158,4 +158,25 @@ pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Error {
     move |source| {
         Error::from(source).reword(|why| format!("cannot access {}: {why}", path.display()))
     }
+}
+
+/// The error of reading a copy. Only a fault of the file itself is damage: a machine that is out of memory or of file
+/// descriptors would otherwise quarantine every copy that it touches.
+pub(crate) fn unreadable(path: &Path, source: io::Error) -> Error {
+    use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, UnexpectedEof};
+    use rustix::io::Errno;
+    let is_damage = matches!(
+        source.kind(),
+        NotFound | UnexpectedEof | IsADirectory | NotADirectory
+    ) || matches!(
+        Errno::from_io_error(&source),
+        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN)
+    );
+    let kind = if is_damage {
+        ErrorKind::Damaged
+    } else {
+        ErrorKind::Unavailable
+    };
+    kind.caused_by(source)
+        .reword(|why| format!("cannot read {}: {why}", path.display()))
 }

@@ -1,9 +1,13 @@
-//! Reads and writes items across their storage nodes. Each storage node has a gateway for its callers, and so has the command line.
+//! Reads and writes items across their storage nodes. Each storage node has a gateway for its callers.
+//!
+//! The command line has one too. It does an operator's repairs itself, and leaves ordinary reads and writes to a storage node.
 
+mod front;
 mod local;
 mod read;
 mod write;
 
+pub(crate) use front::{ON_BEHALF_HEADER, REFS_PATH, SESSION_HEADER};
 pub use local::{Adopted, Adoption, Fetched};
 
 use crate::{
@@ -53,6 +57,8 @@ pub(crate) struct NodeList {
     kind: Option<ItemKind>,
     write_min: usize,
     pub(crate) peers: Vec<Peer>,
+    /// Those that are healthy, and in touch with the leader.
+    serving: Vec<NodeId>,
     /// The storage node in this process.
     pub(crate) own: Option<NodeId>,
 }
@@ -64,18 +70,20 @@ pub enum Condition {
     Any,
     /// It has no data.
     Absent,
+    /// It has data.
+    Present,
     /// It has this version.
     Version(u64),
 }
 
 /// A version that the catalog has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub struct Written {
     /// The name of the item.
     pub item: ItemName,
     /// It grows with each write.
     pub version: u64,
-    /// The hash of the file, or of the repository's refs, as `b3sum --length 24` prints it.
+    /// The hash of the file, or of the repository's refs and their log, as `b3sum --length 24` prints it.
     pub checksum: String,
     /// The size of one copy.
     pub bytes: u64,
@@ -213,6 +221,11 @@ impl Gateway {
             Ordering::Less => Some(ItemKind::Git),
         };
         node_list.write_min = usize::try_from(policy.write_min).unwrap_or(usize::MAX);
+        let serving = resolved
+            .instances
+            .iter()
+            .filter(|it| it.report.health.serves());
+        node_list.serving = serving.map(|it| it.node).collect();
         node_list.peers = resolved.instances.iter().filter_map(peer).collect();
         Ok(())
     }
@@ -231,6 +244,28 @@ impl Gateway {
     /// The storage node in this process.
     pub(crate) fn own_node(&self) -> Option<NodeId> {
         self.node_list.lock().own
+    }
+
+    /// The healthy storage node that follows this one in the ring of their ids.
+    pub(crate) fn neighbour(&self) -> Option<Peer> {
+        let list = self.node_list.lock();
+        let own = list.own?;
+        let others = list
+            .peers
+            .iter()
+            .filter(|it| it.node != own && list.serving.contains(&it.node));
+        others.min_by_key(|it| (it.node < own, it.node)).cloned()
+    }
+
+    /// Who runs this command line, for the log of a repository.
+    pub(crate) fn user(&self) -> String {
+        match self.client.credentials() {
+            Some(credentials) => credentials.principal().to_string(),
+            None => format!(
+                "an operator ({})",
+                std::env::var("USER").unwrap_or_else(|_| "unnamed".to_owned())
+            ),
+        }
     }
 
     fn ensure_kind(&self, kind: ItemKind) -> Result<(), Error> {

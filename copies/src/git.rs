@@ -1,10 +1,19 @@
-//! Repositories: their refs, the calls of `git`, and the protocol of a push.
+//! Repositories: their refs, the calls of `git`, and the checks of their objects.
 
+mod foreign;
+mod objects;
 mod program;
 mod protocol;
+mod receive;
 mod refs;
+mod salvage;
 
+pub(crate) use foreign::ForeignRepository;
+pub(crate) use objects::check_objects;
 pub(crate) use program::*;
-pub(crate) use protocol::serve_http;
-pub use protocol::{ProtocolVersion, serve_ssh};
-pub(crate) use refs::{Change, Push, Refs, ZERO};
+pub use protocol::ProtocolVersion;
+pub(crate) use protocol::{Encoding, Exchange, GitService};
+pub(crate) use receive::{OperatorHooks, ReceivePack, install_hooks};
+pub(crate) use refs::{BRANCHES, HEAD, Push, Refs, ZERO};
+pub use refs::{LoggedPush, RefChange};
+pub(crate) use salvage::Salvage;

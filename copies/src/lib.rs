@@ -5,7 +5,8 @@
 //! version. The gateway reports them to the catalog, and that log entry decides. Then the storage nodes *commit*. Every later
 //! request names the catalog's version, so a storage node that missed the last step makes up for it.
 //!
-//! A repository is stored like a file whose content is its list of refs. Its objects only ever grow.
+//! A repository is stored like a file whose content is its list of refs, with their log. Its objects only grow, until an
+//! operator prunes them.
 //!
 //! The order of the steps follows GitHub's Spokes, with Raft in place of its three-phase commit.
 
@@ -22,12 +23,14 @@ mod repair;
 mod storage_node;
 mod stream;
 mod tasks;
+mod undo;
 
 pub use error::{Error, ErrorKind};
 pub use gateway::{Adopted, Adoption, Condition, Fetched, Gateway, Written};
-pub use git::{ProtocolVersion, serve_ssh};
+pub use git::{LoggedPush, ProtocolVersion, RefChange};
 pub use item::ItemKind;
 pub use repair::{LossConsent, Rebuilt};
+pub use undo::{Trash, TrashedItem};
 
 use tenure_agent::driver::DriverKind;
 

@@ -6,17 +6,21 @@
 //! | `NAME.git/tenure/VERSION-SUM` | the refs of a repository; its `packed-refs` and `HEAD` are derived from this |
 //! | `.tenure/directory` | the directory's id, and the era of the catalog that it belongs to |
 //! | `.tenure/work/WRITE/` | an upload or a fetch under way |
-//! | `.tenure/trash/` | copies that were replaced although they may have data of their own, for a week |
+//! | `.tenure/trash/` | copies that were removed or replaced |
+//! | `.tenure/hooks/` | the hooks through which `git receive-pack` asks this process |
 //!
 //! A version that is only staged, or that is damaged, has that word as a suffix. Staging is durable. A commit need not
 //! be, because the catalog repeats it.
 
 mod locked_item;
+mod range;
 mod reader;
 #[cfg(test)]
 mod tests;
+mod trash;
 
-pub(crate) use locked_item::LockedItem;
+pub(crate) use locked_item::{Disposal, LockedItem};
+pub(crate) use range::ByteRange;
 pub(crate) use reader::VersionReader;
 
 use crate::{
@@ -45,6 +49,10 @@ pub(crate) const UPLOADS_KEPT: Duration = Duration::from_secs(86_400);
 /// The name of a file or of a list of refs, in the directory of a write.
 const DATA_FILE: &str = "data";
 const SUM_FILE: &str = "sum";
+/// The directory of a repository that has the versions of its refs.
+const REFS_DIRECTORY: &str = "tenure";
+/// The disk starts on an upload after each this many bytes. Otherwise it would idle until the final sync.
+const WRITE_BACK_EVERY: u64 = 4 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum VersionState {
@@ -80,6 +88,10 @@ impl DirectoryMarker {
 pub(crate) struct LocalStore {
     pub(crate) kind: ItemKind,
     pub(crate) directory: PathBuf,
+    pub(crate) keep_trash: Duration,
+    pub(crate) chunk_hashes: range::ChunkHashes,
+    /// One repack at a time is enough, and none may run beside a prune.
+    pub(crate) repacking: Mutex<()>,
     locked: Mutex<BTreeSet<ItemName>>,
     unlocked: Condvar,
 }
@@ -89,6 +101,9 @@ impl LocalStore {
         Self {
             kind,
             directory,
+            keep_trash: WEEK,
+            chunk_hashes: range::ChunkHashes::default(),
+            repacking: Mutex::default(),
             locked: Mutex::default(),
             unlocked: Condvar::new(),
         }
@@ -135,12 +150,47 @@ impl LocalStore {
             .all(|it| it == OWN_DIRECTORY || it == "lost+found"))
     }
 
-    /// Fails if the disk takes no write. A full disk still serves reads, so that is no failure.
+    /// Fails if the disk takes no write, or runs no hook. A full disk still serves reads, so that is no failure.
     pub(crate) fn probe(&self) -> Result<(), Error> {
         let path = self.own_path("probe");
-        match fs::write(&path, "probe\n").map_err(at(&path)) {
+        let written = fs::write(&path, "probe\n")
+            .map_err(at(&path))
+            .and_then(|()| match self.kind {
+                ItemKind::Git => git::install_hooks(&self.hooks_directory()),
+                ItemKind::Files => Ok(()),
+            });
+        match written {
             Err(error) if error.kind != ErrorKind::Full => Err(error),
             Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// The free bytes and all bytes, counted as `df` does for its percentage. None if the disk does not tell.
+    pub(crate) fn space(&self) -> Option<(u64, u64)> {
+        let disk = rustix::fs::statvfs(&self.directory).ok()?;
+        let usable = disk
+            .f_blocks
+            .saturating_sub(disk.f_bfree)
+            .saturating_add(disk.f_bavail);
+        Some((
+            disk.f_bavail.saturating_mul(disk.f_frsize),
+            usable.saturating_mul(disk.f_frsize),
+        ))
+    }
+
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.space()
+            .is_some_and(|(free, total)| tenure_core::copies::is_disk_low(free, total))
+    }
+
+    pub(crate) fn hooks_directory(&self) -> PathBuf {
+        self.own_path("hooks")
+    }
+
+    fn versions_directory(&self, root: &Path) -> PathBuf {
+        match self.kind {
+            ItemKind::Git => root.join(REFS_DIRECTORY),
+            ItemKind::Files => root.to_owned(),
         }
     }
 
@@ -151,7 +201,7 @@ impl LocalStore {
     /// Deletes the uploads that are older than `uploads_kept`, and old trash.
     pub(crate) fn clean_up(&self, uploads_kept: Duration) -> Result<(), Error> {
         delete_older_than(&self.own_path("work"), uploads_kept)?;
-        delete_older_than(&self.own_path("trash"), WEEK)
+        delete_older_than(&self.own_path("trash"), self.keep_trash)
     }
 
     /// Waits for the sole access to an item.
@@ -167,10 +217,7 @@ impl LocalStore {
                     .join(escape(name))
             }
         };
-        let versions_directory = match self.kind {
-            ItemKind::Git => root.join("tenure"),
-            ItemKind::Files => root.clone(),
-        };
+        let versions_directory = self.versions_directory(&root);
         let mut locked = self.locked.lock();
         self.unlocked
             .wait_while(&mut locked, |locked| locked.contains(name));
@@ -215,6 +262,7 @@ impl LocalStore {
         absent_ok(fs::remove_file(work.join(DATA_FILE)))?;
         let mut file = File::create_new(work.join(DATA_FILE))?;
         let mut hasher = blake3::Hasher::new();
+        let mut written_back = 0;
         loop {
             let chunk = data.fill_buf()?;
             if chunk.is_empty() {
@@ -224,6 +272,12 @@ impl LocalStore {
             file.write_all(chunk)?;
             let count = chunk.len();
             data.consume(count);
+            if hasher.count() - written_back >= WRITE_BACK_EVERY {
+                // For dirty pages, Linux takes this advice as the order to start writing them.
+                let _only_advice =
+                    rustix::fs::fadvise(&file, written_back, None, rustix::fs::Advice::DontNeed);
+                written_back = hasher.count();
+            }
         }
         file.sync_data()?;
         let sum = sum(hasher.finalize());
@@ -285,14 +339,26 @@ impl LocalStore {
         let stored = item.stored(version);
         drop(item);
 
-        let mut checked = reader.and_then(VersionReader::check_to_end);
-        let has_fsck_failed =
-            checked.is_ok() && self.kind == ItemKind::Git && git::fsck(&root).is_err();
+        let refs = reader.and_then(|reader| match self.kind {
+            ItemKind::Git => git::Refs::parse(&reader.read_to_end()?).map(Some),
+            ItemKind::Files => reader.check_to_end().map(|()| None),
+        });
+        let check_objects = || match &refs {
+            Ok(Some(refs)) => git::check_objects(&root, refs),
+            Ok(None) => Ok(()),
+            Err(error) => Err(error.clone()),
+        };
+        let mut checked = check_objects();
 
         let item = self.lock(name)?;
-        if has_fsck_failed {
-            // A push or a repack during `git fsck` can make it fail. The lock keeps pushes away from the second try.
-            checked = git::fsck(&root);
+        if checked.is_err() && refs.is_ok() {
+            // A prune or a repair during the check can make it fail. The lock keeps them away from the second try.
+            checked = match item.latest()? {
+                Some(now) => item
+                    .refs(now)
+                    .and_then(|refs| git::check_objects(&root, &refs)),
+                None => check_objects(),
+            };
         }
         match checked {
             Ok(()) => {
@@ -306,6 +372,24 @@ impl LocalStore {
             Err(error) => Err(error),
         }
     }
+}
+
+/// The text of the refs of a version, if the repository has it intact in any state.
+pub(crate) fn read_list_of_refs(repository: &Path, id: VersionId) -> Option<Vec<u8>> {
+    [
+        VersionState::Current,
+        VersionState::Damaged,
+        VersionState::Staged,
+    ]
+    .into_iter()
+    .find_map(|state| {
+        let path = repository
+            .join(REFS_DIRECTORY)
+            .join(Version { id, state }.file_name());
+        VersionReader::open(path, id)
+            .and_then(VersionReader::read_to_end)
+            .ok()
+    })
 }
 
 fn delete_older_than(directory: &Path, age: Duration) -> Result<(), Error> {

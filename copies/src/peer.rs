@@ -4,13 +4,14 @@
 
 use crate::{
     Error, ErrorKind,
-    git::{ProtocolVersion, UploadPackMode},
+    git::{Exchange, ProtocolVersion},
     item::VersionId,
+    local_store::ByteRange,
     stream,
 };
 use axum::body::Body;
 use futures::future::BoxFuture;
-use hyper::{Request, Response, Uri, header::HeaderValue};
+use hyper::{Request, Response, Uri, http::request::Builder};
 use hyper_util::{
     client::legacy,
     rt::{TokioExecutor, TokioIo, TokioTimer},
@@ -21,12 +22,16 @@ use std::{
     collections::BTreeMap,
     error::Error as _,
     io,
-    sync::Arc,
+    sync::{Arc, OnceLock, Weak},
     task::{Context, Poll},
     time::Duration,
 };
 use tenure_client::Credentials;
-use tenure_core::{Endpoint, Millis, NodeId, access::Principal, copies::ItemName};
+use tenure_core::{
+    Endpoint, Millis, NodeId,
+    access::{ItemRight, Principal},
+    copies::ItemName,
+};
 use tenure_identity::Presented;
 use tenure_proto::net::{Security, Wire};
 use tokio::time::timeout;
@@ -50,6 +55,43 @@ pub(crate) enum PeerRequest {
     Inventory,
     /// The operator has entered the directory's items into the catalog.
     Bind,
+    /// Answers with a list of [`TrashEntry`].
+    Trash,
+    /// Deletes the trashed copies of one item, or of all.
+    EmptyTrash(Option<ItemName>),
+}
+
+impl PeerRequest {
+    /// The right that the sender needs. No application has any of these.
+    pub(crate) fn needs(&self) -> ItemRight {
+        let Self::Item(_, request) = self else {
+            return ItemRight::Operate;
+        };
+        match request {
+            ItemRequest::Relabel(_) | ItemRequest::Restore { .. } | ItemRequest::Prune(_) => {
+                ItemRight::Operate
+            }
+            ItemRequest::Upload(_)
+            | ItemRequest::Stage(_)
+            | ItemRequest::Commit { .. }
+            | ItemRequest::CurrentVersion
+            | ItemRequest::Check(_)
+            | ItemRequest::Read(_)
+            | ItemRequest::ReadRange { .. }
+            | ItemRequest::Pack(_)
+            | ItemRequest::Remains
+            | ItemRequest::UploadPack { .. }
+            | ItemRequest::ReceivePack { .. } => ItemRight::Replicate,
+        }
+    }
+}
+
+/// Whether another storage node might do better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Effort {
+    Usual,
+    /// All have been asked. So a damaged repository is served, and a nearly full disk tries to take a push.
+    LastResort,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -76,12 +118,31 @@ pub(crate) enum ItemRequest {
     /// Runs `git upload-pack`.
     UploadPack {
         at: VersionId,
-        mode: UploadPackMode,
-        #[serde(rename = "v2")]
+        effort: Effort,
+        exchange: Exchange,
         protocol: ProtocolVersion,
     },
+    /// Runs `git receive-pack`, and makes a write of the push. `at` is None for a new repository.
+    ReceivePack {
+        at: Option<VersionId>,
+        effort: Effort,
+        exchange: Exchange,
+        by: String,
+    },
+    /// Like [`Self::Read`], for a part of the file. If the version is not `only_of`, the answer is the whole file.
+    ReadRange {
+        at: VersionId,
+        range: ByteRange,
+        only_of: Option<u64>,
+    },
+    /// Answers with a tar archive of a repository's files, in whatever state they are.
+    Remains,
     /// Stages whatever the disk has under this version. Answers with [`StoredVersion`].
     Relabel(u64),
+    /// Takes a copy from the trash, and stages it under a new version. Answers with [`StoredVersion`].
+    Restore { id: VersionId, version: u64 },
+    /// Answers once the disk has none of the objects that this version has pruned.
+    Prune(u64),
 }
 
 /// One attempt at a write.
@@ -103,6 +164,15 @@ pub(crate) struct StoredVersion {
     pub(crate) id: VersionId,
     pub(crate) size: u64,
     pub(crate) directory: u64,
+}
+
+/// A copy in a storage node's trash.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct TrashEntry {
+    pub(crate) name: ItemName,
+    pub(crate) id: VersionId,
+    pub(crate) size: u64,
+    pub(crate) since: tenure_core::Timestamp,
 }
 
 /// All that a storage node has, except damaged copies.
@@ -238,9 +308,21 @@ impl Service<Uri> for Connector {
 
 type HttpClient = legacy::Client<Connector, Body>;
 
+/// The storage node in this process. Its own requests need not pass through the network.
+pub(crate) trait OwnPort: Send + Sync {
+    fn node(&self) -> Option<NodeId>;
+
+    fn answer(
+        self: Arc<Self>,
+        request: PeerRequest,
+        body: Body,
+    ) -> BoxFuture<'static, Result<Response<Body>, Error>>;
+}
+
 /// Sends requests to storage nodes, and keeps the connections for later ones.
 pub(crate) struct PeerClient {
     credentials: Option<Credentials>,
+    pub(crate) own_port: OnceLock<Weak<dyn OwnPort>>,
     /// A client pools its connections by address alone. With one client for all, a node that has taken over an address
     /// could get the requests for the earlier node, whose identity is then never checked.
     clients: Mutex<BTreeMap<(NodeId, Endpoint), HttpClient>>,
@@ -250,6 +332,7 @@ impl PeerClient {
     pub(crate) fn new(credentials: Option<Credentials>) -> Self {
         Self {
             credentials,
+            own_port: OnceLock::new(),
             clients: Mutex::default(),
         }
     }
@@ -263,15 +346,48 @@ impl PeerClient {
         request: &PeerRequest,
         body: Body,
     ) -> Result<Response<Body>, Error> {
-        let request = http_request(to, request, body).map_err(|error| to.failed(error))?;
-        let answer = self.client_for(to).request(request).await;
-        let answer = answer
-            .map_err(|source| to.connection_failed(source))?
-            .map(Body::new);
-        if !answer.status().is_success() {
-            return Err(to.failed(read_error(answer).await));
+        if let Some(own) = self
+            .own_port
+            .get()
+            .and_then(Weak::upgrade)
+            .filter(|it| it.node() == Some(to.node))
+        {
+            return own
+                .answer(request.clone(), body)
+                .await
+                .map_err(|error| to.failed(error));
         }
-        Ok(answer)
+        // The client needs an absolute URI, but sends only its path. The connector knows the address.
+        let head = Request::post("http://storage-node/")
+            .header(REQUEST_HEADER, serde_json::to_vec(request)?);
+        let answer = self.exchange(to, head, body).await?;
+        successful(answer).await.map_err(|error| to.failed(error))
+    }
+
+    /// Like [`PeerClient::send`], for the request of an ordinary client.
+    pub(crate) async fn send_http(
+        &self,
+        to: &Peer,
+        head: Builder,
+        body: Body,
+    ) -> Result<Response<Body>, Error> {
+        successful(self.exchange(to, head, body).await?).await
+    }
+
+    async fn exchange(
+        &self,
+        to: &Peer,
+        head: Builder,
+        body: Body,
+    ) -> Result<Response<Body>, Error> {
+        let request = head
+            .header("host", to.endpoint.as_str())
+            .body(body)
+            .map_err(|source| ErrorKind::Invalid.caused_by(source))?;
+        let answer = self.client_for(to).request(request).await;
+        Ok(answer
+            .map_err(|source| to.connection_failed(source))?
+            .map(Body::new))
     }
 
     /// Like [`PeerClient::send`], for an answer in JSON.
@@ -301,25 +417,14 @@ impl PeerClient {
     }
 }
 
-fn http_request(to: &Peer, request: &PeerRequest, body: Body) -> Result<Request<Body>, Error> {
-    let json = serde_json::to_vec(request)?;
-    let header =
-        HeaderValue::from_bytes(&json).map_err(|source| ErrorKind::Invalid.caused_by(source))?;
-    // The client needs an absolute URI, but sends only its path. The connector knows the address.
-    Request::post("http://storage-node/")
-        .header("host", to.endpoint.as_str())
-        .header(REQUEST_HEADER, header)
-        .body(body)
-        .map_err(|source| ErrorKind::Invalid.caused_by(source))
-}
-
-/// The error that a storage node has answered with, or the reason why that cannot be read.
-async fn read_error(answer: Response<Body>) -> Error {
-    let kind = ErrorKind::from_status(answer.status());
-    match stream::read_all(answer.into_body(), ERROR_BYTES_MAX).await {
-        Ok(text) => kind.error(String::from_utf8_lossy(&text).trim_end()),
-        Err(error) => error,
+/// The answer, or the error that it has.
+async fn successful(answer: Response<Body>) -> Result<Response<Body>, Error> {
+    if answer.status().is_success() {
+        return Ok(answer);
     }
+    let kind = ErrorKind::from_status(answer.status());
+    let text = stream::read_all(answer.into_body(), ERROR_BYTES_MAX).await?;
+    Err(kind.error(String::from_utf8_lossy(&text).trim_end()))
 }
 
 /// The id of the data in an answer.

@@ -3,24 +3,26 @@
 mod authorization;
 mod files;
 mod peer_requests;
+mod repositories;
 
 use crate::{
-    Error, ErrorKind, ItemKind, git,
-    peer::{ItemRequest, PeerRequest, REQUEST_HEADER},
+    Error, ErrorKind, ItemKind,
+    peer::{OwnPort, PeerRequest, REQUEST_HEADER},
     storage_node::{Access, StorageServer},
     stream,
 };
 use authorization::Authorizer;
 use axum::body::Body;
-use futures::StreamExt;
+use futures::{StreamExt, future::BoxFuture};
 use hyper::{Request, Response, header, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
 use serde::Serialize;
-use std::{convert::Infallible, io, sync::Arc, time::Duration};
+use std::{convert::Infallible, io, net::IpAddr, sync::Arc, time::Duration};
 use tenure_client::Credentials;
+use tenure_core::{NodeId, access::ItemRight};
 use tenure_proto::net::{
     Acceptor, Admission, Connections, HttpVersion, Incoming, Listener, Remote,
 };
@@ -88,6 +90,12 @@ pub(crate) async fn serve(server: Arc<StorageServer>, mut incoming: Incoming) {
         callers: Semaphore::new(CALLERS_MAX),
         authorizer: Authorizer::default(),
     });
+    let own: Arc<dyn OwnPort> = port.clone();
+    port.server
+        .gateway
+        .peer_client
+        .own_port
+        .get_or_init(|| Arc::downgrade(&own));
     let mut builder = auto::Builder::new(TokioExecutor::new());
     // With a timer, hyper closes a connection that sends no further request for 30 s.
     builder.http1().timer(TokioTimer::new());
@@ -97,14 +105,14 @@ pub(crate) async fn serve(server: Arc<StorageServer>, mut incoming: Incoming) {
             continue;
         };
         let port = port.clone();
-        let remote = connection.remote();
+        let (remote, address) = (connection.remote(), connection.address());
         let has_request = CancellationToken::new();
         let first_request = timeout(SILENCE_MAX, has_request.clone().cancelled_owned());
         let service = service_fn(move |request: Request<hyper::body::Incoming>| {
             has_request.cancel();
             let request = request.map(|body| stream::drain_on_drop(Body::new(body)));
             // A write must clean up after itself, also if its caller goes away.
-            let task = tokio::spawn(port.clone().answer(remote.clone(), request));
+            let task = tokio::spawn(port.clone().answer_http(remote.clone(), address, request));
             async {
                 let response = match task.await {
                     Ok(Ok(response)) => response,
@@ -143,58 +151,97 @@ fn json(value: &impl Serialize) -> Result<Response<Body>, Error> {
         .map_err(|source| ErrorKind::Invalid.caused_by(source))
 }
 
-fn access_of(peer_request: Option<&PeerRequest>, request: &Request<Body>) -> Access {
-    let only_reads = match peer_request {
-        Some(PeerRequest::Item(_, item_request)) => matches!(
-            item_request,
-            ItemRequest::CurrentVersion
-                | ItemRequest::Read(_)
-                | ItemRequest::Pack(_)
-                | ItemRequest::UploadPack { .. }
-        ),
-        Some(PeerRequest::Inventory | PeerRequest::Bind) => false,
-        None => request.method().is_safe() || request.uri().path().ends_with("/git-upload-pack"),
-    };
-    if only_reads {
-        Access::Read
-    } else {
-        Access::Write
+/// The sender of a request.
+struct Caller<'a> {
+    port: &'a Port,
+    /// None in an open cluster.
+    remote: Option<Arc<Remote>>,
+    address: Option<IpAddr>,
+}
+
+impl Caller<'_> {
+    async fn require(&self, right: ItemRight) -> Result<(), Error> {
+        match &self.remote {
+            Some(remote) => {
+                self.port
+                    .authorizer
+                    .authorize(&self.port.server.gateway, remote, right)
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// What is proven of the caller, followed by what it has `claimed` in percent-encoded form.
+    fn name(&self, claimed: &str) -> String {
+        let principal = self
+            .remote
+            .as_ref()
+            .and_then(|it| Some(it.presented()?.principal.to_string()));
+        let proven = principal
+            .or(self.address.map(|it| it.to_string()))
+            .unwrap_or_default();
+        let claimed = percent_encoding::percent_decode_str(claimed).decode_utf8_lossy();
+        match String::from_iter(claimed.chars().filter(|it| !it.is_control()).take(100)) {
+            claimed if claimed.is_empty() => proven,
+            claimed => format!("{proven} ({claimed})"),
+        }
+    }
+}
+
+impl OwnPort for Port {
+    fn node(&self) -> Option<NodeId> {
+        self.server.gateway.own_node()
+    }
+
+    fn answer(
+        self: Arc<Self>,
+        request: PeerRequest,
+        body: Body,
+    ) -> BoxFuture<'static, Result<Response<Body>, Error>> {
+        // As over the network, the work goes on if the gateway stops waiting.
+        let task = tokio::spawn(async move { self.answer_peer(request, body).await });
+        Box::pin(async {
+            task.await
+                .map_err(|source| ErrorKind::Unavailable.caused_by(source))?
+        })
     }
 }
 
 impl Port {
-    async fn answer(
+    async fn answer_http(
         self: Arc<Self>,
         remote: Option<Arc<Remote>>,
+        address: Option<IpAddr>,
         request: Request<Body>,
     ) -> Result<Response<Body>, Error> {
-        let peer_request: Option<PeerRequest> = match request.headers().get(REQUEST_HEADER) {
-            Some(header) => Some(serde_json::from_slice(header.as_bytes())?),
-            None => None,
+        let caller = Caller {
+            port: &self,
+            remote,
+            address,
         };
-        let access = access_of(peer_request.as_ref(), &request);
-        if let Some(remote) = remote {
-            self.authorizer
-                .authorize(&self.server.gateway, &remote, access)
-                .await?;
+        if let Some(header) = request.headers().get(REQUEST_HEADER) {
+            let peer_request: PeerRequest = serde_json::from_slice(header.as_bytes())?;
+            caller.require(peer_request.needs()).await?;
+            return self.answer_peer(peer_request, request.into_body()).await;
         }
-        match peer_request {
-            Some(PeerRequest::Item(name, item_request)) => {
-                let body = stream::Reader::new(request.into_body());
-                self.server.ensure_usable(access)?;
-                self.answer_item_request(&name, item_request, body).await
-            }
-            Some(PeerRequest::Inventory) => json(&self.inventory().await?),
-            Some(PeerRequest::Bind) => json(&self.bind_directory().await?),
-            None => {
-                let _permit = self.callers.acquire().await;
-                self.answer_caller(request).await
-            }
-        }
+        caller.require(ItemRight::Read).await?;
+        let _permit = self.callers.acquire().await;
+        self.answer_caller(&caller, request).await
     }
 
-    /// Answers `curl` or `git`.
-    async fn answer_caller(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
+    /// Answers `curl`, `git` or the command line.
+    async fn answer_caller(
+        &self,
+        caller: &Caller<'_>,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Error> {
+        if request.method() == hyper::Method::OPTIONS {
+            return self
+                .server
+                .ensure_usable(Access::Read)
+                .map(|()| Response::default());
+        }
         let path = percent_encoding::percent_decode_str(request.uri().path())
             .decode_utf8()
             .map_err(|source| {
@@ -205,8 +252,10 @@ impl Port {
             .into_owned();
         let path = path.strip_prefix('/').unwrap_or(&path);
         match self.server.local_store.kind {
-            ItemKind::Git => git::serve_http(&self.server.gateway, path, request).await,
-            ItemKind::Files => files::serve_http(&self.server.gateway, path, request).await,
+            ItemKind::Git => {
+                repositories::serve_http(&self.server.gateway, caller, path, request).await
+            }
+            ItemKind::Files => files::serve_http(&self.server.gateway, caller, path, request).await,
         }
     }
 }

@@ -25,6 +25,8 @@ use tenure_core::{NodeId, Scope, State, copies::ItemName};
 const LIST_WITHIN: Duration = Duration::from_secs(600);
 /// How long a storage node may take to name its version of one item.
 const VERSION_WITHIN: Duration = Duration::from_secs(2);
+/// How long a storage node may take to read one item, and to salvage it.
+const STAGED_WITHIN: Duration = Duration::from_secs(86_400);
 const PAGE: usize = 1_024;
 
 /// Whether the operator has agreed that a repair may lose writes.
@@ -383,11 +385,11 @@ impl Gateway {
     }
 
     /// Makes what one storage node has of an item its next version, whatever the checksum was. The other copies are then
-    /// replaced.
+    /// replaced. The refs of a repository that lead to damage are set back, as [its log](Self::log) then shows.
     ///
     /// # Errors
     /// [`ErrorKind::Unexpected`] if the item has a fresh copy, without consent to a `loss`. [`ErrorKind::Absent`] if the storage node
-    /// has nothing. [`ErrorKind::Damaged`] for a repository that fails `git fsck`. A retry is safe.
+    /// has nothing. [`ErrorKind::Damaged`] for a repository without any readable ref. A retry is safe.
     pub async fn accept(
         &self,
         name: &ItemName,
@@ -423,42 +425,70 @@ impl Gateway {
         for reply in gather(pending, 1, VERSION_WITHIN).await.replies {
             version = version.max(reply.value.version.saturating_add(1));
         }
-        let outcome = self.enter_as_version(name, peer, version, sum).await;
+        let outcome = self
+            .enter_staged(
+                name,
+                std::slice::from_ref(peer),
+                ItemRequest::Relabel(version),
+                sum,
+            )
+            .await;
         if outcome.is_err() {
             self.unplace(name, &placement).await;
         }
         outcome
     }
 
-    async fn enter_as_version(
+    /// Has storage nodes stage one version by this request, and makes that the catalog's. One of them is enough.
+    pub(crate) async fn enter_staged(
         &self,
         name: &ItemName,
-        peer: &Peer,
-        version: u64,
+        peers: &[Peer],
+        request: ItemRequest,
         sum: Option<Sum>,
     ) -> Result<Written, Error> {
-        let relabel = PeerRequest::Item(name.clone(), ItemRequest::Relabel(version));
-        let stored: StoredVersion = self.peer_client.call(peer, &relabel, Body::empty()).await?;
+        let request = PeerRequest::Item(name.clone(), request);
+        let Gathered { replies, error } = gather(
+            self.ask_all::<StoredVersion>(peers, &request, &Bytes::new()),
+            1,
+            STAGED_WITHIN,
+        )
+        .await;
+        let Some(Reply {
+            peer,
+            value: stored,
+        }) = replies.first()
+        else {
+            return Err(error.unwrap_or_else(|| {
+                ErrorKind::Absent.error(format!("there is no copy of {name}"))
+            }));
+        };
         if sum.is_some_and(|it| it != stored.id.sum) {
             return Err(peer.failed(
                 ErrorKind::Damaged.error(format!("the copy of {name} does not match its checksum")),
             ));
         }
-        let candidate = reported(name, stored.id, stored.size, vec![peer.node]);
+        let candidate = reported(
+            name,
+            stored.id,
+            stored.size,
+            replies.iter().map(|it| it.peer.node).collect(),
+        );
         if let Some(Err(refusal)) = self.copies.accept(&[candidate]).await?.pop() {
             return Err(ErrorKind::Raced.caused_by(refusal));
         }
-        let commit = ItemRequest::Commit {
-            write_id: 0,
-            id: Some(stored.id),
-        };
-        self.peer_client
-            .call::<()>(
-                peer,
-                &PeerRequest::Item(name.clone(), commit),
-                Body::empty(),
-            )
-            .await?;
-        Ok(Written::new(name, stored.id, stored.size, 1))
+        let commit = PeerRequest::Item(
+            name.clone(),
+            ItemRequest::Commit {
+                write_id: 0,
+                id: Some(stored.id),
+            },
+        );
+        for reply in &replies {
+            self.peer_client
+                .call::<()>(&reply.peer, &commit, Body::empty())
+                .await?;
+        }
+        Ok(Written::new(name, stored.id, stored.size, replies.len()))
     }
 }

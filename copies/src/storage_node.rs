@@ -2,6 +2,9 @@
 
 mod fetch;
 mod orders;
+mod push;
+mod reach;
+mod salvage;
 mod sweep;
 
 use crate::{
@@ -89,14 +92,22 @@ pub(crate) struct StorageServer {
     pub(crate) suspects: Mutex<BTreeSet<ItemName>>,
     /// The items on the disk that the catalog does not place here, and since when. A restart begins their week anew.
     unknown_items: Mutex<BTreeMap<ItemName, Instant>>,
-    /// One repack at a time is enough.
-    pub(crate) repacking: Mutex<()>,
+    operator_hooks: git::OperatorHooks,
+    /// Why the next storage node cannot be reached. None if it can.
+    pub(crate) warning: Mutex<Option<tenure_core::Note>>,
+    /// When the repositories that could not be [salvaged](Self::salvage) may be tried again.
+    next_salvage: Mutex<BTreeMap<ItemName, Instant>>,
     /// When the next [spot check](Self::spot_check) may begin.
     next_spot_check: Mutex<Instant>,
 }
 
 impl StorageServer {
-    pub(crate) fn new(local_store: LocalStore, gateway: Gateway, node: NodeName) -> Self {
+    pub(crate) fn new(
+        local_store: LocalStore,
+        gateway: Gateway,
+        node: NodeName,
+        operator_hooks: git::OperatorHooks,
+    ) -> Self {
         Self {
             local_store,
             gateway,
@@ -105,7 +116,9 @@ impl StorageServer {
             directory_state: Mutex::new(DirectoryState::Unknown),
             suspects: Mutex::default(),
             unknown_items: Mutex::default(),
-            repacking: Mutex::default(),
+            operator_hooks,
+            warning: Mutex::default(),
+            next_salvage: Mutex::default(),
             next_spot_check: Mutex::new(Instant::now()),
         }
     }

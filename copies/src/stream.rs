@@ -41,6 +41,23 @@ impl Pipe {
         self.0.send_timeout(Some(chunk), within).await.is_ok()
     }
 
+    /// Sends a whole body. If the receiver goes away, the rest is read all the same, because a Git client reads the reason only
+    /// after it has sent everything.
+    pub(crate) async fn pass_on(self, body: Body, silence_max: Duration) {
+        let mut body = body.into_data_stream();
+        loop {
+            match next(&mut body, silence_max).await {
+                Ok(Some(chunk)) => {
+                    if !self.send(chunk, IDLE_MAX).await && !self.0.is_closed() {
+                        return;
+                    }
+                }
+                Ok(None) => return self.finish(IDLE_MAX).await,
+                Err(_) => return,
+            }
+        }
+    }
+
     pub(crate) async fn finish(self, within: Duration) {
         // The receiver then gets an error, and reports it.
         let _stalled = self.0.send_timeout(None, within).await;
@@ -78,6 +95,15 @@ pub(crate) fn chunks(next: impl FnMut() -> Result<Vec<u8>, Error> + Send + 'stat
         let (chunk, next) = blocking(move || Ok((next()?, next))).await?;
         Ok::<_, Error>((!chunk.is_empty()).then(|| (Bytes::from(chunk), next)))
     }))
+}
+
+/// The body of all that a file or a pipe has.
+pub(crate) fn read_from(mut input: impl Read + Send + 'static) -> Body {
+    chunks(move || {
+        let mut chunk = Vec::with_capacity(CHUNK);
+        input.by_ref().take(CHUNK as u64).read_to_end(&mut chunk)?;
+        Ok(chunk)
+    })
 }
 
 /// The next chunk of a body. None at its end.

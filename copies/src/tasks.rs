@@ -23,6 +23,7 @@ impl StorageServer {
         tokio::join!(
             port::serve(self.clone(), incoming),
             self.check_forever(),
+            self.probe_neighbour_forever(),
             self.sweep_forever()
         );
     }

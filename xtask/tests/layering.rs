@@ -105,8 +105,11 @@ const OWNED: &[(&str, &[&str])] = &[
     ("sled", &["storage"]),
     ("clap", &["cli", "demo", "benches", "xtask", "tests/system"]),
     // The agent derives the passwords of stores, and reads the dates of their certificates.
-    // The server hashes the passwords of its Sentinel port.
-    ("ring", &["identity", "agent", "stores/mysql", "server"]),
+    // The server hashes the passwords of its Sentinel port, and a storage node checks the ids of Git objects.
+    (
+        "ring",
+        &["identity", "agent", "stores/mysql", "server", "copies"],
+    ),
     ("rustls-webpki", &["identity", "agent"]),
     ("mysql_async", &["stores/mysql", "tests", "benches"]),
     ("bincode", &["storage"]),

@@ -1,22 +1,27 @@
 //! Moves files and repositories between this machine and the storage nodes.
 
-use super::{Condition, Gateway, NEEDED_WITHIN, Written, read::UNCONFIRMED_HEADER};
+use super::{
+    Condition, Gateway, NEEDED_WITHIN, Written,
+    front::{FRONT_WITHIN, request},
+    read::UNCONFIRMED_HEADER,
+};
 use crate::{
     Error, ErrorKind, ItemKind, blocking,
     disk::{FoundPath, files_below},
     error::at,
-    git::{self, Change, Push, Refs},
+    git::{self, ForeignRepository, Push, RefChange, Refs},
     item::{self, VersionId},
     peer::id_of,
     random,
-    stream::{self, CHUNK},
+    stream::{self, IDLE_MAX},
 };
 use axum::body::Body;
 use futures::{Stream, StreamExt, TryStreamExt};
+use hyper::{Method, header, http::request::Builder};
 use std::{
     fs::File,
-    io::Read,
-    path::{Path, PathBuf},
+    io::Seek,
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -27,8 +32,8 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 /// How many items `adopt` writes at the same time.
 const AT_A_TIME: usize = 8;
-/// How often a download into a file may begin.
-const DOWNLOADS_MAX: u32 = 3;
+/// How often the transfer of a regular file may begin.
+const TRANSFERS_MAX: u32 = 3;
 
 /// The files or repositories of a directory, on their way to the storage nodes.
 #[derive(Debug)]
@@ -57,27 +62,108 @@ pub struct Fetched {
     pub is_confirmed: bool,
 }
 
+/// How much of a file a storage node may have got. Only a complete file can have been stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Partial,
+    Complete,
+}
+
+fn with_condition(head: Builder, condition: Condition) -> Builder {
+    match condition {
+        Condition::Any => head,
+        Condition::Absent => head.header(header::IF_NONE_MATCH, "*"),
+        Condition::Present => head.header(header::IF_MATCH, "*"),
+        Condition::Version(version) => head.header(header::IF_MATCH, format!("\"{version}\"")),
+    }
+}
+
 impl Gateway {
-    /// Stores all that `data` has as a file. `sent` counts the bytes.
+    /// Stores all that `data` has as a file. `sent` counts the bytes. If the transfer of a regular file breaks, another
+    /// storage node is asked.
     ///
     /// # Errors
     /// See [`ErrorKind`]. After any but [`ErrorKind::Unavailable`], the item is as it was.
     pub async fn put(
         &self,
         name: &str,
-        mut data: impl Read + Send + 'static,
+        mut data: File,
         condition: Condition,
         sent: Arc<AtomicU64>,
     ) -> Result<Written, Error> {
         let name = self.name(ItemKind::Files, name)?;
-        let body = stream::chunks(move || {
-            let mut chunk = Vec::with_capacity(CHUNK);
-            data.by_ref().take(CHUNK as u64).read_to_end(&mut chunk)?;
-            sent.fetch_add(chunk.len() as u64, Relaxed);
-            Ok(chunk)
+        let start = data.stream_position().ok();
+        let mut transfers = 0;
+        loop {
+            transfers += 1;
+            sent.store(0, Relaxed);
+            let head = with_condition(request(Method::PUT, name.as_str()), condition)
+                .header(super::SESSION_HEADER, "put");
+            let (outcome, progress) = self.upload_once(head, data.try_clone()?, &sent).await?;
+            let may_repeat = progress == Progress::Partial && transfers < TRANSFERS_MAX;
+            match (outcome, start) {
+                (Err(error), Some(start)) if may_repeat && error.kind == ErrorKind::Unavailable => {
+                    data.seek(std::io::SeekFrom::Start(start))?;
+                }
+                (outcome, _) => return outcome,
+            }
+        }
+    }
+
+    /// Fails itself only if no storage node answers, or the file cannot be read.
+    async fn upload_once(
+        &self,
+        head: Builder,
+        data: File,
+        sent: &AtomicU64,
+    ) -> Result<(Result<Written, Error>, Progress), Error> {
+        let peer = self.front().await?;
+        let (pipe, body) = stream::pipe();
+        let mut answering = tokio::task::JoinSet::new();
+        let (client, to) = (self.peer_client.clone(), peer.clone());
+        answering.spawn(async move {
+            let answer = client.send_http(&to, head, body).await?;
+            Ok(serde_json::from_slice(
+                &stream::read_all(answer.into_body(), stream::CHUNK).await?,
+            )?)
         });
-        self.write(&name, &mut body.into_data_stream(), None, condition)
-            .await
+        let mut data = stream::read_from(data).into_data_stream();
+        let (progress, within) = loop {
+            let Some(chunk) = stream::next(&mut data, IDLE_MAX).await? else {
+                pipe.finish(FRONT_WITHIN).await;
+                // A disk syncs at least a megabyte a second.
+                break (
+                    Progress::Complete,
+                    FRONT_WITHIN + std::time::Duration::from_micros(sent.load(Relaxed)),
+                );
+            };
+            if let Some(Ok(refusal)) = answering.try_join_next() {
+                return Ok((refusal, Progress::Partial));
+            }
+            sent.fetch_add(chunk.len() as u64, Relaxed);
+            if !pipe.send(chunk, 2 * NEEDED_WITHIN).await {
+                break (Progress::Partial, super::SPARE_WITHIN);
+            }
+        };
+        match tokio::time::timeout(within, answering.join_next()).await {
+            Ok(Some(Ok(outcome))) => Ok((outcome, progress)),
+            Ok(_) | Err(_) => Ok((Err(peer.does_not_answer()), progress)),
+        }
+    }
+
+    /// Removes an item. Tenure's own storage nodes keep it in their trash.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Absent`], [`ErrorKind::Unexpected`], or [`ErrorKind::Raced`] if a write came in between. A retry is safe.
+    pub async fn remove(&self, name: &ItemName, condition: Condition) -> Result<(), Error> {
+        // An operator needs no storage node for this, but an application may not change the catalog itself.
+        match self.remove_from_catalog(name, condition).await {
+            Err(error) if error.kind == ErrorKind::Denied && self.kind().is_some() => {
+                let head = with_condition(request(Method::DELETE, name.as_str()), condition);
+                self.ask_front(head, Body::empty()).await.map(drop)
+            }
+            outcome => outcome,
+        }
     }
 
     /// Writes a file to `output`. `progress` gets the bytes so far and in all.
@@ -91,7 +177,9 @@ impl Gateway {
         mut progress: impl FnMut(u64, u64),
     ) -> Result<Fetched, Error> {
         let name = self.name(ItemKind::Files, name)?;
-        let answer = self.read(&name).await?;
+        let answer = self
+            .ask_front(request(Method::GET, name.as_str()), Body::empty())
+            .await?;
         let id = id_of(&answer)?;
         let is_confirmed = !answer.headers().contains_key(UNCONFIRMED_HEADER);
         let content_length = answer.headers().get("content-length");
@@ -140,7 +228,7 @@ impl Gateway {
             let outcome = self.get(name, &mut file, &mut progress).await;
             downloads += 1;
             let has_begun = file.metadata().await.is_ok_and(|it| it.len() > 0);
-            if outcome.is_ok() || !has_begun || downloads >= DOWNLOADS_MAX {
+            if outcome.is_ok() || !has_begun || downloads >= TRANSFERS_MAX {
                 break outcome;
             }
         };
@@ -212,8 +300,7 @@ impl Gateway {
         if let Some(existing) = existing {
             let hash =
                 blocking(move || Ok(blake3::Hasher::new().update_reader(file)?.finalize())).await?;
-            ensure_same_content(name, existing, hash)?;
-            return Ok(None);
+            return unless_other(name, existing, item::sum(hash) == existing.sum);
         }
         let written = self
             .put(name.as_str(), file, Condition::Absent, Arc::default())
@@ -227,22 +314,24 @@ impl Gateway {
         source: &Path,
         existing: Option<VersionId>,
     ) -> Result<Option<Written>, Error> {
-        let repository = source.to_owned();
-        let refs = blocking(move || git::read_refs(&repository)).await?;
+        let repository = ForeignRepository::open(source)?;
+        let (refs, repository) = blocking(move || Ok((repository.refs()?, repository))).await?;
         if let Some(existing) = existing {
-            ensure_same_content(name, existing, blake3::hash(&refs.text()))?;
-            return Ok(None);
+            return unless_other(name, existing, self.refs(name).await?.all == refs.all);
         }
-        let create = |(name, id): (&String, &String)| Change {
-            name: name.clone(),
-            old: git::ZERO.to_owned(),
-            new: id.clone(),
-        };
-        let push = Push {
-            changes: refs.all.iter().map(create).collect(),
-            head: Some(refs.head.clone()),
-        };
-        let mut pack = lazy_pack(source.to_owned(), &refs).into_data_stream();
+        let empty = Refs::default();
+        let values = refs
+            .all
+            .iter()
+            .map(|(name, id)| (name.as_str(), id))
+            .chain([(git::HEAD, &refs.head)]);
+        let changes = values.map(|(name, new)| RefChange {
+            name: name.to_owned(),
+            old: empty.value(name).to_owned(),
+            new: new.clone(),
+        });
+        let push = Push::new(self.user(), changes.collect());
+        let mut pack = lazy_pack(repository, refs).into_data_stream();
         let written = self
             .write(name, &mut pack, Some(&push), Condition::Absent)
             .await?;
@@ -251,22 +340,22 @@ impl Gateway {
 }
 
 /// A pack with all that the refs lead to. It is made only if somebody reads it.
-fn lazy_pack(repository: PathBuf, refs: &Refs) -> Body {
-    let tips: String = refs.all.values().map(|id| format!("{id}\n")).collect();
+fn lazy_pack(repository: ForeignRepository, refs: Refs) -> Body {
     let pack = futures::stream::once(async move {
-        let body = stream::produce(move |pipe| git::pack(&repository, &tips, pipe));
+        let body = stream::produce(move |pipe| repository.pack(&refs, pipe));
         Ok::<_, axum::Error>(body.into_data_stream())
     });
     Body::from_stream(pack.try_flatten())
 }
 
-fn ensure_same_content(
+/// The outcome for an item that exists already.
+fn unless_other(
     name: &ItemName,
     existing: VersionId,
-    hash: blake3::Hash,
-) -> Result<(), Error> {
-    if item::sum(hash) == existing.sum {
-        return Ok(());
+    is_same: bool,
+) -> Result<Option<Written>, Error> {
+    if is_same {
+        return Ok(None);
     }
     Err(ErrorKind::Unexpected.error(format!(
         "{name} already exists with different content (version {}), and was not replaced. \

@@ -2,9 +2,9 @@
 
 use super::{Gateway, NEEDED_WITHIN, Placement, SPARE_WITHIN, gather, no_such_item};
 use crate::{
-    Error, ErrorKind,
+    Error, ErrorKind, ItemKind,
     item::VersionId,
-    peer::{ItemRequest, Peer, PeerRequest},
+    peer::{Effort, ItemRequest, Peer, PeerRequest},
 };
 use axum::body::Body;
 use bytes::Bytes;
@@ -29,47 +29,109 @@ struct ReadTarget {
     is_confirmed: bool,
 }
 
+fn none_available() -> Error {
+    ErrorKind::Unavailable.error("the catalog lists none on a storage node that is available")
+}
+
 impl Gateway {
     /// The current file, or list of refs.
     pub(crate) async fn read(&self, name: &ItemName) -> Result<Response<Body>, Error> {
-        self.ask_fresh(name, ItemRequest::Read, Body::empty).await
+        self.ask_fresh(name, |id, _| ItemRequest::Read(id), Body::empty)
+            .await
     }
 
     /// Sends a request to one fresh copy after another, until one answers.
     pub(crate) async fn ask_fresh(
         &self,
         name: &ItemName,
-        request: impl Fn(VersionId) -> ItemRequest,
+        request: impl Fn(VersionId, Effort) -> ItemRequest,
         mut body: impl FnMut() -> Body,
     ) -> Result<Response<Body>, Error> {
-        let mut last_error = ErrorKind::Unavailable
-            .error("the catalog lists none on a storage node that is available");
+        let mut last_error = none_available();
         // The copies may have moved since the first round.
-        for within in [SPARE_WITHIN, NEEDED_WITHIN] {
+        for effort in [Effort::Usual, Effort::LastResort] {
             let mut target = self.read_target(name).await?;
-            let own_node = self.own_node();
-            // The copy in this process comes first.
-            target.peers.sort_by_key(|it| Some(it.node) != own_node);
-            let request = PeerRequest::Item(name.clone(), request(target.id));
-            for peer in &target.peers {
-                match timeout(within, self.peer_client.send(peer, &request, body())).await {
-                    Ok(Ok(mut answer)) => {
-                        if !target.is_confirmed {
-                            answer
-                                .headers_mut()
-                                .insert(UNCONFIRMED_HEADER, HeaderValue::from_static("no quorum"));
-                        }
-                        return Ok(answer);
-                    }
-                    Ok(Err(error)) if error.kind == ErrorKind::Denied => return Err(error),
-                    Ok(Err(error)) => last_error = error,
-                    Err(_) => last_error = peer.does_not_answer(),
-                }
+            if effort == Effort::LastResort
+                && target.peers.is_empty()
+                && self.kind() == Some(ItemKind::Git)
+            {
+                target.peers = self.peers();
             }
+            let request = PeerRequest::Item(name.clone(), request(target.id, effort));
+            match self
+                .ask_in_turn(target.peers, &request, effort, &mut body)
+                .await
+            {
+                Ok(mut answer) => {
+                    if !target.is_confirmed {
+                        answer
+                            .headers_mut()
+                            .insert(UNCONFIRMED_HEADER, HeaderValue::from_static("no quorum"));
+                    }
+                    return Ok(answer);
+                }
+                Err(error) => last_error = error,
+            }
+        }
+        if last_error.kind == ErrorKind::Full {
+            return Err(last_error);
         }
         Err(last_error
             .with_kind(ErrorKind::Unavailable)
             .reword(|why| format!("no up-to-date copy of {name} can be read; {why}")))
+    }
+
+    /// Like [`Self::ask_fresh`]. If the item does not exist, any storage node gets the request, without a version.
+    pub(crate) async fn ask_fresh_or_any(
+        &self,
+        name: &ItemName,
+        request: impl Fn(Option<VersionId>, Effort) -> ItemRequest,
+        mut body: impl FnMut() -> Body,
+    ) -> Result<Response<Body>, Error> {
+        let mut answer = self
+            .ask_fresh(name, |id, effort| request(Some(id), effort), &mut body)
+            .await;
+        if answer
+            .as_ref()
+            .is_err_and(|it| it.kind == ErrorKind::Absent)
+        {
+            for effort in [Effort::Usual, Effort::LastResort] {
+                let request = PeerRequest::Item(name.clone(), request(None, effort));
+                answer = self
+                    .ask_in_turn(self.peers(), &request, effort, &mut body)
+                    .await;
+                if answer.is_ok() {
+                    break;
+                }
+            }
+        }
+        answer
+    }
+
+    /// The first answer, or the last error.
+    async fn ask_in_turn(
+        &self,
+        mut peers: Vec<Peer>,
+        request: &PeerRequest,
+        effort: Effort,
+        mut body: impl FnMut() -> Body,
+    ) -> Result<Response<Body>, Error> {
+        let within = match effort {
+            Effort::Usual => SPARE_WITHIN,
+            Effort::LastResort => NEEDED_WITHIN,
+        };
+        let own_node = self.own_node();
+        // The copy in this process comes first.
+        peers.sort_by_key(|it| Some(it.node) != own_node);
+        let mut last_error = none_available();
+        for peer in &peers {
+            match timeout(within, self.peer_client.send(peer, request, body())).await {
+                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Err(error)) => last_error = error,
+                Err(_) => last_error = peer.does_not_answer(),
+            }
+        }
+        Err(last_error)
     }
 
     async fn read_target(&self, name: &ItemName) -> Result<ReadTarget, Error> {

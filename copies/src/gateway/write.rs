@@ -225,11 +225,12 @@ impl Gateway {
         }
     }
 
-    /// Removes an item. Its storage nodes delete their copies soon afterwards.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Absent`], [`ErrorKind::Unexpected`], or [`ErrorKind::Raced`] if a write came in between. A retry is safe.
-    pub async fn remove(&self, name: &ItemName, condition: Condition) -> Result<(), Error> {
+    /// Removes an item. Its storage nodes move their copies to the trash soon afterwards.
+    pub(crate) async fn remove_from_catalog(
+        &self,
+        name: &ItemName,
+        condition: Condition,
+    ) -> Result<(), Error> {
         let placement = self.locate(name).await?;
         condition.check(name, placement.as_ref())?;
         let placement = placement.ok_or_else(|| no_such_item(ErrorKind::Absent, name))?;
@@ -304,12 +305,12 @@ impl Placement {
 }
 
 impl Condition {
-    fn check(self, name: &ItemName, placement: Option<&Placement>) -> Result<(), Error> {
+    pub(crate) fn check(self, name: &ItemName, placement: Option<&Placement>) -> Result<(), Error> {
         let current = placement
             .filter(|it| it.has_data())
             .map(|it| it.located.version);
         match (self, current) {
-            (Self::Any, _) | (Self::Absent, None) => Ok(()),
+            (Self::Any, _) | (Self::Absent, None) | (Self::Present, Some(_)) => Ok(()),
             (Self::Version(wanted), Some(current)) if wanted == current => Ok(()),
             (Self::Absent, Some(current)) => Err(ErrorKind::Unexpected.error(format!(
                 "{name} already exists, at version {current}, so nothing was changed"
@@ -319,7 +320,9 @@ impl Condition {
              exists, at version {current} instead of the expected version {wanted}, \
              so nothing was changed. Read the item again before you retry"
             ))),
-            (Self::Version(_), None) => Err(no_such_item(ErrorKind::Unexpected, name)),
+            (Self::Present | Self::Version(_), None) => {
+                Err(no_such_item(ErrorKind::Unexpected, name))
+            }
         }
     }
 }

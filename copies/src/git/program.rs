@@ -1,17 +1,17 @@
 //! The calls of `git`, and the files of a bare repository. Every function here blocks.
 
 use super::{
-    ProtocolVersion,
+    Exchange, ProtocolVersion,
+    objects::{loose_objects, walk},
     refs::{BRANCHES, Refs, is_id},
 };
 use crate::{
     Error, ErrorKind,
     disk::{FoundPath, make_directory, names, sync, write_durably},
-    error::at,
+    error::{at, unreadable},
     item::OWN_DIRECTORY,
     stream::CHUNK,
 };
-use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeSet,
     fs,
@@ -23,18 +23,25 @@ use std::{
 
 /// Each push adds a pack. With more than this many, the small ones are merged.
 const PACKS_MAX: usize = 24;
-const PACKS: &str = "objects/pack";
+pub(super) const PACKS: &str = "objects/pack";
+/// Several pushes can nest directories more deeply than git accepts in one. Such a repository must still be read and copied.
+const DEEP_TREES: &str = "core.maxTreeDepth=16384";
+/// The largest request of a fetch.
+const WANTS_BYTES_MAX: u64 = 32 << 20;
 
-/// How `git upload-pack` talks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum UploadPackMode {
-    /// The first request over HTTP.
-    Advertise,
-    /// A later request over HTTP.
-    Request,
-    /// A whole conversation over SSH.
-    Session,
-}
+/// Git has no exit codes for the troubles of its machine, so only its words tell. They are English, because it runs
+/// without a locale.
+const FULL_DISK: [&str; 2] = ["No space left", "quota exceeded"];
+const MACHINE_ERRORS: [&str; 8] = [
+    "Too many open files",
+    "Cannot allocate memory",
+    "ut of memory",
+    "Resource temporarily unavailable",
+    "Permission denied",
+    "Read-only file system",
+    "mmap failed",
+    "error while loading shared libraries",
+];
 
 /// Whether a search for repositories also looks inside those that it finds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,40 +53,35 @@ pub(crate) enum Nested {
 /// What `git` has printed on stderr.
 #[derive(Default)]
 struct Stderr {
-    /// The first lines that are no remarks, joined by spaces.
+    /// The first lines, joined by spaces.
     errors: String,
-    has_remarks: bool,
+    /// Set if the machine has failed, whatever else git concludes from that.
+    machine_error: Option<ErrorKind>,
 }
 
 impl Stderr {
     const LENGTH_MAX: usize = 500;
 
-    fn read(pipe: ChildStderr, is_remark: fn(&str) -> bool) -> Self {
+    fn read(pipe: ChildStderr) -> Self {
         let mut stderr = Self::default();
         for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line);
-            if is_remark(&line) {
-                stderr.has_remarks = true;
-            } else if stderr.errors.len() < Self::LENGTH_MAX {
+            if FULL_DISK.iter().any(|it| line.contains(it)) {
+                stderr.machine_error = Some(ErrorKind::Full);
+            } else if MACHINE_ERRORS.iter().any(|it| line.contains(it)) {
+                stderr.machine_error.get_or_insert(ErrorKind::Unavailable);
+            }
+            if stderr.errors.len() < Self::LENGTH_MAX {
                 stderr.errors.extend(line.chars().take(Self::LENGTH_MAX));
                 stderr.errors.push(' ');
             }
         }
         stderr
     }
-
-    /// Git has no exit code for a full disk, so only its words tell. They are English, because it runs without a locale.
-    fn reports_full_disk(&self) -> bool {
-        self.errors.contains("No space left") || self.errors.contains("quota exceeded")
-    }
 }
 
-fn no_remarks(_line: &str) -> bool {
-    false
-}
-
-/// A call that no setting of this machine changes.
-fn git(repository: &Path, words: &[&str]) -> Command {
+/// A call that no setting of this machine changes, and that starts no program which a repository names.
+pub(super) fn git(repository: &Path, words: &[&str]) -> Command {
     // With a bare name and a changed environment, the standard library would fork the whole agent for each call.
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
@@ -90,21 +92,30 @@ fn git(repository: &Path, words: &[&str]) -> Command {
     command.env("GIT_DIR", repository).envs([
         ("GIT_CONFIG_NOSYSTEM", "1"),
         ("GIT_NO_REPLACE_OBJECTS", "1"),
+        ("GIT_NO_LAZY_FETCH", "1"),
+        ("GIT_ALLOW_PROTOCOL", ""),
     ]);
-    command
-        .args(["-c", "core.fsync=all", "-c", "safe.directory=*"])
-        .args(words);
+    // No check covers the commit graph or the multi-pack index that a `git gc` may leave, so they are not used.
+    for setting in [
+        "core.fsync=all",
+        "core.hooksPath=/dev/null",
+        "core.fsmonitor=false",
+        "core.commitGraph=false",
+        "core.multiPackIndex=false",
+        DEEP_TREES,
+    ] {
+        command.args(["-c", setting]);
+    }
+    command.args(words);
     command
 }
 
-/// Runs `git`. If it ends with an error, the result has the kind `failure` and git's own words. Lines for which
-/// `is_remark` holds are no errors.
-fn run_with(
+/// Runs `git`. If it ends with an error that is not its machine's, the result has the kind `failure`.
+pub(super) fn run_with(
     mut command: Command,
     mut input: impl BufRead + Send + 'static,
     output: &mut dyn Write,
     failure: ErrorKind,
-    is_remark: fn(&str) -> bool,
 ) -> Result<(), Error> {
     let spawned = command
         .stdin(Stdio::piped())
@@ -124,7 +135,7 @@ fn run_with(
     let stderr = child.stderr.take().ok_or_else(no_pipe)?;
     // Nobody waits for this thread: a caller may keep its end open after git has ended.
     thread::Builder::new().spawn(move || forward(&mut input, &mut stdin))?;
-    let stderr_reader = thread::Builder::new().spawn(move || Stderr::read(stderr, is_remark))?;
+    let stderr_reader = thread::Builder::new().spawn(move || Stderr::read(stderr))?;
     let copied = forward(&mut BufReader::with_capacity(CHUNK / 8, stdout), output);
     if copied.is_err() {
         child.kill()?;
@@ -134,11 +145,13 @@ fn run_with(
     let stderr = stderr_reader.join().unwrap_or_default();
     match status.code() {
         Some(0) => Ok(()),
-        Some(1..128) if stderr.errors.is_empty() && stderr.has_remarks => Ok(()),
-        Some(_) if stderr.reports_full_disk() => {
+        Some(_) if stderr.machine_error == Some(ErrorKind::Full) => {
             Err(io::Error::from(io::ErrorKind::StorageFull).into())
         }
-        Some(_) => Err(failure.error(format!("git failed ({})", stderr.errors.trim_end()))),
+        Some(_) => Err(stderr
+            .machine_error
+            .unwrap_or(failure)
+            .error(format!("git failed ({})", stderr.errors.trim_end()))),
         None => Err(ErrorKind::Unavailable.error(format!("git was terminated ({status})"))),
     }
 }
@@ -156,15 +169,9 @@ pub(crate) fn forward(from: &mut dyn BufRead, to: &mut dyn Write) -> io::Result<
     }
 }
 
-fn run(command: Command, input: String, failure: ErrorKind) -> Result<Vec<u8>, Error> {
+pub(super) fn run(command: Command, input: String, failure: ErrorKind) -> Result<Vec<u8>, Error> {
     let mut output = Vec::new();
-    run_with(
-        command,
-        Cursor::new(input),
-        &mut output,
-        failure,
-        no_remarks,
-    )?;
+    run_with(command, Cursor::new(input), &mut output, failure)?;
     Ok(output)
 }
 
@@ -188,7 +195,7 @@ pub(crate) fn check_version() -> Result<(), Error> {
 const SKELETON: [(&str, &str); 2] = [
     (
         "config",
-        "[core]\n\trepositoryformatversion = 0\n\tbare = true\n",
+        "[core]\n\trepositoryformatversion = 0\n\tbare = true\n[gc]\n\tpruneExpire = never\n",
     ),
     ("HEAD", "ref: refs/heads/main\n"),
 ];
@@ -218,6 +225,14 @@ pub(crate) fn prepare(work: &Path, base: Option<&Path>) -> Result<(), Error> {
     Ok(())
 }
 
+/// Makes the directory of a write a repository that has the refs of `base`, and sees its objects.
+pub(crate) fn borrow(work: &Path, base: &Path) -> Result<(), Error> {
+    prepare(work, Some(base))?;
+    fs::copy(base.join("HEAD"), work.join("HEAD"))?;
+    // This file is replaced, and never changed.
+    fs::hard_link(base.join("packed-refs"), work.join("packed-refs")).map_err(at(base))
+}
+
 /// Stores a pack durably. Git computes the id of each object, so it notices every damage.
 pub(crate) fn index_pack(
     work: &Path,
@@ -245,7 +260,6 @@ pub(crate) fn index_pack(
         Cursor::new(head).chain(pack),
         &mut io::sink(),
         ErrorKind::Invalid,
-        no_remarks,
     );
     stored.map_err(|error| error.reword(|why| format!("the pack cannot be stored; {why}")))
 }
@@ -301,11 +315,25 @@ pub(crate) fn link_packs(work: &Path, repository: &Path) -> Result<(), Error> {
     sync(&to)
 }
 
+/// Adds a pack with the loose objects of a repository to the directory of a write.
+pub(crate) fn pack_loose_objects(repository: &Path, work: &Path) -> Result<(), Error> {
+    let ids = loose_objects(repository)?
+        .into_iter()
+        .map(|(id, _)| id + "\n")
+        .collect();
+    let mut command = git(repository, &["pack-objects", "--quiet", "--non-empty"]);
+    command.arg(work.join(PACKS).join("pack"));
+    run(command, ids, ErrorKind::Damaged).map(drop)
+}
+
 /// Fails if a ref has a file of its own. Tenure writes none, and it would hide the packed one.
 pub(crate) fn check_loose_refs(repository: &Path) -> Result<(), Error> {
     let mut directories = vec![repository.join("refs")];
     while let Some(directory) = directories.pop() {
-        if !directory.is_dir() {
+        if !fs::metadata(&directory)
+            .map_err(|source| unreadable(&directory, source))?
+            .is_dir()
+        {
             return Err(ErrorKind::Damaged.error(format!(
                 "{} was changed directly on the disk, bypassing Tenure",
                 directory.display()
@@ -320,12 +348,16 @@ pub(crate) fn check_loose_refs(repository: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Gives a repository these packed refs, in one step. They are derived from a durable file, so nothing is synced.
-pub(crate) fn set_refs(repository: &Path, refs: &Refs) -> Result<(), Error> {
-    let packed = format!("# pack-refs with: sorted \n{}", refs.lines());
+/// Gives a repository the refs of a [`Refs::text`], in one step. They are derived from a durable file, so nothing is synced.
+pub(crate) fn set_refs(repository: &Path, text: &[u8]) -> Result<(), Error> {
+    let text = String::from_utf8_lossy(text);
+    let for_git = text.find("\n#").map_or(&*text, |end| &text[..=end]);
+    let (head, lines) = for_git.split_once('\n').unwrap_or_default();
+    let [(_, config), _] = SKELETON;
     for (name, text) in [
-        ("packed-refs", packed),
-        ("HEAD", format!("ref: {}\n", refs.head)),
+        ("packed-refs", format!("# pack-refs with: sorted \n{lines}")),
+        ("HEAD", format!("{head}\n")),
+        ("config", config.to_owned()),
     ] {
         let path = repository.join(name);
         let new = repository.join("tenure.new");
@@ -340,22 +372,19 @@ pub(crate) fn set_refs(repository: &Path, refs: &Refs) -> Result<(), Error> {
 
 /// The refs as git sees them.
 pub(crate) fn read_refs(repository: &Path) -> Result<Refs, Error> {
+    read_refs_with(|words| git(repository, words))
+}
+
+pub(super) fn read_refs_with(git: impl Fn(&[&str]) -> Command) -> Result<Refs, Error> {
     let head = run(
-        git(repository, &["symbolic-ref", "HEAD"]),
+        git(&["symbolic-ref", "HEAD"]),
         String::new(),
         ErrorKind::Invalid,
     );
     let head = head.unwrap_or_else(|_| format!("{BRANCHES}main\n").into_bytes());
-    let list = git(
-        repository,
-        &["for-each-ref", "--format=%(objectname) %(refname)"],
-    );
+    let list = git(&["for-each-ref", "--format=%(objectname) %(refname)"]);
     // Git leaves a broken ref out with a mere warning. `show-ref` fails on it.
-    let shown = run(
-        git(repository, &["show-ref"]),
-        String::new(),
-        ErrorKind::Invalid,
-    );
+    let shown = run(git(&["show-ref"]), String::new(), ErrorKind::Invalid);
     let list = run(list, String::new(), ErrorKind::Invalid)?;
     if !list.is_empty() {
         shown?;
@@ -372,51 +401,8 @@ pub(crate) fn pack_refs(repository: &Path) -> Result<(), Error> {
     .map(drop)
 }
 
-/// Reads every object. An old commit with an odd date or address is the same on all storage nodes, so it is no damage.
-pub(crate) fn fsck(repository: &Path) -> Result<(), Error> {
-    let is_remark = |line: &str| {
-        ["error in ", "warning", "notice"]
-            .iter()
-            .any(|it| line.starts_with(it))
-    };
-    let command = git(repository, &["fsck", "--no-dangling", "--no-progress"]);
-    let mut missing = Vec::new();
-    let checked = run_with(
-        command,
-        io::empty(),
-        &mut missing,
-        ErrorKind::Damaged,
-        is_remark,
-    );
-    match String::from_utf8_lossy(&missing).lines().next() {
-        Some(line) => Err(ErrorKind::Damaged.error(format!("`git fsck` found damage ({line})"))),
-        None => checked,
-    }
-}
-
-/// Writes a pack. `tips` has a line for each wanted object, and one with `^` for each that the receiver has.
-pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Result<(), Error> {
-    let mut revisions = String::new();
-    let mut receiver_has = String::new();
-    for line in tips.lines() {
-        if is_id(line) {
-            revisions.push_str(&format!("{line}\n"));
-        } else if let Some(id) = line.strip_prefix('^')
-            && is_id(id)
-        {
-            receiver_has.push_str(&format!("{id}\n"));
-        }
-    }
-    // Only objects that this repository has too can be left out.
-    let cat_file = git(repository, &["cat-file", "--batch-check=%(objectname)"]);
-    let both_have = run(cat_file, receiver_has, ErrorKind::Damaged)?;
-    for id in String::from_utf8_lossy(&both_have)
-        .lines()
-        .filter(|it| is_id(it))
-    {
-        revisions.push_str(&format!("^{id}\n"));
-    }
-    let command = git(
+pub(super) fn pack_command(repository: &Path) -> Command {
+    git(
         repository,
         &[
             "pack-objects",
@@ -425,19 +411,80 @@ pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Res
             "--delta-base-offset",
             "--quiet",
         ],
-    );
-    run_with(
-        command,
-        Cursor::new(revisions),
-        output,
-        ErrorKind::Damaged,
-        no_remarks,
     )
+}
+
+/// What [`pack`] must send so that a repository with the refs `has` can get the refs `wanted`.
+pub(crate) fn tips(wanted: &Refs, has: Option<&Refs>) -> String {
+    let needed = wanted.all.values().map(|id| format!("{id}\n"));
+    let former = wanted.former_tips().map(|id| format!("?{id}\n"));
+    let known = has
+        .iter()
+        .flat_map(|it| it.all.values())
+        .map(|id| format!("^{id}\n"));
+    needed.chain(former).chain(known).collect()
+}
+
+/// Writes a pack. `tips` has a line for each needed object, one with `?` for each that is wanted if it is there, and one
+/// with `^` for each that the receiver has.
+pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Result<(), Error> {
+    let present = |mark: char| {
+        let ids = tips
+            .lines()
+            .filter_map(|it| it.strip_prefix(mark))
+            .filter(|it| is_id(it));
+        let cat_file = git(repository, &["cat-file", "--batch-check=%(objectname)"]);
+        let found = run(
+            cat_file,
+            ids.map(|id| format!("{id}\n")).collect(),
+            ErrorKind::Damaged,
+        )?;
+        Ok::<_, Error>(Vec::from_iter(
+            String::from_utf8_lossy(&found)
+                .lines()
+                .filter(|it| is_id(it))
+                .map(str::to_owned),
+        ))
+    };
+    let mut revisions = Vec::from_iter(tips.lines().filter(|it| is_id(it)).map(str::to_owned));
+    let former = present('?')?;
+    // A gap in what only the log needs must not keep the repository from being copied.
+    match walk(
+        repository,
+        former
+            .iter()
+            .cloned()
+            .chain(revisions.iter().map(|id| format!("^{id}"))),
+    ) {
+        Ok(()) => revisions.extend(former),
+        Err(error) if error.kind == ErrorKind::Damaged => {}
+        Err(error) => return Err(error),
+    }
+    revisions.extend(present('^')?.iter().map(|id| format!("^{id}")));
+    let input = Cursor::new(revisions.join("\n") + "\n");
+    run_with(pack_command(repository), input, output, ErrorKind::Damaged)
+}
+
+/// Deletes every object that these [`tips`] do not lead to. Nothing else may change the repository meanwhile.
+pub(crate) fn prune(repository: &Path, tips: &str, work: &Path) -> Result<(), Error> {
+    prepare(work, None)?;
+    let file = work.join("kept");
+    pack(repository, tips, &mut fs::File::create(&file)?)?;
+    index_pack(work, BufReader::new(fs::File::open(file)?))?;
+    walk(work, tips.lines().filter(|it| is_id(it)))?;
+    link_packs(work, repository)?;
+    let (kept, packs) = (names(&work.join(PACKS))?, repository.join(PACKS));
+    let replaced = names(&packs)?.into_iter().filter(|it| !kept.contains(it));
+    let loose = loose_objects(repository)?.into_iter().map(|(_, path)| path);
+    for path in replaced.map(|it| packs.join(it)).chain(loose) {
+        fs::remove_file(&path).map_err(at(&path))?;
+    }
+    sync(&packs)
 }
 
 pub(crate) fn upload_pack(
     repository: &Path,
-    mode: UploadPackMode,
+    exchange: Exchange,
     protocol: ProtocolVersion,
     input: impl BufRead + Send + 'static,
     output: &mut dyn Write,
@@ -450,16 +497,18 @@ pub(crate) fn upload_pack(
         "uploadpack.allowFilter=true",
     ];
     let mut command = git(repository, &settings);
-    command.args(["upload-pack", "--strict"]).args(match mode {
-        UploadPackMode::Advertise => &["--stateless-rpc", "--advertise-refs"][..],
-        UploadPackMode::Request => &["--stateless-rpc"],
-        UploadPackMode::Session => &[],
-    });
-    command.arg(repository);
-    if protocol == ProtocolVersion::V2 {
-        command.env("GIT_PROTOCOL", "version=2");
-    }
-    run_with(command, input, output, ErrorKind::Unavailable, no_remarks)
+    // Tenure has written the configuration of this repository, whoever owns its files.
+    command
+        .arg("-c")
+        .arg(format!("safe.directory={}", repository.display()));
+    command
+        .args(["upload-pack", "--strict"])
+        .args(exchange.options());
+    command
+        .arg(repository)
+        .env("GIT_PROTOCOL", protocol.parameter());
+    let input = exchange.decode(input).take(WANTS_BYTES_MAX);
+    run_with(command, input, output, ErrorKind::Unavailable)
 }
 
 /// Merges small packs, if there are many. It deletes no object.

@@ -3,10 +3,10 @@
 use super::{DATA_FILE, LocalStore, SUM_FILE, Version, VersionReader, VersionState};
 use crate::{
     Error, ErrorKind, ItemKind,
-    disk::{delete, make_directory, names, sync},
+    disk::{DeleteOnDrop, delete, make_directory, names, sync},
     error::at,
-    git::{self, Push, Refs},
-    item::{Sum, VersionId, escape},
+    git::{self, Push, Refs, Salvage},
+    item::{Sum, VersionId},
     peer::{StoredVersion, WriteAttempt},
     random,
     stream::CHUNK,
@@ -15,9 +15,18 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
-    time::SystemTime,
 };
 use tenure_core::copies::ItemName;
+
+/// The file of a repository that has the [`Refs::pruned_at`] for which this copy was pruned.
+const PRUNED_FILE: &str = "tenure-pruned";
+
+/// What becomes of a copy that is dropped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Disposal {
+    Delete,
+    Trash,
+}
 
 /// The sole access to one item.
 pub(crate) struct LockedItem<'a> {
@@ -36,7 +45,7 @@ impl Drop for LockedItem<'_> {
 }
 
 impl Version {
-    fn file_name(self) -> String {
+    pub(super) fn file_name(self) -> String {
         let id = self.id;
         match self.state {
             VersionState::Current => id.to_string(),
@@ -60,23 +69,17 @@ impl Version {
 }
 
 impl LockedItem<'_> {
-    fn is_git(&self) -> bool {
+    pub(super) fn is_git(&self) -> bool {
         self.local_store.kind == ItemKind::Git
     }
 
-    fn path(&self, version: Version) -> PathBuf {
+    pub(super) fn path(&self, version: Version) -> PathBuf {
         self.versions_directory.join(version.file_name())
     }
 
     /// All versions, the lowest first.
     pub(crate) fn versions(&self) -> Result<Vec<Version>, Error> {
-        let file_names = names(&self.versions_directory)?;
-        let mut versions: Vec<Version> = file_names
-            .iter()
-            .filter_map(|it| Version::from_file_name(it))
-            .collect();
-        versions.sort_unstable();
-        Ok(versions)
+        versions_in(&self.versions_directory)
     }
 
     /// The highest version that is committed and not damaged.
@@ -143,7 +146,40 @@ impl LockedItem<'_> {
             return Ok(());
         }
         git::check_loose_refs(&self.root)?;
-        git::set_refs(&self.root, &self.refs(version)?)
+        git::set_refs(&self.root, &self.open(version)?.read_to_end()?)
+    }
+
+    /// Makes a damaged repository ready to be read. Its clients check each object, and may need none of the bad ones.
+    pub(crate) fn serve_damaged(&self, id: VersionId) -> Result<(), Error> {
+        self.apply_refs(Version {
+            id,
+            state: VersionState::Damaged,
+        })
+    }
+
+    /// Deletes the unreachable objects of a repository, if an operator has ordered that since it was last done here.
+    pub(crate) fn prune_if_due(&self) -> Result<(), Error> {
+        let Some(latest) = self.latest()?.filter(|_| self.is_git()) else {
+            return Ok(());
+        };
+        let (ordered, marker) = (self.refs(latest)?.pruned_at, self.root.join(PRUNED_FILE));
+        if ordered == 0 || fs::read_to_string(&marker).is_ok_and(|it| it == ordered.to_string()) {
+            return Ok(());
+        }
+        self.apply_refs(latest)?;
+        let mut tips = String::new();
+        // A staged push may have taken effect already.
+        for version in self
+            .versions()?
+            .into_iter()
+            .filter(|it| *it == latest || it.id.version > latest.id.version)
+        {
+            tips.push_str(&git::tips(&self.refs(version)?, None));
+        }
+        let _alone = self.local_store.repacking.lock();
+        let work = DeleteOnDrop(self.local_store.work_directory(random()?));
+        git::prune(&self.root, &tips, &work.0)?;
+        fs::write(&marker, ordered.to_string()).map_err(at(&marker))
     }
 
     pub(crate) fn refs(&self, version: Version) -> Result<Refs, Error> {
@@ -222,6 +258,13 @@ impl LockedItem<'_> {
                 self.name
             )));
         }
+        // The item was removed, and the order to drop this copy has not come yet.
+        if attempt.base.is_none()
+            && !self.is_git()
+            && let Some(removed) = self.latest()?
+        {
+            self.link_into_trash(removed)?;
+        }
         let sum = match push {
             None => uploaded_sum(&work)?,
             Some(push) => self.apply_push(attempt, push)?,
@@ -239,12 +282,16 @@ impl LockedItem<'_> {
         let work = self.local_store.work_directory(attempt.write_id);
         let before = self.base_refs(attempt.base)?;
         let after = match &before {
-            Some(refs) => refs.after(push)?,
-            None => Refs::default().after(push)?,
+            Some(refs) => refs.after(push, attempt.version)?,
+            None => Refs {
+                created_at: attempt.version,
+                ..Refs::default()
+            }
+            .after(push, attempt.version)?,
         };
         self.take_objects(&work, before.as_ref(), &after)?;
         self.local_store
-            .receive(attempt.write_id, &mut after.text().as_slice())
+            .receive(attempt.write_id, &mut after.text()?.as_slice())
     }
 
     /// Makes a fetched version the current one. With `base`, its pack builds on this repository's objects.
@@ -266,7 +313,12 @@ impl LockedItem<'_> {
 
     /// Moves the objects of a write into the repository, if they are complete. Without `before`, the write brings a whole
     /// repository.
-    fn take_objects(&self, work: &Path, before: Option<&Refs>, after: &Refs) -> Result<(), Error> {
+    pub(super) fn take_objects(
+        &self,
+        work: &Path,
+        before: Option<&Refs>,
+        after: &Refs,
+    ) -> Result<(), Error> {
         git::prepare(work, before.map(|_| self.root.as_path()))?;
         git::check(work, before, after)?;
         let versions = self.versions()?;
@@ -282,7 +334,11 @@ impl LockedItem<'_> {
         git::link_packs(work, &self.root)
     }
 
-    fn link_as_staged(&self, work: &Path, id: VersionId) -> Result<StoredVersion, Error> {
+    pub(super) fn link_as_staged(
+        &self,
+        work: &Path,
+        id: VersionId,
+    ) -> Result<StoredVersion, Error> {
         let version = Version {
             id,
             state: VersionState::Staged,
@@ -297,8 +353,14 @@ impl LockedItem<'_> {
         self.stored(version)
     }
 
-    /// Stages what the disk has now under a new version, whatever its checksum was.
-    pub(crate) fn relabel(&self, version: u64, write_id: u64) -> Result<StoredVersion, Error> {
+    /// Stages what the disk has now under a new version, whatever its checksum was. A damaged repository is made
+    /// anew from the objects in `remains`, and is an error without them.
+    pub(crate) fn relabel(
+        &self,
+        version: u64,
+        write_id: u64,
+        remains: &[PathBuf],
+    ) -> Result<StoredVersion, Error> {
         let absent = || ErrorKind::Absent.error(format!("there is no copy of {}", self.name));
         let versions = self.versions()?.into_iter();
         let best = versions.max_by_key(|it| (it.state != VersionState::Staged, it.id));
@@ -306,9 +368,15 @@ impl LockedItem<'_> {
             if !self.root.exists() {
                 return Err(absent());
             }
-            let refs = self.recover_refs(best)?;
+            let mut refs = self.recover_refs(best)?;
+            match git::check_objects(&self.root, &refs) {
+                Err(error) if error.kind == ErrorKind::Damaged && !remains.is_empty() => {
+                    refs = self.keep_readable(&refs, version, write_id, remains)?
+                }
+                checked => checked?,
+            }
             self.local_store
-                .receive(write_id, &mut refs.text().as_slice())?
+                .receive(write_id, &mut refs.text()?.as_slice())?
         } else {
             let file = File::open(self.path(best.ok_or_else(absent)?))?;
             self.local_store
@@ -325,27 +393,62 @@ impl LockedItem<'_> {
         )
     }
 
-    /// The refs that the repository has now, if it passes `git fsck`.
+    /// The refs that the repository has now.
     fn recover_refs(&self, best: Option<Version>) -> Result<Refs, Error> {
         // A power cut may have emptied `packed-refs`. Refs that somebody has set by hand count on top of it.
-        if let Some(best) = best
-            && let Ok(refs) = self.refs(best)
-        {
-            git::set_refs(&self.root, &refs)?;
+        let listed = best.and_then(|it| self.refs(it).ok());
+        if let Some(refs) = &listed {
+            git::set_refs(&self.root, &refs.text()?)?;
         }
-        git::fsck(&self.root)?;
         if git::check_loose_refs(&self.root).is_err() {
+            make_directory(&self.root.join("refs"))?;
             git::pack_refs(&self.root)?;
+        } else if let Some(refs) = listed {
+            return Ok(refs);
         }
-        git::read_refs(&self.root)
+        let Refs { head, all, .. } = git::read_refs(&self.root)?;
+        Ok(Refs {
+            head,
+            all,
+            ..listed.unwrap_or_default()
+        })
     }
 
-    /// Deletes the versions up to this one. Returns a later one, if there is any.
-    pub(crate) fn drop_up_to(&self, version: u64) -> Result<Option<StoredVersion>, Error> {
+    /// Replaces a damaged repository by its readable part. The log says which refs had to be set back for that.
+    fn keep_readable(
+        &self,
+        refs: &Refs,
+        version: u64,
+        write_id: u64,
+        remains: &[PathBuf],
+    ) -> Result<Refs, Error> {
+        let work = self.local_store.work_directory(write_id);
+        let salvage = Salvage::of(remains, work.join("pool"))?;
+        let retreat = Push::new("tenure copies accept".to_owned(), salvage.retreat(refs)?);
+        let readable = refs.with_unchecked(&retreat, version);
+        if readable.all.is_empty() && !refs.all.is_empty() {
+            return Err(ErrorKind::Damaged.error(format!(
+                "no ref of {} has a complete history. Remove the repository and push it again from a clone", self.name
+            )));
+        }
+        salvage.extract(&readable, &work)?;
+        self.take_objects(&work, None, &readable)?;
+        Ok(readable)
+    }
+
+    /// Drops the versions up to this one. Returns a later one, if there is any.
+    pub(crate) fn drop_up_to(
+        &self,
+        version: u64,
+        disposal: Disposal,
+    ) -> Result<Option<StoredVersion>, Error> {
         let versions = self.versions()?;
         let later = versions.last().filter(|it| it.id.version > version);
         if later.is_none() && self.versions_directory.exists() {
-            self.delete_whole_item()?;
+            match disposal {
+                Disposal::Delete => self.delete_whole_item()?,
+                Disposal::Trash => self.move_to_trash()?,
+            }
             return Ok(None);
         }
         for old in versions.iter().filter(|it| it.id.version <= version) {
@@ -362,22 +465,21 @@ impl LockedItem<'_> {
         delete(if moved.is_ok() { &work } else { &self.root })
     }
 
-    pub(crate) fn move_to_trash(&self) -> Result<(), Error> {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let trash = self
-            .local_store
-            .own_path("trash")
-            .join(now.as_nanos().to_string());
-        make_directory(&trash)?;
-        tracing::warn!(item = %self.name, to = %trash.display(), "replacing the copy on this node; the old copy stays in the trash directory for a week");
-        let suffix = if self.is_git() { ".git" } else { "" };
-        fs::rename(&self.root, trash.join(escape(self.name) + suffix)).map_err(at(&self.root))
-    }
-
     /// Deletes the directory of a write. The lock keeps this from a write that is being staged.
     pub(crate) fn end_write(&self, write_id: u64) -> Result<(), Error> {
         delete(&self.local_store.work_directory(write_id))
     }
+}
+
+/// The versions in a directory, the lowest first.
+pub(super) fn versions_in(directory: &Path) -> Result<Vec<Version>, Error> {
+    let mut versions = Vec::from_iter(
+        names(directory)?
+            .iter()
+            .filter_map(|it| Version::from_file_name(it)),
+    );
+    versions.sort_unstable();
+    Ok(versions)
 }
 
 /// The checksum of the file that was uploaded into the directory of a write.

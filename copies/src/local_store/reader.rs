@@ -2,14 +2,11 @@
 
 use crate::{
     Error, ErrorKind,
+    error::unreadable,
     item::{VersionId, sum},
     stream::CHUNK,
 };
-use std::{
-    fs::File,
-    io::{self, Read},
-    path::{Path, PathBuf},
-};
+use std::{fs::File, io::Read, os::unix::fs::FileExt, path::PathBuf};
 
 /// An open version of a file, or of a list of refs.
 pub(crate) struct VersionReader {
@@ -47,10 +44,42 @@ impl VersionReader {
         self.hasher.update(&chunk);
         let is_at_end = self.hasher.count() >= self.size;
         if is_at_end && sum(self.hasher.finalize()) != self.id.sum {
-            return Err(ErrorKind::Damaged.error(format!(
-                "the file {} does not match its checksum",
-                self.path.display()
-            )));
+            return Err(self.mismatch());
+        }
+        Ok(chunk)
+    }
+
+    fn mismatch(&self) -> Error {
+        ErrorKind::Damaged.error(format!(
+            "the file {} does not match its checksum",
+            self.path.display()
+        ))
+    }
+
+    /// Checks the whole file, and returns the hash of each chunk.
+    pub(super) fn hash_chunks(&mut self) -> Result<Vec<blake3::Hash>, Error> {
+        let mut hashes = Vec::new();
+        loop {
+            match self.next_chunk()? {
+                chunk if chunk.is_empty() => return Ok(hashes),
+                chunk => hashes.push(blake3::hash(&chunk)),
+            }
+        }
+    }
+
+    /// One chunk, if it has the hash that [`Self::hash_chunks`] has found.
+    pub(super) fn chunk_at(
+        &self,
+        index: u64,
+        expected: Option<blake3::Hash>,
+    ) -> Result<Vec<u8>, Error> {
+        let offset = index * CHUNK as u64;
+        let mut chunk = vec![0; self.size.saturating_sub(offset).min(CHUNK as u64) as usize];
+        self.file
+            .read_exact_at(&mut chunk, offset)
+            .map_err(|source| unreadable(&self.path, source))?;
+        if Some(blake3::hash(&chunk)) != expected {
+            return Err(self.mismatch());
         }
         Ok(chunk)
     }
@@ -71,10 +100,4 @@ impl VersionReader {
         while !self.next_chunk()?.is_empty() {}
         Ok(())
     }
-}
-
-fn unreadable(path: &Path, source: io::Error) -> Error {
-    ErrorKind::Damaged
-        .caused_by(source)
-        .reword(|why| format!("cannot read {}: {why}", path.display()))
 }

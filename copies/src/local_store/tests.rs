@@ -46,7 +46,7 @@ proptest! {
                     let item = local_store.lock(&name).unwrap();
                     item.latest().unwrap().into_iter().for_each(|it| item.set_state(it, VersionState::Staged).unwrap());
                 }
-                (Event::LateDrop, _, Some(id)) => prop_assert!(local_store.lock(&name).unwrap().drop_up_to(id.version).unwrap().is_some()),
+                (Event::LateDrop, _, Some(id)) => prop_assert!(local_store.lock(&name).unwrap().drop_up_to(id.version, Disposal::Delete).unwrap().is_some()),
                 (Event::LateCommit, _, Some(id)) => local_store.lock(&name).unwrap().commit(id).unwrap(),
                 (Event::Read | Event::LateDrop | Event::LateCommit, ..) => {}
             }

@@ -1,9 +1,9 @@
 //! Asks the servers whether a caller may use the items, and remembers their decisions.
 
-use crate::{Error, ErrorKind, Gateway, storage_node::Access};
+use crate::{Error, ErrorKind, Gateway};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
-use tenure_core::access::{Fingerprint, Principal};
+use tenure_core::access::{Fingerprint, ItemRight, Principal};
 use tenure_identity::Presented;
 use tenure_proto::net::Remote;
 use tokio::time::{Instant, timeout};
@@ -14,7 +14,7 @@ const DECISIONS_MAX: usize = 4_096;
 
 #[derive(Clone, PartialEq, Eq)]
 enum Decision {
-    Allowed,
+    Allowed(ItemRight),
     /// With the servers' reason.
     Denied(String),
 }
@@ -37,7 +37,7 @@ impl Authorizer {
         &self,
         gateway: &Gateway,
         remote: &Remote,
-        access: Access,
+        needed: ItemRight,
     ) -> Result<(), Error> {
         let Some(caller) = remote.presented() else {
             return Err(ErrorKind::Denied.error(
@@ -45,10 +45,19 @@ impl Authorizer {
                  the certificate and the key",
             ));
         };
-        match self.decide(gateway, caller, access).await? {
-            Decision::Allowed => {
+        match self.decide(gateway, caller, needed).await? {
+            Decision::Allowed(right) => {
                 remote.welcome();
-                Ok(())
+                let why = match needed {
+                    _ if right >= needed => return Ok(()),
+                    ItemRight::Read | ItemRight::Write => "it may only read",
+                    ItemRight::Replicate => {
+                        "only storage nodes and operators may send this request"
+                    }
+                    ItemRight::Operate => "only operators may send this request",
+                };
+                Err(ErrorKind::Denied
+                    .error(format!("access is denied to {}; {why}", caller.principal)))
             }
             Decision::Denied(why) => {
                 Err(ErrorKind::Denied
@@ -61,23 +70,23 @@ impl Authorizer {
         &self,
         gateway: &Gateway,
         caller: &Presented,
-        access: Access,
+        needed: ItemRight,
     ) -> Result<Decision, Error> {
         let key = (caller.principal.clone(), caller.key);
         let cached = self.cache.lock().get(&key).cloned();
         if let Some(cached) = &cached
-            && cached.decision == Decision::Allowed
+            && matches!(cached.decision, Decision::Allowed(right) if right >= needed)
             && cached.made_at.elapsed() < DECISION_FOR
         {
-            return Ok(Decision::Allowed);
+            return Ok(cached.decision.clone());
         }
-        let answer = timeout(DECISION_FOR / 2, gateway.copies.refusal_of(caller)).await;
-        let Ok(Ok(refusal)) = answer else {
-            return decide_without_servers(gateway, caller, access, cached);
+        let answer = timeout(DECISION_FOR / 2, gateway.copies.right_of(caller)).await;
+        let Ok(Ok(right)) = answer else {
+            return decide_without_servers(gateway, caller, needed, cached);
         };
-        let decision = refusal.map_or(Decision::Allowed, Decision::Denied);
+        let decision = right.map_or_else(Decision::Denied, Decision::Allowed);
         // A caller that was never allowed takes no room in the cache.
-        if decision == Decision::Allowed || cached.is_some() {
+        if matches!(decision, Decision::Allowed(_)) || cached.is_some() {
             let mut cache = self.cache.lock();
             cache.insert(
                 key,
@@ -97,7 +106,7 @@ impl Authorizer {
 fn decide_without_servers(
     gateway: &Gateway,
     caller: &Presented,
-    access: Access,
+    needed: ItemRight,
     cached: Option<CachedDecision>,
 ) -> Result<Decision, Error> {
     let is_storage_node = caller.vouched
@@ -106,8 +115,8 @@ fn decide_without_servers(
             .iter()
             .any(|peer| Principal::Node(peer.node) == caller.principal);
     match cached {
-        Some(cached) if is_storage_node || access == Access::Read => Ok(cached.decision),
-        None if is_storage_node => Ok(Decision::Allowed),
+        Some(cached) if is_storage_node || needed == ItemRight::Read => Ok(cached.decision),
+        None if is_storage_node => Ok(Decision::Allowed(ItemRight::Replicate)),
         Some(_) | None => Err(ErrorKind::Unavailable.error(
             "the client certificate cannot be checked, because Tenure's servers do not answer. Check them with `tenure \
              status`, and try again",

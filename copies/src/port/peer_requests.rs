@@ -3,14 +3,13 @@
 use super::{Port, json};
 use crate::{
     Error, ErrorKind, ItemKind, blocking,
-    git::{self, Push, UploadPackMode},
+    git::{self, Exchange, Push},
     item::VersionId,
-    local_store::{VersionReader, VersionState},
+    local_store::{ByteRange, VersionState},
     peer::{
-        ID_HEADER, Inventory, InventoryEntry, ItemRequest, MESSAGE_BYTES_MAX, StoredVersion,
-        WriteAttempt,
+        Effort, ID_HEADER, Inventory, InventoryEntry, ItemRequest, MESSAGE_BYTES_MAX, PeerRequest,
+        StoredVersion, WriteAttempt,
     },
-    random,
     storage_node::{Access, Binding, DirectoryState, StorageServer},
     stream::{self, Pipe, Reader},
 };
@@ -27,6 +26,9 @@ use tenure_core::copies::ItemName;
 use tokio::time::{Instant, sleep};
 
 const BIND_WITHIN: Duration = Duration::from_secs(30);
+const CHECKED_AHEAD_MAX: u64 = 64 << 20;
+
+type NextChunk = Box<dyn FnMut() -> Result<Vec<u8>, Error> + Send>;
 
 /// When a call of `git` is followed by a [spot check](StorageServer::spot_check).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,8 +37,56 @@ enum SpotCheck {
     AfterFailure,
 }
 
+impl From<Exchange> for SpotCheck {
+    fn from(exchange: Exchange) -> Self {
+        match exchange {
+            Exchange::Advertise => Self::AfterFailure,
+            Exchange::Request(_) | Exchange::Session => Self::Always,
+        }
+    }
+}
+
+fn done((): ()) -> Result<Response<Body>, Error> {
+    json(&())
+}
+
 impl Port {
-    pub(super) async fn answer_item_request(
+    pub(super) async fn answer_peer(
+        &self,
+        request: PeerRequest,
+        body: Body,
+    ) -> Result<Response<Body>, Error> {
+        match request {
+            PeerRequest::Item(name, request) => {
+                let only_reads = matches!(
+                    request,
+                    ItemRequest::CurrentVersion
+                        | ItemRequest::Read(_)
+                        | ItemRequest::ReadRange { .. }
+                        | ItemRequest::Pack(_)
+                        | ItemRequest::UploadPack { .. }
+                );
+                self.server.ensure_usable(if only_reads {
+                    Access::Read
+                } else {
+                    Access::Write
+                })?;
+                self.answer_item_request(&name, request, Reader::new(body))
+                    .await
+            }
+            PeerRequest::Inventory => json(&self.inventory().await?),
+            PeerRequest::Bind => json(&self.bind_directory().await?),
+            PeerRequest::Trash => json(&self.server.in_local_store(|it| it.trash()).await?),
+            PeerRequest::EmptyTrash(only) => json(
+                &self
+                    .server
+                    .in_local_store(move |it| it.empty_trash(only.as_ref()))
+                    .await?,
+            ),
+        }
+    }
+
+    async fn answer_item_request(
         &self,
         name: &ItemName,
         request: ItemRequest,
@@ -49,51 +99,60 @@ impl Port {
                 let version = server.with_item(name, |item| item.current(None)).await?;
                 return json(&version.id);
             }
-            ItemRequest::Relabel(version) => return json(&self.relabel(name, version).await?),
+            ItemRequest::Relabel(version) => {
+                return json(&server.relabel(name, version).await?);
+            }
+            ItemRequest::Restore { id, version } => {
+                return json(
+                    &server
+                        .with_item(name, move |it| it.restore(id, version))
+                        .await?,
+                );
+            }
+            ItemRequest::Prune(version) => return json(&self.prune(name, version).await?),
+            ItemRequest::Remains => return self.remains(name).await,
             ItemRequest::Upload(attempt) => {
                 server.catch_up(name, attempt).await?;
                 self.upload(name.clone(), attempt, body)
                     .await
-                    .and_then(|()| json(&()))
+                    .and_then(done)
             }
             ItemRequest::Stage(attempt) => {
                 let staged = self.stage(name, attempt, body.into_body()).await;
                 staged.and_then(|stored| json(&stored))
             }
-            ItemRequest::Commit { write_id, id } => self
-                .commit(name, write_id, id)
-                .await
-                .and_then(|()| json(&())),
-            ItemRequest::Check(id) => {
-                let item = name.clone();
-                let sound = server.in_local_store(move |local_store| {
-                    local_store.verify(&item, id.version, Some(id))
-                });
-                match sound.await? {
-                    Some(_) => json(&()),
-                    None => Err(ErrorKind::Damaged.error(format!(
-                        "the copy of {name} is missing, out of date or damaged"
-                    ))),
-                }
+            ItemRequest::Commit { write_id, id } => {
+                self.commit(name, write_id, id).await.and_then(done)
             }
-            ItemRequest::Read(id) => self.read(name.clone(), id).await,
-            ItemRequest::Pack(id) => {
-                let tips = stream::read_all(body.into_body(), MESSAGE_BYTES_MAX).await?;
-                let tips = String::from_utf8_lossy(&tips).into_owned();
-                self.run_git(name, id, SpotCheck::AfterFailure, move |root, pipe| {
-                    git::pack(root, &tips, pipe)
-                })
-                .await
+            ItemRequest::Check(id) => self.check(name.clone(), id).await,
+            ItemRequest::Read(id) => self.read(name.clone(), id, |_| None).await,
+            ItemRequest::ReadRange { at, range, only_of } => {
+                let range_of =
+                    move |version| only_of.is_none_or(|it| it == version).then_some(range);
+                self.read(name.clone(), at, range_of).await
             }
-            ItemRequest::UploadPack { at, mode, protocol } => {
-                let spot_check = match mode {
-                    UploadPackMode::Advertise => SpotCheck::AfterFailure,
-                    UploadPackMode::Request | UploadPackMode::Session => SpotCheck::Always,
+            ItemRequest::Pack(id) => self.pack(name, id, body).await,
+            ItemRequest::UploadPack {
+                at,
+                effort,
+                exchange,
+                protocol,
+            } => {
+                let run = move |root: &Path, pipe: &mut Pipe| {
+                    git::upload_pack(root, exchange, protocol, body, pipe)
                 };
-                self.run_git(name, at, spot_check, move |root, pipe| {
-                    git::upload_pack(root, mode, protocol, body, pipe)
+                self.run_git(name, at, effort, exchange.into(), run).await
+            }
+            ItemRequest::ReceivePack {
+                at,
+                effort,
+                exchange,
+                by,
+            } => {
+                let push = server.expect_push(name, at, effort, by).await;
+                push.map(|it| {
+                    Response::new(stream::produce(move |pipe| it.serve(exchange, body, pipe)))
                 })
-                .await
             }
         };
         // The caller has the catalog's word that this storage node has the copy.
@@ -176,42 +235,119 @@ impl Port {
         Ok(())
     }
 
-    async fn relabel(&self, name: &ItemName, version: u64) -> Result<StoredVersion, Error> {
-        self.server
-            .with_item(name, move |item| {
-                let write_id = random()?;
-                let stored = item.relabel(version, write_id);
-                item.end_write(write_id)?;
-                stored
-            })
+    async fn check(&self, name: ItemName, id: VersionId) -> Result<Response<Body>, Error> {
+        let sound = self.server.in_local_store(move |local_store| {
+            match local_store.verify(&name, id.version, Some(id))? {
+                Some(_) => Ok(()),
+                None => Err(ErrorKind::Damaged.error(format!(
+                    "the copy of {name} is missing, out of date or damaged"
+                ))),
+            }
+        });
+        sound.await.and_then(done)
+    }
+
+    async fn pack(
+        &self,
+        name: &ItemName,
+        id: VersionId,
+        tips: Reader,
+    ) -> Result<Response<Body>, Error> {
+        let tips = stream::read_all(tips.into_body(), MESSAGE_BYTES_MAX).await?;
+        let run = move |root: &Path, pipe: &mut Pipe| {
+            git::pack(root, &String::from_utf8_lossy(&tips), pipe)
+        };
+        self.run_git(name, id, Effort::Usual, SpotCheck::AfterFailure, run)
             .await
     }
 
-    async fn read(&self, name: ItemName, wanted: VersionId) -> Result<Response<Body>, Error> {
+    async fn remains(&self, name: &ItemName) -> Result<Response<Body>, Error> {
+        let files = self
+            .server
+            .with_item(name, |item| crate::disk::files_below(&item.root))
+            .await?;
+        Ok(Response::new(stream::produce(move |pipe| {
+            let mut archive =
+                tar::Builder::new(std::io::BufWriter::with_capacity(stream::CHUNK, pipe));
+            archive.sparse(false);
+            for found in files {
+                if let Ok(mut file) = std::fs::File::open(&found.source) {
+                    archive.append_file(&found.relative_path, &mut file)?;
+                }
+            }
+            Ok(std::io::Write::flush(&mut archive.into_inner()?)?)
+        })))
+    }
+
+    async fn prune(&self, name: &ItemName, version: u64) -> Result<(), Error> {
+        let prune = move |item: &crate::local_store::LockedItem<'_>| {
+            if item.root.exists() && item.latest()?.is_none_or(|it| it.id.version < version) {
+                return Err(ErrorKind::Unavailable.error("the copy is not up to date yet"));
+            }
+            item.prune_if_due()
+        };
+        self.server.with_item(name, prune).await
+    }
+
+    /// `range_of` chooses the part to send of the version that this node has.
+    async fn read(
+        &self,
+        name: ItemName,
+        wanted: VersionId,
+        range_of: impl FnOnce(u64) -> Option<ByteRange>,
+    ) -> Result<Response<Body>, Error> {
+        let item = name.clone();
+        let mut reader = self
+            .server
+            .in_local_store(move |it| it.open(&item, wanted))
+            .await?;
+        let (id, size) = (reader.id, reader.size);
+        let mut head = Response::builder()
+            .header(ID_HEADER, id.to_string())
+            .header(header::CONTENT_TYPE, "application/octet-stream");
+        let part = range_of(id.version).map(|it| it.within(size));
+        // The first chunk is checked before the answer begins, so that the gateway can still ask another storage node. That
+        // of a range may need the whole file read.
+        let is_checked_first =
+            part.as_ref().is_none_or(|it| it.is_empty()) || size <= CHECKED_AHEAD_MAX;
+        let (length, mut next): (u64, NextChunk) = match part {
+            Some(part) => {
+                let sent = if part.is_empty() {
+                    "*".to_owned()
+                } else {
+                    format!("{}-{}", part.start, part.end - 1)
+                };
+                head = head.header(header::CONTENT_RANGE, format!("bytes {sent}/{size}"));
+                (
+                    part.end.saturating_sub(part.start),
+                    Box::new(self.server.local_store.chunk_hashes.read(reader, part)),
+                )
+            }
+            None => (size, Box::new(move || reader.next_chunk())),
+        };
         let server = self.server.clone();
-        let (first_chunk, mut download) = blocking(move || {
-            let reader = server.local_store.open(&name, wanted)?;
-            let mut download = QuarantiningReader {
-                server,
-                name,
-                reader,
-            };
-            // A small file is checked before the answer begins, so that the gateway can still ask another storage node.
-            Ok((Bytes::from(download.next_chunk()?), download))
+        let mut next =
+            move || next().inspect_err(|error| quarantine_if_damaged(&server, &name, id, error));
+        let (first, next) = blocking(move || {
+            Ok((
+                if is_checked_first {
+                    next()?
+                } else {
+                    Vec::new()
+                },
+                next,
+            ))
         })
         .await?;
-        let id = download.reader.id;
-        let size = download.reader.size;
-        let body = if first_chunk.len() as u64 == size {
-            Body::from(first_chunk)
+        let body = if first.len() as u64 == length {
+            Body::from(first)
         } else {
-            let rest = stream::chunks(move || download.next_chunk()).into_data_stream();
-            Body::from_stream(futures::stream::iter([Ok(first_chunk)]).chain(rest))
+            Body::from_stream(
+                futures::stream::iter([Ok(Bytes::from(first))])
+                    .chain(stream::chunks(next).into_data_stream()),
+            )
         };
-        Response::builder()
-            .header(ID_HEADER, id.to_string())
-            .header(header::CONTENT_LENGTH, size)
-            .header(header::CONTENT_TYPE, "application/octet-stream")
+        head.header(header::CONTENT_LENGTH, length)
             .body(body)
             .map_err(|source| ErrorKind::Invalid.caused_by(source))
     }
@@ -220,13 +356,20 @@ impl Port {
         &self,
         name: &ItemName,
         wanted: VersionId,
+        effort: Effort,
         spot_check: SpotCheck,
         run: impl FnOnce(&Path, &mut Pipe) -> Result<(), Error> + Send + 'static,
     ) -> Result<Response<Body>, Error> {
         let root = self
             .server
             .with_item(name, move |item| {
-                item.current(Some(wanted))?;
+                match item.current(Some(wanted)) {
+                    Err(error) if effort == Effort::LastResort => {
+                        item.serve_damaged(wanted).map_err(|_| error)?
+                    }
+                    Err(error) => return Err(error),
+                    Ok(_) => {}
+                }
                 Ok(item.root.clone())
             })
             .await?;
@@ -246,7 +389,7 @@ impl Port {
         })))
     }
 
-    pub(super) async fn inventory(&self) -> Result<Inventory, Error> {
+    async fn inventory(&self) -> Result<Inventory, Error> {
         self.server.check_directory(Binding::IfEmpty).await;
         let is_bound = match self.server.directory_state() {
             DirectoryState::Bound(_) | DirectoryState::Claimed(_) => true,
@@ -280,7 +423,7 @@ impl Port {
             .await
     }
 
-    pub(super) async fn bind_directory(&self) -> Result<(), Error> {
+    async fn bind_directory(&self) -> Result<(), Error> {
         let began = Instant::now();
         while self.server.ensure_usable(Access::Write).is_err() && began.elapsed() < BIND_WITHIN {
             self.server.check_directory(Binding::EvenWithData).await;
@@ -290,29 +433,21 @@ impl Port {
     }
 }
 
-/// Reads a version for a caller. If that fails, the copy is quarantined and becomes a suspect.
-struct QuarantiningReader {
-    server: Arc<StorageServer>,
-    name: ItemName,
-    reader: VersionReader,
-}
-
-impl QuarantiningReader {
-    fn next_chunk(&mut self) -> Result<Vec<u8>, Error> {
-        let chunk = self.reader.next_chunk();
-        if let Err(error) = &chunk {
-            self.server.suspect(self.name.clone());
-            let item = self.server.local_store.lock(&self.name)?;
-            item.quarantine(self.reader.id, error)?;
-        }
-        chunk
+/// Quarantines a copy in which a reader has met damage, and has it verified. Blocks.
+fn quarantine_if_damaged(server: &StorageServer, name: &ItemName, id: VersionId, error: &Error) {
+    if error.kind == ErrorKind::Damaged {
+        server.suspect(name.clone());
+        let _verified_soon = server
+            .local_store
+            .lock(name)
+            .and_then(|item| item.quarantine(id, error));
     }
 }
 
 /// Does nothing while another repack runs.
 fn repack_in_background(server: Arc<StorageServer>, repository: PathBuf) {
     tokio::task::spawn_blocking(move || {
-        let Some(_alone) = server.repacking.try_lock() else {
+        let Some(_alone) = server.local_store.repacking.try_lock() else {
             return;
         };
         if let Err(why) = git::repack(&repository) {

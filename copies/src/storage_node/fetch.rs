@@ -2,8 +2,9 @@
 
 use super::StorageServer;
 use crate::{
-    Error, ErrorKind, ItemKind, disk,
-    git::Refs,
+    Error, ErrorKind, ItemKind,
+    disk::DeleteOnDrop,
+    git::{self, Refs},
     item::VersionId,
     local_store::LockedItem,
     peer::{ItemRequest, MESSAGE_BYTES_MAX, Peer, PeerRequest, StoredVersion, WriteAttempt, id_of},
@@ -15,7 +16,6 @@ use futures::StreamExt;
 use hyper::Response;
 use std::{
     io::{BufRead, Cursor},
-    path::PathBuf,
     sync::Arc,
 };
 use tenure_core::copies::ItemName;
@@ -36,18 +36,6 @@ struct Download {
 struct LocalRefs {
     id: VersionId,
     refs: Refs,
-}
-
-/// Deletes the directory of a fetch, however that ends.
-struct DeleteOnDrop {
-    directory: PathBuf,
-}
-
-impl Drop for DeleteOnDrop {
-    fn drop(&mut self) {
-        // A later sweep tries again.
-        let _stays = disk::delete(&self.directory);
-    }
 }
 
 impl StorageServer {
@@ -94,9 +82,7 @@ impl StorageServer {
             .ask_source(source, name, ItemRequest::Read(wanted), Body::empty())
             .await?;
         let id = id_of(&answer)?;
-        let work = DeleteOnDrop {
-            directory: self.local_store.work_directory(write_id),
-        };
+        let work = DeleteOnDrop(self.local_store.work_directory(write_id));
         let mut download = match self.local_store.kind {
             ItemKind::Files => Download {
                 data: Box::new(read_until(answer, &cancelled)),
@@ -106,7 +92,10 @@ impl StorageServer {
             ItemKind::Git => {
                 let refs_text = stream::read_all(answer.into_body(), MESSAGE_BYTES_MAX).await?;
                 let local = self.with_item(name, |item| Ok(local_refs(item))).await?;
-                let tips = tips(&Refs::parse(&refs_text)?, local.as_ref());
+                let refs = Refs::parse(&refs_text)?;
+                // The objects of a removed repository must not live on in its namesake.
+                let local = local.filter(|it| it.refs.created_at == refs.created_at);
+                let tips = git::tips(&refs, local.as_ref().map(|it| &it.refs));
                 let pack = self
                     .ask_source(source, name, ItemRequest::Pack(id), tips.into())
                     .await?;
@@ -129,9 +118,11 @@ impl StorageServer {
             if let Some(pack) = download.pack {
                 local_store.receive_pack(&name, write_id, download.base, pack)?;
             }
-            local_store
-                .lock(&name)?
-                .install(write_id, id, download.base)
+            let item = local_store.lock(&name)?;
+            let stored = item.install(write_id, id, download.base)?;
+            // The next sweep tries again, and reports a failure.
+            let _stays_due = item.prune_if_due();
+            Ok(stored)
         })
         .await
     }
@@ -162,20 +153,6 @@ fn local_refs(item: &LockedItem<'_>) -> Option<LocalRefs> {
         id: version.id,
         refs,
     })
-}
-
-/// The body of [`ItemRequest::Pack`]: a line for each wanted object, and one with `^` for each that this node has.
-fn tips(wanted: &Refs, local: Option<&LocalRefs>) -> String {
-    let mut lines = String::new();
-    for object in wanted.all.values() {
-        lines.push_str(&format!("{object}\n"));
-    }
-    if let Some(local) = local {
-        for object in local.refs.all.values() {
-            lines.push_str(&format!("^{object}\n"));
-        }
-    }
-    lines
 }
 
 /// Reads the body of an answer, which ends early if the token is cancelled.

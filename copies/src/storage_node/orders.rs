@@ -2,8 +2,9 @@
 
 use super::{Access, StorageServer};
 use crate::{
-    Error, ErrorKind,
+    Error, ErrorKind, ItemKind,
     item::VersionId,
+    local_store::{Disposal, LockedItem},
     peer::{ItemRequest, Peer, PeerRequest, StoredVersion},
     stream::IDLE_MAX,
 };
@@ -22,10 +23,20 @@ impl StorageServer {
         let name = &order.item;
         let version = order.version;
         if order.kind == OrderKind::Drop {
-            self.ensure_another_copy(name).await?;
-            return self
-                .with_item(name, move |item| item.drop_up_to(version))
-                .await;
+            let elsewhere = self.ensure_another_copy(name).await?;
+            let drop_copy = move |item: &LockedItem<'_>| {
+                // Any other version may be that of a removed item, whose name is in use again.
+                let is_spare = elsewhere.is_some() && item.latest()?.map(|it| it.id) == elsewhere;
+                item.drop_up_to(
+                    version,
+                    if is_spare {
+                        Disposal::Delete
+                    } else {
+                        Disposal::Trash
+                    },
+                )
+            };
+            return self.with_item(name, drop_copy).await;
         }
         let id = match VersionId::of(version, order.checksum) {
             Some(id) => Some(id),
@@ -54,17 +65,23 @@ impl StorageServer {
             };
             return self.fetch(name, id, &source).await.map(Some);
         }
-        Ok(sound)
+        match id.filter(|_| sound.is_none() && self.local_store.kind == ItemKind::Git) {
+            Some(id) => Ok(self.salvage(name, id).await),
+            None => Ok(sound),
+        }
     }
 
     /// Promise 11: fails unless the item is removed, or another storage node has just read a sound copy. The catalog may count
-    /// copies that are dead or rotten.
-    pub(super) async fn ensure_another_copy(&self, name: &ItemName) -> Result<(), Error> {
+    /// copies that are dead or rotten. Returns the version of that copy.
+    pub(super) async fn ensure_another_copy(
+        &self,
+        name: &ItemName,
+    ) -> Result<Option<VersionId>, Error> {
         let Some(placement) = self.gateway.locate(name).await? else {
-            return Ok(());
+            return Ok(None);
         };
         let Some(id) = placement.id else {
-            return Ok(());
+            return Ok(None);
         };
         let own_node = self.gateway.own_node();
         let request = PeerRequest::Item(name.clone(), ItemRequest::Check(id));
@@ -78,7 +95,7 @@ impl StorageServer {
                 .peer_client
                 .call::<()>(peer, &request, Body::empty());
             if matches!(timeout(IDLE_MAX, check).await, Ok(Ok(()))) {
-                return Ok(());
+                return Ok(Some(id));
             }
         }
         Err(ErrorKind::Unavailable.error(format!(

@@ -4,7 +4,7 @@ use super::{Access, StorageServer};
 use crate::{
     Error,
     item::VersionId,
-    local_store::{LocalStore, UPLOADS_KEPT, WEEK},
+    local_store::{Disposal, LocalStore, UPLOADS_KEPT, WEEK},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -86,7 +86,7 @@ impl StorageServer {
                 .with_item(&name, move |item| {
                     if is_due {
                         tracing::warn!(item = %item.name, "deleting a copy that the catalog has not assigned to this node for a week");
-                        item.drop_up_to(u64::MAX)?;
+                        item.drop_up_to(u64::MAX, Disposal::Delete)?;
                     }
                     Ok(!item.versions()?.is_empty())
                 })
@@ -106,7 +106,13 @@ fn missing_copies(local_store: &LocalStore, expected: Vec<(ItemName, VersionId)>
     for (name, id) in expected {
         let current = local_store
             .lock(&name)
-            .and_then(|item| item.current(Some(id)));
+            .and_then(|item| {
+                item.current(Some(id))?;
+                if let Err(why) = item.prune_if_due() {
+                    tracing::warn!(repository = %name, %why, "the repository still has objects that an operator has pruned");
+                }
+                Ok(())
+            });
         if current.is_err() {
             missing.push(name);
         }

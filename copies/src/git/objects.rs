@@ -1,0 +1,141 @@
+//! Decides whether a repository is damaged. Every function here blocks.
+//!
+//! Damage is a file that differs from its hash, or an object that is missing. What `git fsck` may say about the content of
+//! an object is the same on every copy, so replacing a copy would not help.
+
+use super::{PACKS, Refs, git, run};
+use crate::{
+    Error, ErrorKind,
+    disk::{absent_ok, names},
+    error::unreadable,
+    stream::CHUNK,
+};
+use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
+use std::{
+    fs::File,
+    io::{self, BufRead, BufReader, Read},
+    path::{Path, PathBuf},
+};
+
+/// How `git rev-list` says that an object is not there.
+const MISSING: [&str; 6] = [
+    "missing ",
+    "bad object",
+    "bad tree object",
+    "Could not read",
+    "unable to read",
+    "Failed to traverse",
+];
+
+/// Fails with [`ErrorKind::Damaged`] only on evidence of damage.
+///
+/// Git has computed the id of each object when it wrote the pack's index. So the hashes of the two files cover them all.
+pub(crate) fn check_objects(repository: &Path, refs: &Refs) -> Result<(), Error> {
+    let packs = repository.join(PACKS);
+    std::fs::read_dir(&packs).map_err(|source| unreadable(&packs, source))?;
+    for name in names(&packs)? {
+        let has_trailer = [".pack", ".idx", ".rev", ".bitmap"]
+            .iter()
+            .any(|it| name.ends_with(it));
+        if name.starts_with("pack-") && has_trailer {
+            check_trailer(&packs.join(name))?;
+        }
+    }
+    for (id, path) in loose_objects(repository)? {
+        check_loose(&id, &path)?;
+    }
+    // Git has no exit code for a missing object, so only its words tell. Any other complaint would come from every copy.
+    walk(repository, refs.all.values()).map_err(|error| {
+        let is_missing = MISSING.iter().any(|it| error.to_string().contains(it));
+        if is_missing {
+            error
+        } else {
+            error.with_kind(ErrorKind::Unavailable)
+        }
+    })
+}
+
+/// Visits every object that these lead to. A failure that is not the machine's has the kind [`ErrorKind::Damaged`].
+pub(super) fn walk(
+    repository: &Path,
+    tips: impl IntoIterator<Item = impl AsRef<str>>,
+) -> Result<(), Error> {
+    let tips = tips
+        .into_iter()
+        .map(|id| format!("{}\n", id.as_ref()))
+        .collect();
+    run(
+        git(repository, &["rev-list", "--objects", "--stdin", "--quiet"]),
+        tips,
+        ErrorKind::Damaged,
+    )
+    .map(drop)
+}
+
+/// The objects that have a file of their own, with their ids. Only a `git` that somebody runs by hand makes them.
+pub(super) fn loose_objects(repository: &Path) -> Result<Vec<(String, PathBuf)>, Error> {
+    let objects = repository.join("objects");
+    let mut found = Vec::new();
+    for prefix in names(&objects)?.into_iter().filter(|it| it.len() == 2) {
+        for rest in names(&objects.join(&prefix))? {
+            found.push((format!("{prefix}{rest}"), objects.join(&prefix).join(rest)));
+        }
+    }
+    found.retain(|(id, _)| super::refs::is_id(id));
+    Ok(found)
+}
+
+/// Checks a file that ends with the SHA-1 of its other bytes. See gitformat-pack(5).
+pub(super) fn check_trailer(path: &Path) -> Result<(), Error> {
+    check_file(path, |mut file| {
+        let covered = file
+            .metadata()?
+            .len()
+            .saturating_sub(SHA1_OUTPUT_LEN as u64);
+        let hash = sha1(file.by_ref().take(covered))?;
+        let mut trailer = [0; SHA1_OUTPUT_LEN];
+        file.read_exact(&mut trailer)?;
+        Ok(hash == trailer)
+    })
+}
+
+pub(super) fn check_loose(id: &str, path: &Path) -> Result<(), Error> {
+    check_file(path, |file| {
+        match sha1(flate2::read::ZlibDecoder::new(file)) {
+            Ok(hash) => Ok(hash
+                .iter()
+                .map(|it| format!("{it:02x}"))
+                .collect::<String>()
+                == id),
+            Err(of_zlib) if of_zlib.raw_os_error().is_none() => Ok(false),
+            Err(error) => Err(error),
+        }
+    })
+}
+
+fn check_file(path: &Path, matches: impl FnOnce(File) -> io::Result<bool>) -> Result<(), Error> {
+    // A repack may have replaced the file since it was listed.
+    match absent_ok(File::open(path).and_then(matches))
+        .map_err(|source| unreadable(path, source))?
+    {
+        Some(true) | None => Ok(()),
+        Some(false) => Err(ErrorKind::Damaged.error(format!(
+            "the file {} does not match its checksum",
+            path.display()
+        ))),
+    }
+}
+
+fn sha1(input: impl Read) -> io::Result<Vec<u8>> {
+    let mut input = BufReader::with_capacity(CHUNK / 8, input);
+    let mut hash = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
+    loop {
+        let chunk = input.fill_buf()?;
+        if chunk.is_empty() {
+            return Ok(hash.finish().as_ref().to_vec());
+        }
+        hash.update(chunk);
+        let count = chunk.len();
+        input.consume(count);
+    }
+}

@@ -1,0 +1,165 @@
+//! Makes one sound repository from the objects of damaged ones. Every function here blocks.
+//!
+//! If git cannot read an object from one pack, it tries every other pack that has it. So it is enough to put all packs into
+//! one repository, and to have git pack them anew.
+
+use super::objects::{check_loose, check_trailer, loose_objects};
+use super::{PACKS, RefChange, Refs, ZERO, git, index_pack, prepare, run, run_with};
+use crate::{Error, ErrorKind, disk::names};
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io::{self, BufReader, Cursor, Write},
+    path::{Path, PathBuf},
+};
+
+/// A scratch repository with all that may still be read of some copies.
+pub(crate) struct Salvage {
+    pool: PathBuf,
+}
+
+/// Whether a check has passed. An error that is no evidence of damage stays an error.
+fn passes(check: Result<(), Error>) -> Result<bool, Error> {
+    match check {
+        Err(error) if error.kind == ErrorKind::Damaged => Ok(false),
+        outcome => outcome.map(|()| true),
+    }
+}
+
+/// The first of these files that exists and has the right hash.
+fn first_sound(paths: impl Iterator<Item = PathBuf>) -> Result<Option<PathBuf>, Error> {
+    for path in paths.filter(|it| it.is_file()) {
+        if passes(check_trailer(&path))? {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
+}
+
+impl Salvage {
+    /// Links the objects of repositories on this disk into the new directory `pool`.
+    pub(crate) fn of(copies: &[PathBuf], pool: PathBuf) -> Result<Self, Error> {
+        prepare(&pool, None)?;
+        let mut packs = BTreeSet::new();
+        for copy in copies {
+            let files = names(&copy.join(PACKS))?.into_iter();
+            packs.extend(files.filter(|it| it.starts_with("pack-") && it.ends_with(".pack")));
+            for (id, path) in loose_objects(copy)? {
+                let directory = pool.join("objects").join(&id[..2]);
+                if !directory.join(&id[2..]).exists() && passes(check_loose(&id, &path))? {
+                    fs::create_dir_all(&directory)?;
+                    fs::hard_link(path, directory.join(&id[2..]))?;
+                }
+            }
+        }
+        let salvage = Self { pool };
+        for name in packs {
+            salvage.add_pack(copies, &name)?;
+        }
+        Ok(salvage)
+    }
+
+    /// A pack is named after its content. So the index of any copy fits, and one sound copy makes the others needless.
+    fn add_pack(&self, copies: &[PathBuf], name: &str) -> Result<(), Error> {
+        let all = || copies.iter().map(|it| it.join(PACKS).join(name));
+        let index = first_sound(all().map(|it| it.with_extension("idx")))?;
+        let packs = match (first_sound(all())?, &index) {
+            (Some(sound), _) => vec![sound],
+            (None, Some(_)) => all().filter(|it| it.is_file()).collect(),
+            (None, None) => Vec::new(),
+        };
+        for (number, pack) in packs.iter().enumerate() {
+            let linked = self.pool.join(PACKS).join(format!("{number}-{name}"));
+            fs::hard_link(pack, &linked)?;
+            if let Some(index) = &index {
+                fs::hard_link(index, linked.with_extension("idx"))?;
+            } else {
+                let mut command = git(&self.pool, &["index-pack"]);
+                command.arg(&linked);
+                run(command, String::new(), ErrorKind::Damaged)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn pack<'a>(
+        &self,
+        tips: impl IntoIterator<Item = &'a String>,
+        options: &[&str],
+        output: &mut dyn Write,
+    ) -> Result<(), Error> {
+        // Git would otherwise copy the stored bytes unchecked, and would stream a large file without trying another pack.
+        let words = [
+            "-c",
+            "core.bigFileThreshold=64g",
+            "pack-objects",
+            "--no-reuse-object",
+            "--revs",
+            "--stdout",
+            "--delta-base-offset",
+            "--quiet",
+        ];
+        let tips: String = tips.into_iter().map(|id| format!("{id}\n")).collect();
+        run_with(
+            git(&self.pool, &[&words, options].concat()),
+            Cursor::new(tips),
+            output,
+            ErrorKind::Damaged,
+        )
+    }
+
+    /// Stores all that the refs lead to in the directory of a write, and what their log needs too if that can be read.
+    pub(crate) fn extract(&self, refs: &Refs, work: &Path) -> Result<(), Error> {
+        let file = self.pool.join("salvaged");
+        let with_log = refs.all.values().chain(refs.former_tips());
+        if !passes(self.pack(with_log, &[], &mut File::create(&file)?))? {
+            self.pack(refs.all.values(), &[], &mut File::create(&file)?)?;
+        }
+        prepare(work, None)?;
+        index_pack(work, BufReader::new(File::open(file)?))
+    }
+
+    /// The changes that set each unreadable ref back to its latest readable value in the log, or else delete it.
+    pub(crate) fn retreat(&self, refs: &Refs) -> Result<Vec<RefChange>, Error> {
+        let unreadable = self.unreadable(refs.all.values().collect())?;
+        let mut changes = Vec::new();
+        for (name, id) in refs.all.iter().filter(|(_, id)| unreadable.contains(id)) {
+            let mut new = ZERO.to_owned();
+            let logged = refs.log.iter().rev().flat_map(|it| &it.changes);
+            for earlier in logged
+                .filter(|it| it.name == *name && it.old != ZERO)
+                .map(|it| &it.old)
+            {
+                if !unreadable.contains(earlier) && self.unreadable([earlier].into())?.is_empty() {
+                    new.clone_from(earlier);
+                    break;
+                }
+            }
+            changes.push(RefChange {
+                name: name.clone(),
+                old: id.clone(),
+                new,
+            });
+        }
+        Ok(changes)
+    }
+
+    /// Those of the tips that lead to damage, found by bisection.
+    fn unreadable<'a>(&self, tips: BTreeSet<&'a String>) -> Result<BTreeSet<&'a String>, Error> {
+        let all = Vec::from_iter(tips);
+        let (mut to_try, mut found) = (vec![all.as_slice()], BTreeSet::new());
+        while let Some(part) = to_try.pop() {
+            match part {
+                [] => {}
+                _ if passes(self.pack(
+                    part.iter().copied(),
+                    &["--window=0", "--compression=0"],
+                    &mut io::sink(),
+                ))? => {}
+                [tip] => found.extend([*tip]),
+                _ => to_try.extend(<[_; 2]>::from(part.split_at(part.len() / 2))),
+            }
+        }
+        Ok(found)
+    }
+}
