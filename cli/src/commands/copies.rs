@@ -2,6 +2,7 @@
 
 mod data;
 mod status;
+mod undo;
 
 use super::Context;
 use crate::{
@@ -25,10 +26,12 @@ use tenure_core::{
 pub enum CopiesSubcommand {
     #[command(flatten)]
     Data(data::DataCommand),
+    #[command(flatten)]
+    Undo(undo::UndoCommand),
     /// Show how many items lack copies, how much each node stores, and the progress of the repair
     #[command(after_help = "\
-Exit code 0 when every item has all its copies, 1 when some are under-replicated or a node is lost, 2 when an item
-has no up-to-date copy that can be read.
+Exit code 0 when every item has all its copies, 1 when some are under-replicated, a node is lost or a disk is 85 % full,
+2 when an item has no up-to-date copy that can be read.
 
 Example:
   tenure copies status
@@ -164,6 +167,7 @@ pub(super) async fn run(
 ) -> Result<Exit, CommandError> {
     match command {
         CopiesSubcommand::Data(command) => data::run(command, context).await,
+        CopiesSubcommand::Undo(command) => undo::run(command, context).await,
         CopiesSubcommand::Status { service, wait } => status::run(service, wait, context).await,
         CopiesSubcommand::List(args) => list(args, context).await,
         CopiesSubcommand::Locate { item, of, zone } => {

@@ -7,9 +7,10 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::{io, time::Duration};
 use tenure_client::Node;
+use tenure_core::Millis;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpStream, unix::pipe};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const EVERY: Duration = Duration::from_secs(1);
 /// The pause after a failure. A program that is starting should not be unknown for longer than it must.
@@ -20,32 +21,76 @@ pub const STARTING: &str = "the program has not been checked yet";
 const NO_CHECK: &str =
     "nothing shows whether the program works. Give `tenure run` --endpoint or --check";
 
-/// Tells the node the result of each check. Runs until its future is dropped.
-pub async fn keep_checking(args: &RunArgs, node: &Node) {
+/// What one check has shown.
+enum Outcome {
+    Passed,
+    Failed(String),
+    /// The check could not be made, which is no fault of the program.
+    Unknown(String),
+}
+
+/// Tells the node the result of each check. Returns why the program must be replaced, once it has failed for too long.
+pub async fn until_unhealthy(args: &RunArgs, node: &Node, program: Pid) -> String {
+    let mut was_ready = args.check.is_none() && args.endpoint.is_none();
+    let mut failing_since = None;
     loop {
-        let result = timeout(WITHIN, check(args)).await;
-        let why = result
-            .unwrap_or_else(|_| Err("the check of the program has timed out".to_owned()))
-            .err();
-        let _has_the_instance = node.set_unproven(args.service.as_str(), why.as_deref());
+        let began = Instant::now();
+        let timed_out = |_| Outcome::Failed("the check of the program has timed out".to_owned());
+        let outcome = timeout(WITHIN, check(args, program))
+            .await
+            .unwrap_or_else(timed_out);
+        let why = match &outcome {
+            Outcome::Passed => None,
+            Outcome::Failed(why) | Outcome::Unknown(why) => Some(why.as_str()),
+        };
+        let _has_the_instance = node.set_unproven(args.service.as_str(), why);
+        was_ready |= why.is_none();
+        if let Outcome::Failed(why) = &outcome {
+            let lasted = failing_since.get_or_insert(began).elapsed();
+            if was_ready && lasted >= args.fail_after {
+                return format!(
+                    "the program has failed its check for {}: {why}",
+                    Millis::from(args.fail_after)
+                );
+            }
+            if !was_ready && lasted >= args.start_timeout {
+                return format!(
+                    "the program was not ready within {}: {why}",
+                    Millis::from(args.start_timeout)
+                );
+            }
+        } else {
+            failing_since = None;
+        }
         sleep(if why.is_some() { AGAIN_AFTER } else { EVERY }).await;
     }
 }
 
-async fn check(args: &RunArgs) -> Result<(), String> {
+async fn check(args: &RunArgs, program: Pid) -> Outcome {
+    // The kernel goes on accepting connections for a suspended process.
+    if super::tree::is_stopped(program) {
+        return Outcome::Failed("the program is suspended by a signal".to_owned());
+    }
+    let cannot_run = |why: &dyn std::fmt::Display| {
+        Outcome::Unknown(format!("the command of --check cannot be run ({why})"))
+    };
     match (&args.check, &args.endpoint) {
-        (Some(line), _) => match exit_code(line).await {
-            Ok(code) if code == "0" => Ok(()),
-            Ok(code) => Err(format!("the command of --check exits with code {code}")),
-            Err(why) => Err(format!("the command of --check cannot be run ({why})")),
+        (Some(line), _) => match exit_code(line).await.as_deref() {
+            Ok("0") => Outcome::Passed,
+            Ok("126" | "127" | "") => cannot_run(&"the shell cannot find or start it"),
+            Ok(code) => Outcome::Failed(format!("the command of --check exits with code {code}")),
+            Err(why) => cannot_run(why),
         },
         (None, Some(endpoint)) => match TcpStream::connect(endpoint.as_str()).await {
-            Ok(_) => Ok(()),
-            Err(why) => Err(format!(
+            Ok(_) => Outcome::Passed,
+            Err(why) if why.kind() == io::ErrorKind::ConnectionRefused => Outcome::Failed(format!(
                 "the program accepts no connection at {endpoint} ({why})"
             )),
+            Err(why) => Outcome::Unknown(format!(
+                "{endpoint} cannot be reached from its own machine ({why})"
+            )),
         },
-        (None, None) => Err(NO_CHECK.to_owned()),
+        (None, None) => Outcome::Unknown(NO_CHECK.to_owned()),
     }
 }
 

@@ -18,6 +18,25 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// at half of it.
 const MARGIN: Duration = Duration::from_millis(50);
 
+/// How long a node whose program has failed its check stands back, so that another machine gets the role if one can.
+const STANDS_BACK_FOR: Duration = Duration::from_secs(1);
+
+/// Why the keeper has asked the program to stop.
+enum StopCause {
+    /// The role moves, or the lease is not renewed.
+    LeaseLost,
+    /// The program has failed its check, in this way.
+    Unhealthy(String),
+}
+
+/// How one run of the program has ended.
+struct RunEnd {
+    /// None if the program is out of time, and must be killed.
+    status: Option<process::WaitStatus>,
+    /// None if the keeper has not asked it to stop.
+    cause: Option<StopCause>,
+}
+
 struct Keeper<'a> {
     args: &'a RunArgs,
     front: Pid,
@@ -76,6 +95,9 @@ async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
         .pledges
         .into_iter()
         .fold(node, |node, it| node.pledges_at(it));
+    if args.ephemeral {
+        node = node.ephemeral();
+    }
     Ok(node.join().await?)
 }
 
@@ -146,56 +168,102 @@ impl Keeper<'_> {
         arm()?;
         let (program, tripwire) = self.start(&lease)?;
         tracing::info!(epoch = lease.epoch().0, pid = %program, "the program has started");
-        // The end of the lease when the program got SIGTERM. A later renewal must not keep a program that winds down.
-        let mut deposed_until: Option<Instant> = None;
-        let mut checking = Box::pin(evidence::keep_checking(self.args, node));
-        let status = loop {
+        let RunEnd { status, cause } = self.supervise(node, &lease, program, margin, arm).await?;
+        drop(tripwire);
+        tree::kill_all(&[]).await;
+        let code = status.map_or(128 + Signal::KILL.as_raw(), tree::exit_code);
+        let failure = match &cause {
+            _ if self.is_orphan() => Some("`tenure run` was killed".to_owned()),
+            Some(StopCause::Unhealthy(why)) => Some(why.clone()),
+            None if code != 0 && !self.is_stopping => {
+                Some(format!("the program has exited with code {code}"))
+            }
+            Some(StopCause::LeaseLost) | None => None,
+        };
+        // Otherwise the leader would take a crash for a handover, and `status` would not show it.
+        node.set_failing(self.args.service.as_str(), failure.as_deref())?;
+        drop(timer);
+        if status.is_none() && failure.is_none() {
+            tracing::warn!(
+                "the program was killed, because its lease ran out before it had stopped"
+            );
+            lease.cut_short();
+        } else {
+            drop(lease);
+        }
+        if self.must_end() || (cause.is_none() && status.is_some()) {
+            tracing::info!(code, "the program has ended");
+            return Ok(Some(code));
+        }
+        tracing::info!(code, "the program was stopped; waiting as a standby");
+        if failure.is_some() {
+            tokio::time::sleep(STANDS_BACK_FOR).await;
+        }
+        Ok(None)
+    }
+
+    /// Waits until the program has exited or is out of time. `arm` sets the kernel's timer to the end of the lease.
+    async fn supervise(
+        &mut self,
+        node: &Node,
+        lease: &Lease,
+        program: Pid,
+        margin: Duration,
+        arm: impl Fn() -> std::io::Result<()>,
+    ) -> Result<RunEnd, Stop> {
+        let mut cause = None;
+        // Only a planned move bounds the renewals. In any other stop, they must not keep a program that got SIGTERM.
+        let mut kill_at: Option<Instant> = None;
+        let mut unhealthy = None;
+        let mut has_got_sigterm = false;
+        let mut checking = Box::pin(evidence::until_unhealthy(self.args, node, program));
+        loop {
             arm()?;
-            if let Some(status) = tree::reap(program) {
-                break Some(status);
+            let status = tree::reap(program);
+            let rest = kill_at.map_or(Duration::MAX, |it| {
+                it.saturating_duration_since(Instant::now())
+            });
+            let left = lease.remaining().min(rest);
+            if status.is_some() || left <= margin || self.is_orphan() {
+                return Ok(RunEnd { status, cause });
             }
-            let rest = deposed_until.map(|it| it.saturating_duration_since(Instant::now()));
-            let left = lease.remaining().min(rest.unwrap_or(Duration::MAX));
-            if left <= margin || self.is_orphan() {
-                break None;
-            }
-            if rest.is_none()
-                && (!lease.is_valid() || left <= margin * 2 || tree::is_stopped(self.front))
+            if cause.is_none()
+                && (unhealthy.is_some()
+                    || !lease.is_valid()
+                    || left <= margin * 2
+                    || tree::is_stopped(self.front))
             {
-                deposed_until = Some(Instant::now() + left);
-                send(program, Signal::TERM);
+                kill_at = lease.is_valid().then(|| Instant::now() + left);
+                cause = Some(
+                    unhealthy
+                        .take()
+                        .map_or(StopCause::LeaseLost, StopCause::Unhealthy),
+                );
+                // Many programs take a second signal as the order to quit at once.
+                if !std::mem::replace(&mut has_got_sigterm, true) {
+                    send(program, Signal::TERM);
+                }
             }
             // The timer must be set again well before it fires.
             let next = LOOK_EVERY.min(left / 4).min(left - margin);
-            tokio::select! {
-                signal = self.wake(next) => signal.into_iter().for_each(|it| send(program, it)),
-                () = lease.lost(), if deposed_until.is_none() => {}
-                () = &mut checking, if deposed_until.is_none() => {}
+            // A program that winds down may well fail its check.
+            let is_checked = !has_got_sigterm;
+            if !is_checked {
+                node.set_unproven(self.args.service.as_str(), Some("the program is stopping"))?;
             }
-        };
-        let is_deposed = deposed_until.is_some();
-        drop((tripwire, checking));
-        tree::kill_all(&[]).await;
-        let code = status.map_or(128 + Signal::KILL.as_raw(), tree::exit_code);
-        // Otherwise the leader would take a crash for a handover, and `status` would not show it.
-        if self.is_orphan() {
-            node.set_failing(self.args.service.as_str(), Some("`tenure run` was killed"))?;
-        } else if code != 0 && !is_deposed && !self.is_stopping {
-            node.set_failing(
-                self.args.service.as_str(),
-                Some(&format!("the program has exited with code {code}")),
-            )?;
+            tokio::select! {
+                signal = self.wake(next) => {
+                    let is_repeat = cause.is_some() && signal == Some(Signal::TERM);
+                    has_got_sigterm |= signal == Some(Signal::TERM);
+                    signal.into_iter().filter(|_| !is_repeat).for_each(|it| send(program, it));
+                }
+                () = lease.lost(), if cause.is_none() => {}
+                why = &mut checking, if is_checked => {
+                    tracing::warn!("stopping the program, because {why}");
+                    unhealthy = Some(why);
+                }
+            }
         }
-        drop((timer, lease));
-        let goes_on = (is_deposed || status.is_none()) && !self.must_end();
-        match goes_on {
-            true => tracing::info!(
-                code,
-                "the program was stopped because the lease has ended; waiting as a standby"
-            ),
-            false => tracing::info!(code, "the program has ended"),
-        }
-        Ok((!goes_on).then_some(code))
     }
 
     fn start(&self, lease: &Lease) -> Result<(Pid, Tripwire), Stop> {

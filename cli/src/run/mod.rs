@@ -34,14 +34,16 @@ Run this command on each machine that may run the program. One of them gets a le
 program, and the others wait as standbys. The program gets the variable TENURE_EPOCH, a fencing
 token that is higher at each start.
 
-If the role moves to another machine, the program gets SIGTERM, and all its processes get SIGKILL
-before the lease expires. This command then waits as a standby. See docs/guides/run.md.
+In a planned move the program gets SIGTERM, and has the service's stop_timeout (30s by default) to
+exit. If the lease cannot be renewed, all its processes get SIGKILL before it expires. In both cases
+this command then waits as a standby. See docs/guides/run.md.
 
 Signals are forwarded to the program. When the program exits by itself, this command exits with the
 same code, and a standby takes over. Otherwise the exit code is 125 if Tenure failed, 126 if the
 program cannot be started, and 127 if it was not found.
 
 The health of the service is UNKNOWN unless the program passes --check or listens at --endpoint.
+A program that keeps failing this check is stopped, and the role moves on.
 
 Before the first run, add the service with `tenure service add cron kind=primary stateless=true`.
 
@@ -56,12 +58,21 @@ pub struct RunArgs {
     /// Node name, unique to this `tenure run` [default: from the credentials file, or else HOST-SERVICE]
     #[arg(long, value_name = "NAME")]
     node: Option<NodeName>,
+    /// Remove the node from the cluster when this command has ended; implied by the credentials of a user
+    #[arg(long)]
+    ephemeral: bool,
     /// Address at which clients reach the program, for `tenure primary`, DNS and proxies
     #[arg(long, value_name = "HOST:PORT", value_parser = Endpoint::new)]
     endpoint: Option<Endpoint>,
     /// Shell command that exits with 0 while the program works [default: connect to --endpoint]
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
+    /// Replace the program if it has not passed its check this long after its start
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = crate::args::duration)]
+    start_timeout: std::time::Duration,
+    /// Replace the program once it has failed its check for this long
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = crate::args::duration)]
+    fail_after: std::time::Duration,
     /// Failure domain of this node
     #[arg(long)]
     zone: Option<Zone>,

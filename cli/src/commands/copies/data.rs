@@ -9,7 +9,8 @@ use clap::Subcommand;
 use futures::StreamExt;
 use serde_json::json;
 use std::{
-    io::Read,
+    fs::File,
+    os::fd::AsFd,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -64,7 +65,7 @@ Example:
         #[command(flatten)]
         of: OfService,
     },
-    /// Delete a file or a repository from all its storage nodes
+    /// Move a file or a repository to the trash
     #[command(after_help = "Example:\n  tenure copies remove photos/cat.jpg")]
     Remove {
         /// Name of the item
@@ -106,7 +107,8 @@ Example:
     },
     /// Make one storage node's copy of an item the current version, when no copy is up to date
     #[command(after_help = "\
-That copy may be old or damaged, so inspect it first. Tenure then overwrites all other copies with it.
+That copy may be old or damaged, so inspect it first. Tenure then overwrites all other copies with it. In a
+damaged repository, each ref that leads to the damage is set back to an earlier push, or deleted.
 
 Example:
   tenure copies accept photos/cat.jpg --from storage-1")]
@@ -132,6 +134,9 @@ Example:
         /// Name of the service
         #[arg(long)]
         service: ServiceName,
+        /// Who pushes, for `tenure copies log` and the hooks [default: the client's address]
+        #[arg(long, value_name = "NAME")]
+        user: Option<String>,
     },
 }
 
@@ -149,7 +154,10 @@ impl From<Error> for CommandError {
     }
 }
 
-async fn open(service: Option<ServiceName>, context: &Context) -> Result<Gateway, CommandError> {
+pub(super) async fn open(
+    service: Option<ServiceName>,
+    context: &Context,
+) -> Result<Gateway, CommandError> {
     let ops = context.ops().await?;
     // Reads go on without a quorum, so this must need none.
     let service = ops
@@ -163,7 +171,7 @@ async fn open(service: Option<ServiceName>, context: &Context) -> Result<Gateway
 }
 
 /// The item that an operator means. Other storage nodes than Tenure's own take any name.
-fn named(gateway: &Gateway, item: ItemName) -> Result<ItemName, Error> {
+pub(super) fn named(gateway: &Gateway, item: ItemName) -> Result<ItemName, Error> {
     match gateway.kind() {
         Some(ItemKind::Git) => ItemKind::Git.name(item.as_str()),
         Some(ItemKind::Files) | None => Ok(item),
@@ -192,11 +200,8 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
         }
         DataCommand::Remove { item, of, expected } => {
             let gateway = open(of.service, context).await?;
-            let item = named(&gateway, item)?;
-            gateway
-                .remove(&item, expected.map_or(Condition::Any, Condition::Version))
-                .await?;
-            context.say(&format!("{item} was removed"))
+            let condition = expected.map_or(Condition::Any, Condition::Version);
+            remove(&gateway, &named(&gateway, item)?, condition, context).await
         }
         DataCommand::Adopt { directory, of } => {
             adopt(&open(of.service, context).await?, &directory, context).await
@@ -216,16 +221,40 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
             let written = gateway
                 .accept(&item, from.as_str(), loss_consent(accept_loss))
                 .await?;
+            super::undo::report_retreat(&gateway, &written).await?;
             stored(&written, context)
         }
-        DataCommand::GitShell { service } => {
+        DataCommand::GitShell { service, user } => {
             let variable = |name| std::env::var(name).unwrap_or_default();
             let protocol = ProtocolVersion::requested_by(&variable("GIT_PROTOCOL"));
             let gateway = open(Some(service), context).await?;
-            tenure_copies::serve_ssh(&gateway, &variable("SSH_ORIGINAL_COMMAND"), protocol).await?;
+            let user = user.or_else(|| variable("SSH_CLIENT").split(' ').next().map(str::to_owned));
+            gateway
+                .serve_ssh(
+                    &variable("SSH_ORIGINAL_COMMAND"),
+                    protocol,
+                    &user.unwrap_or_default(),
+                )
+                .await?;
             Ok(Exit::Ok)
         }
     }
+}
+
+async fn remove(
+    gateway: &Gateway,
+    item: &ItemName,
+    condition: Condition,
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    gateway.remove(item, condition).await?;
+    let way_back = gateway
+        .kind()
+        .map(|_| "; `tenure copies restore` brings it back from the trash");
+    context.say(&format!(
+        "{item} was removed{}",
+        way_back.unwrap_or_default()
+    ))
 }
 
 /// The meaning of the flag `--accept-loss`.
@@ -237,7 +266,7 @@ fn loss_consent(accept_loss: bool) -> LossConsent {
     }
 }
 
-fn stored(written: &Written, context: &Context) -> Result<Exit, CommandError> {
+pub(super) fn stored(written: &Written, context: &Context) -> Result<Exit, CommandError> {
     let size = wording::size(written.bytes);
     let text = format!(
         "{} is stored: version {}, {size}, {}",
@@ -256,15 +285,17 @@ async fn put(
     condition: Condition,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let (data, size): (Box<dyn Read + Send>, u64) = if path == Path::new("-") {
-        (Box::new(std::io::stdin()), 0)
+    let unreadable = |why| CommandError::invalid(format!("cannot read {}: {why}", path.display()));
+    let opened = if path == Path::new("-") {
+        std::io::stdin()
+            .as_fd()
+            .try_clone_to_owned()
+            .map(File::from)
     } else {
-        let unreadable =
-            |why| CommandError::invalid(format!("cannot read {}: {why}", path.display()));
-        let file = std::fs::File::open(path).map_err(unreadable)?;
-        let size = file.metadata().map_err(unreadable)?.len();
-        (Box::new(file), size)
+        File::open(path)
     };
+    let data = opened.map_err(unreadable)?;
+    let size = data.metadata().map_err(unreadable)?.len();
     let sent = Arc::<AtomicU64>::default();
     let mut bar = Bar::new(context.out.json || size == 0);
     let mut put = std::pin::pin!(gateway.put(item, data, condition, sent.clone()));

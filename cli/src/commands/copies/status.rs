@@ -202,6 +202,8 @@ fn state(storage_node: &StorageNodeSummary) -> &'static str {
         "lost"
     } else if storage_node.draining {
         "draining"
+    } else if storage_node.is_disk_low() {
+        "disk low"
     } else {
         "ok"
     }

@@ -1,0 +1,253 @@
+//! The commands of `copies` for the refs of a repository, and for the trash.
+
+use super::{
+    Context, OfService,
+    data::{named, open, stored},
+};
+use crate::{
+    exit::{CommandError, Exit},
+    output::{escape, remark},
+};
+use clap::Subcommand;
+use tenure_copies::{Gateway, ItemKind, LoggedPush, RefChange, Written};
+use tenure_core::{copies::ItemName, wording};
+
+/// The commands that show and undo changes.
+#[derive(Debug, Subcommand)]
+pub enum UndoCommand {
+    /// Show who has changed the refs of a repository, and when
+    #[command(after_help = "Example:\n  tenure copies log team/app")]
+    Log {
+        /// Name of the repository
+        repository: String,
+        #[command(flatten)]
+        of: OfService,
+        /// Show the latest N pushes
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        limit: usize,
+    },
+    /// Set the refs that a push has changed back to what they were
+    #[command(after_help = "Example:\n  tenure copies undo team/app 7")]
+    Undo {
+        /// Name of the repository
+        repository: String,
+        /// Version that the push has made, from `tenure copies log`
+        #[arg(value_name = "VERSION")]
+        push: u64,
+        #[command(flatten)]
+        of: OfService,
+    },
+    /// Show or set the default branch of a repository
+    #[command(after_help = "\
+A clone checks out the default branch, and no push can delete it.
+
+Example:
+  tenure copies default-branch team/app develop")]
+    DefaultBranch {
+        /// Name of the repository
+        repository: String,
+        /// New default branch
+        branch: Option<String>,
+        #[command(flatten)]
+        of: OfService,
+    },
+    /// Clear the log of a repository, and delete the objects that no ref leads to
+    #[command(after_help = "\
+Use this after a secret was forced out of the history. No earlier push can be undone afterwards. The repository is
+neither read nor written while its copies are repacked.
+
+Example:
+  tenure copies prune team/app")]
+    Prune {
+        /// Name of the repository
+        repository: String,
+        #[command(flatten)]
+        of: OfService,
+    },
+    /// List the removed items that can be restored, or delete them for good
+    #[command(after_help = "\
+Exit code 1 when a storage node was left out.
+
+Example:
+  tenure copies trash
+  tenure copies trash photos/cat.jpg --empty")]
+    Trash {
+        /// Name of the item [default: all]
+        item: Option<ItemName>,
+        #[command(flatten)]
+        of: OfService,
+        /// Delete from the trash, which cannot be undone
+        #[arg(long)]
+        empty: bool,
+    },
+    /// Bring a removed item back from the trash
+    #[command(after_help = "Example:\n  tenure copies restore photos/cat.jpg")]
+    Restore {
+        /// Name of the item
+        item: ItemName,
+        #[command(flatten)]
+        of: OfService,
+        /// Version from `tenure copies trash` [default: the latest]
+        #[arg(long = "version", value_name = "VERSION")]
+        wanted: Option<u64>,
+    },
+}
+
+pub(super) async fn run(command: UndoCommand, context: &Context) -> Result<Exit, CommandError> {
+    match command {
+        UndoCommand::Log {
+            repository,
+            of,
+            limit,
+        } => {
+            let all = open(of.service, context).await?.log(&repository).await?;
+            show_log(&Vec::from_iter(all.into_iter().rev().take(limit)), context)
+        }
+        UndoCommand::Undo {
+            repository,
+            push,
+            of,
+        } => {
+            let written = open(of.service, context)
+                .await?
+                .undo(&repository, push)
+                .await?;
+            context.say(&format!(
+                "version {push} of {} was undone by version {}",
+                written.item, written.version
+            ))
+        }
+        UndoCommand::DefaultBranch {
+            repository,
+            branch,
+            of,
+        } => {
+            let gateway = open(of.service, context).await?;
+            if let Some(branch) = branch {
+                gateway.set_default_branch(&repository, &branch).await?;
+            }
+            let branch = gateway.default_branch(&repository).await?;
+            context
+                .out
+                .show(&serde_json::json!({ "default_branch": branch }), || {
+                    escape(&branch)
+                })?;
+            Ok(Exit::Ok)
+        }
+        UndoCommand::Prune { repository, of } => {
+            let name = open(of.service, context)
+                .await?
+                .prune(&repository)
+                .await?
+                .item;
+            context.say(&format!("{name} was pruned. To delete its replaced copies too, run `tenure copies trash {name} --empty`"))
+        }
+        UndoCommand::Trash { item, of, empty } => {
+            let gateway = open(of.service, context).await?;
+            let item = item.map(|it| named(&gateway, it)).transpose()?;
+            if !empty {
+                return show_trash(&gateway, item, context).await;
+            }
+            let done = item.as_ref().map_or("the trash is empty".to_owned(), |it| {
+                format!("the trash has no copy of {it}")
+            });
+            gateway.empty_trash(item).await?;
+            context.say(&done)
+        }
+        UndoCommand::Restore { item, of, wanted } => {
+            let gateway = open(of.service, context).await?;
+            stored(
+                &gateway.restore(&named(&gateway, item)?, wanted).await?,
+                context,
+            )
+        }
+    }
+}
+
+fn show_log(pushes: &[LoggedPush], context: &Context) -> Result<Exit, CommandError> {
+    let mut rows = Vec::new();
+    for push in pushes {
+        let changes = push.changes.iter().map(describe);
+        for what in changes.chain(push.changes.is_empty().then(|| "pruned".to_owned())) {
+            rows.push([
+                push.version.to_string(),
+                push.at.to_string(),
+                push.by.clone(),
+                what,
+            ]);
+        }
+    }
+    context.out.show(&pushes, || {
+        context
+            .out
+            .table(["version", "time", "by", "change"], &rows, Clone::clone)
+    })?;
+    Ok(Exit::Ok)
+}
+
+fn describe(RefChange { name, old, new }: &RefChange) -> String {
+    let short = |value: &str| match value {
+        _ if name == "HEAD" => Some(value.to_owned()),
+        _ if value.bytes().all(|it| it == b'0') => None,
+        id => Some(id.chars().take(12).collect()),
+    };
+    match (short(old), short(new)) {
+        (Some(old), Some(new)) => format!("{name} {old} -> {new}"),
+        (None, new) => format!("{name} created at {}", new.unwrap_or_default()),
+        (Some(old), None) => format!("{name} deleted at {old}"),
+    }
+}
+
+/// Says which refs `accept` has set back.
+pub(super) async fn report_retreat(
+    gateway: &Gateway,
+    accepted: &Written,
+) -> Result<(), CommandError> {
+    if gateway.kind() == Some(ItemKind::Git) {
+        let log = gateway.log(accepted.item.as_str()).await?;
+        for change in log
+            .iter()
+            .filter(|it| it.version == accepted.version)
+            .flat_map(|it| &it.changes)
+        {
+            remark(&format!(
+                "lost to the damage: {}. Push it again from a clone",
+                describe(change)
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn show_trash(
+    gateway: &Gateway,
+    only: Option<ItemName>,
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    let mut trash = gateway.trash().await?;
+    trash
+        .items
+        .retain(|it| only.as_ref().is_none_or(|name| it.item == *name));
+    context.out.show(&trash.items, || {
+        if trash.items.is_empty() {
+            return "none".to_owned();
+        }
+        context.out.table(
+            ["item", "version", "size", "since", "on"],
+            &trash.items,
+            |it| {
+                [
+                    it.item.to_string(),
+                    it.version.to_string(),
+                    wording::size(it.bytes),
+                    it.since.to_string(),
+                    it.storage_nodes.join(", "),
+                ]
+            },
+        )
+    })?;
+    if let Some(why) = &trash.incomplete {
+        remark(&format!("the list may be incomplete; {why}"));
+    }
+    Ok(Exit::ok_if(trash.incomplete.is_none()))
+}
