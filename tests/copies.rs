@@ -4,6 +4,7 @@
 
 #![allow(clippy::print_stdout, reason = "the trial prints its figures")]
 
+mod damage;
 mod faults;
 mod files;
 mod git;
@@ -11,6 +12,10 @@ mod git_clients;
 mod odd_pushes;
 mod operators;
 mod oracle;
+mod page;
+mod ranges;
+mod rights;
+mod slips;
 mod traffic;
 
 use testkit::cluster::Options;

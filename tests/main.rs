@@ -23,5 +23,6 @@ mod ports;
 mod protos;
 mod redis;
 mod stores;
+mod terminal;
 mod watches;
 mod web;

@@ -2,8 +2,11 @@
 #![allow(clippy::print_stdout, reason = "figures are read in the tests' output")]
 
 mod library;
+mod moves;
 mod pages;
 mod programs;
+mod run_page;
 mod singleton;
+mod turnover;
 
 mod wrapper;

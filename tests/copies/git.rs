@@ -5,13 +5,14 @@ use testkit::tools::in_repository;
 
 use super::{oracle, start, start_with_production_timing};
 
-const THREE: Wanted = Wanted {
+pub const THREE: Wanted = Wanted {
     services: &[GIT],
     ..Wanted::THREE
 };
-const NEW: &str = "git init -q -b main work; cd work; echo 1 > a; git add .; git commit -qm one";
+pub const NEW: &str =
+    "git init -q -b main work; cd work; echo 1 > a; git add .; git commit -qm one";
 
-fn url(deployment: &Deployment, at: usize, name: &str) -> String {
+pub fn url(deployment: &Deployment, at: usize, name: &str) -> String {
     format!(
         "{}/{name}",
         deployment.application.url(deployment.stores[at].port(GIT))
@@ -63,42 +64,57 @@ async fn git_works_over_http_and_bad_pushes_change_nothing() {
     let tree = deployment
         .shell("git -C work rev-parse main^{tree}", 0)
         .await;
+    let (absent, no_objects) = (
+        "1".repeat(40),
+        "git -C work pack-objects -q --stdout < /dev/null",
+    );
     for (name, old, new, pack, why) in [
         (
             "refs/heads/x",
             zero.as_str(),
             tip,
-            "this is not a pack at all",
-            "the pack cannot be stored",
-        ),
-        (
-            "refs/heads/x",
-            &zero,
-            &"1".repeat(40),
-            "",
-            "is not a commit",
+            "echo this is not a pack",
+            "unpacker error",
         ),
         (
             "refs/tags/x",
             &zero,
-            &"1".repeat(40),
-            "",
-            "objects are missing",
+            &absent,
+            no_objects,
+            "missing necessary objects",
         ),
-        ("refs/heads/x", &zero, tree.trim(), "", "is not a commit"),
-        ("refs/heads/main", &"1".repeat(40), &zero, "", "fetch first"),
-        ("refs/heads/main/x", &zero, tip, "", "cannot both exist"),
-        ("refs/../../config", &zero, tip, "", "not a valid ref"),
+        (
+            "refs/heads/x",
+            &zero,
+            tree.trim(),
+            no_objects,
+            "is not a commit",
+        ),
+        ("refs/heads/main", &absent, &zero, ":", "fetch first"),
+        (
+            "refs/heads/main/x",
+            &zero,
+            tip,
+            no_objects,
+            "cannot both exist",
+        ),
+        (
+            "refs/../../config",
+            &zero,
+            tip,
+            no_objects,
+            "not a valid ref",
+        ),
     ] {
-        let command = format!("{old} {new} {name}");
-        let body = format!("{:04x}{command}0000{pack}", command.len() + 4);
+        let command = format!("{old} {new} {name}\0report-status");
+        let head = format!("{:04x}{command}0000", command.len() + 4).replace('\0', r"\0");
         let (kind, to) = (
             "content-type: application/x-git-receive-pack-request",
             url(&deployment, 2, "team/app.git/git-receive-pack"),
         );
         let said = deployment
             .shell(
-                &format!("curl -s {credentials} -H '{kind}' --data-binary '{body}' {to}"),
+                &format!("(printf '{head}'; {pack}) | curl -s {credentials} -H '{kind}' --data-binary @- {to}"),
                 0,
             )
             .await;
@@ -339,21 +355,9 @@ async fn whatever_is_done_to_a_copy_clones_work_again_without_an_operator() {
             )
             .await;
         deployment
-            .wait(harm, async || {
-                let clone =
-                    format!("rm -rf clone; git clone -q {to} clone; cmp clone/big work/big");
-                let output = deployment
-                    .program("sh")
-                    .args(["-ec", &clone])
-                    .output()
-                    .await
-                    .expect("a shell");
-                output
-                    .status
-                    .success()
-                    .then_some(())
-                    .ok_or(format!("{output:?}"))
-            })
+            .succeeds_soon(&format!(
+                "rm -rf clone; git clone -q {to} clone; cmp clone/big work/big"
+            ))
             .await;
     }
     // The durable list of refs counts, and not what a power cut has left of `packed-refs`.

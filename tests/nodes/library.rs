@@ -10,14 +10,14 @@ use testkit::cluster::{Cluster, Options};
 
 use super::programs::{Programs as _, WAIT, name, says, soon, start};
 
-async fn join(cluster: &Cluster, node: &str) -> Node {
+pub async fn join(cluster: &Cluster, node: &str) -> Node {
     let client = cluster.node_client(node, "cron").await;
     soon("a join", client.node(node).instance("cron").join())
         .await
         .expect("it joins")
 }
 
-async fn lease_of(node: &Node) -> Lease {
+pub async fn lease_of(node: &Node) -> Lease {
     soon("a lease", node.next_lease("cron"))
         .await
         .expect("a lease")
@@ -191,7 +191,7 @@ async fn each_mistake_of_a_join_is_told_with_what_to_do() {
     .await;
     refused(
         cluster.client().node("a").instance("cron"),
-        "is not the credentials file of node a",
+        "`tenure invite user NAME --role service --services cron`",
     )
     .await;
     refused(

@@ -60,6 +60,8 @@ pub trait Programs {
     fn read(&self, file: &str) -> String;
     /// Waits until a service serves, and this many of its instances are in sync and healthy. Returns node and epoch.
     async fn settled(&self, service: &str, instances: usize) -> (String, u64);
+    /// All that a command of the administrator prints, with single spaces.
+    async fn tenure(&self, words: &str) -> String;
     /// The sentences of all findings.
     async fn findings(&self) -> String;
 }
@@ -167,6 +169,17 @@ impl Programs for Cluster {
                 operator::diagnosis(self.client(), &service).await
             ),
         }
+    }
+
+    async fn tenure(&self, words: &str) -> String {
+        let mut command = tokio::process::Command::from(self.command(self.client().credentials()));
+        let output = command
+            .args(words.split(' '))
+            .output()
+            .await
+            .expect("it runs");
+        let text = [output.stdout, output.stderr].concat();
+        Vec::from_iter(String::from_utf8_lossy(&text).split_whitespace()).join(" ")
     }
 
     async fn findings(&self) -> String {

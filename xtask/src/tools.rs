@@ -64,6 +64,23 @@ const PROGRAMS: &[Program] = &[
     ("php",            "php-cli",        "php",        &[Clients]),
     ("etcd",           "etcd-server",    "etcd",       &[Etcd]),
     ("etcdctl",        "etcd-client",    "etcd",       &[Etcd]),
+    // A library has no program, so the absolute path of one of its files stands for it.
+    ("jgit", "jgit-cli", "jgit", &[Tests]),
+    ("/usr/share/java/httpclient.jar", "libhttpclient-java", "jgit", &[Tests]),
+    ("/usr/bin/dulwich", "python3-dulwich", "dulwich", &[Tests]),
+    ("/usr/lib/python3/dist-packages/pygit2/__init__.py", "python3-pygit2", "pygit2", &[Tests]),
+    ("protoc", "protobuf-compiler", "protoc", &[Tests]),
+    ("/usr/bin/go", "golang-go", "golang", &[Tests]),
+    ("protoc-gen-go", "protoc-gen-go", "golang", &[Tests]),
+    ("protoc-gen-go-grpc", "protoc-gen-go-grpc", "golang", &[Tests]),
+    ("/usr/share/doc/golang-google-grpc-dev/copyright", "golang-google-grpc-dev", "golang", &[Tests]),
+    ("/usr/share/doc/golang-google-protobuf-dev/copyright", "golang-google-protobuf-dev", "golang", &[Tests]),
+    ("javac", "default-jdk-headless", "javac", &[Tests]),
+    ("grpc_java_plugin", "protobuf-compiler-grpc-java-plugin", "javac", &[Tests]),
+    ("/usr/share/java/grpc-stub.jar", "libgrpc-java", "javac", &[Tests]),
+    ("/usr/share/java/protobuf.jar", "libprotobuf-java", "javac", &[Tests]),
+    ("/usr/share/java/guava.jar", "libguava-java", "javac", &[Tests]),
+    ("/usr/share/java/geronimo-annotation-1.3-spec.jar", "libgeronimo-annotation-1.3-spec-java", "javac", &[Tests]),
 ];
 
 /// Everything that is needed from other registries, with its [word](Lack::word) and the checks that need it.

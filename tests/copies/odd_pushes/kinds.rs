@@ -13,6 +13,14 @@ pub const MAY_BE_REFUSED: &[(&str, &str)] = &[
         "deletion with an unknown old id",
         "plain git skips the comparison, and deletes a tip that the client has never seen",
     ),
+    (
+        r"ref refs/heads/%\xff\xfe",
+        "the log of refs is text, so names must be UTF-8",
+    ),
+    (
+        "long name",
+        "a name has at most 1,000 bytes, so that it fits the paths of every clone",
+    ),
 ];
 
 /// A way to build one push, or a few that belong together.

@@ -363,9 +363,28 @@ impl Deployment {
 
     /// The same for a script. It ends at the first command that fails, and `tenure` is a function there.
     pub async fn shell(&self, script: &str, code: i32) -> String {
-        let script = format!("set -e; tenure() {{ \"$TENURE\" \"$@\"; }}\n{script}");
-        self.ended(self.program("sh").args(["-c", &script]), code)
-            .await
+        self.ended(&mut self.script(script), code).await
+    }
+
+    /// Repeats such a script until it succeeds.
+    pub async fn succeeds_soon(&self, script: &str) {
+        let look = async || {
+            let output = self.script(script).output().await.expect("a shell");
+            output
+                .status
+                .success()
+                .then_some(())
+                .ok_or(format!("{output:?}"))
+        };
+        self.wait(script, look).await;
+    }
+
+    fn script(&self, script: &str) -> Command {
+        let mut command = self.program("sh");
+        command
+            .arg("-ec")
+            .arg(format!("tenure() {{ \"$TENURE\" \"$@\"; }}\n{script}"));
+        command
     }
 
     async fn ended(&self, command: &mut Command, code: i32) -> String {

@@ -1,0 +1,174 @@
+//! Damage is a wrong hash or a missing object, and nothing else.
+
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use testkit::deployment::storage_nodes::{Deployment, FILES, GIT, Wanted};
+
+use super::git::{NEW, THREE, url};
+use super::start;
+
+/// `rot NODE FILE` spoils the blob of that file in that node's copy of `app`.
+const ROT: &str = r#"rot() {
+    for index in store-$1/git/app.git/objects/pack/*.idx; do
+        at=$(git -C work show-index < $index | grep $(git hash-object work/$2) | cut -d' ' -f1)
+        test -n "$at" || continue
+        chmod u+w ${index%idx}pack
+        printf XXXXXXXX | dd of=${index%idx}pack bs=1 seek=$((at + 999)) conv=notrunc status=none
+    done
+}"#;
+const COMMIT: &str = "commit() { head -c 20000 /dev/urandom > $1; git add .; git commit -qm $1; }";
+
+/// `main` gets the files x, y and z in one push, and w in the next. The branch `early` has none of them.
+async fn filled() -> (Deployment, String) {
+    let deployment = start(THREE).await;
+    let to = url(&deployment, 0, "app");
+    let pushes = format!(
+        "{COMMIT}; {NEW}; git branch early; commit x; commit y; commit z; git push -q {to} main early"
+    );
+    deployment.shell(&pushes, 0).await;
+    deployment.whole(GIT).await;
+    deployment
+        .shell(
+            &format!("{COMMIT}; cd work; commit w; git push -q {to} main"),
+            0,
+        )
+        .await;
+    deployment.whole(GIT).await;
+    (deployment, to)
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn copies_that_are_damaged_in_different_places_are_joined() {
+    let (deployment, to) = filled().await;
+    deployment
+        .shell(
+            &format!("{ROT}; rot 1 x; rot 2 y; rot 3 z; rot 1 w; rot 2 w"),
+            0,
+        )
+        .await;
+    deployment.says(&["copies", "verify"], 1).await;
+    deployment.whole(GIT).await;
+    let check = format!(
+        "for n in 1 2 3; do git -C store-$n/git/app.git fsck; done; git clone -q {to} back; diff -r -x .git back work"
+    );
+    deployment.shell(&check, 0).await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_repository_without_a_sound_copy_is_served_and_can_be_accepted() {
+    let (deployment, to) = filled().await;
+    deployment
+        .shell(&format!("{ROT}; rot 1 w; rot 2 w; rot 3 w; rot 2 z"), 0)
+        .await;
+    deployment.says(&["copies", "verify"], 1).await;
+    deployment
+        .succeeds_soon("tenure copies list app | grep '0 of 3'")
+        .await;
+    deployment
+        .shell(
+            &format!("git clone -q --single-branch -b early {to} early"),
+            0,
+        )
+        .await;
+
+    let said = deployment
+        .shell("tenure copies accept app --from store-2", 0)
+        .await;
+    assert!(
+        said.contains("lost to the damage: refs/heads/main"),
+        "{said}"
+    );
+    deployment.whole(GIT).await;
+    let again = format!(
+        "git clone -q {to} back; cmp back/z work/z; test ! -e back/w; git -C work push -q {to} main; tenure copies verify"
+    );
+    deployment.shell(&again, 0).await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_machine_that_is_out_of_file_descriptors_quarantines_nothing() {
+    let deployment = start(Wanted {
+        services: &[FILES, GIT],
+        ..Wanted::THREE
+    })
+    .await;
+    let to = url(&deployment, 0, "app");
+    deployment
+        .shell(
+            &format!("{NEW}; git push -q {to} main; tenure copies put a a --service files"),
+            0,
+        )
+        .await;
+    let agent = deployment.stores[0].process.pid().expect("it runs");
+    let pid = Pid::from_raw(agent.cast_signed());
+    let usual = rustix::process::getrlimit(Resource::Nofile);
+    let mut outputs = String::new();
+    for service in [FILES, GIT] {
+        deployment.whole(service).await;
+        // Each limit makes another call fail.
+        for spare in [0, 1, 2, 4, 6] {
+            let is_free =
+                |fd: &u64| !std::path::Path::new(&format!("/proc/{agent}/fd/{fd}")).is_symlink();
+            let current = (0..).filter(is_free).nth(spare);
+            prlimit(pid, Resource::Nofile, Rlimit { current, ..usual }).expect("a limit");
+            outputs += &deployment
+                .shell(
+                    &format!("tenure --deadline 3s copies verify --service {service} || true"),
+                    0,
+                )
+                .await;
+            prlimit(pid, Resource::Nofile, usual).expect("a limit");
+            deployment.joined(3).await;
+            deployment
+                .says(&["copies", "verify", "--cancel", "--service", service], 0)
+                .await;
+        }
+    }
+    let log = deployment.stores[0].process.log();
+    assert!(
+        log.contains("Too many open files"),
+        "no call has failed: {outputs}"
+    );
+    assert!(!log.contains("is damaged"), "{log}");
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn two_pushes_cannot_nest_directories_deeper_than_a_client_reads() {
+    let deployment = start(THREE).await;
+    let to = url(&deployment, 0, "app");
+    let nest = format!(
+        "printf 'commit refs/heads/main\\ncommitter a <a@a> 1 +0000\\ndata 0\\nfrom refs/heads/main^0\\ndeleteall\\nM 040000 %s {}d\\n' \
+         $(git rev-parse main:) | git fast-import --quiet; git -c core.maxTreeDepth=9999 push -q {to} main",
+        "d/".repeat(1_200)
+    );
+    deployment.shell(&format!("{NEW}; {nest}"), 0).await;
+    let said = deployment.shell(&format!("cd work; {nest}"), 1).await;
+    assert!(
+        said.contains("remote rejected") && said.contains("tree depth"),
+        "{said}"
+    );
+    deployment
+        .shell(&format!("git clone -q --bare {to} back"), 0)
+        .await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_port_that_the_others_cannot_reach_is_a_warning() {
+    let mut deployment = start(Wanted::THREE).await;
+    let elsewhere = "sed -i '/^settings.directory/a settings.listen = \"127.0.0.1:0\"' $(grep -l store-1/files *.toml)";
+    deployment.shell(elsewhere, 0).await;
+    deployment.stores[0].process.kill().expect("it ran");
+    deployment.stores[0].process.start().expect("it starts");
+    deployment
+        .succeeds_soon("tenure --json status | grep 'store-1 cannot be reached'")
+        .await;
+    deployment.stop().await;
+}

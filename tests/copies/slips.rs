@@ -1,0 +1,160 @@
+//! Mistakes of people, and the ways back.
+
+use testkit::deployment::storage_nodes::{FILES, GIT, Wanted};
+
+use super::git::{NEW, THREE, url};
+use super::start;
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_forced_push_can_be_undone_on_new_disks_until_it_is_pruned() {
+    let mut deployment = start(THREE).await;
+    let to = url(&deployment, 0, "app");
+    let force = format!("git -C work push -qf {to} main~:refs/heads/main");
+    let script = format!(
+        "{NEW}; git commit -q --allow-empty -m two; git push -q {to} main; cd ..; {force}; git -C work rev-parse main"
+    );
+    let lost = deployment.shell(&script, 0).await.trim().to_owned();
+    for at in 0..3 {
+        deployment.whole(GIT).await;
+        let store = &mut deployment.stores[at];
+        store.process.kill().expect("it ran");
+        store.new_disk();
+        store.process.start().expect("it starts");
+        deployment
+            .succeeds_soon(&format!("test -e store-{}/git/app.git/packed-refs", at + 1))
+            .await;
+    }
+    deployment.whole(GIT).await;
+    let log = deployment.says(&["copies", "log", "app"], 0).await;
+    assert!(
+        log.contains(&format!(
+            "user/application  refs/heads/main {} ->",
+            &lost[..12]
+        )),
+        "{log}"
+    );
+    deployment
+        .shell(
+            &format!("tenure copies undo app 2; git ls-remote {to} main | grep {lost}; {force}"),
+            0,
+        )
+        .await;
+
+    deployment.whole(GIT).await;
+    deployment.succeeds_soon("tenure copies prune app").await;
+    let is_gone = format!(
+        "for n in 1 2 3; do git -C store-$n/git/app.git cat-file -e {lost} && exit 9; done; tenure copies verify"
+    );
+    deployment.shell(&is_gone, 0).await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn the_default_branch_is_set_by_a_command_and_no_push_deletes_it() {
+    let deployment = start(THREE).await;
+    let to = url(&deployment, 0, "app");
+    let said = deployment
+        .shell(
+            &format!("{NEW}; git push -q {to} main main:develop; git push {to} :main"),
+            1,
+        )
+        .await;
+    assert!(said.contains("is the default branch"), "{said}");
+    let script = format!(
+        "tenure copies default-branch app develop; git -C work push -q {to} :main; git ls-remote --symref {to} HEAD"
+    );
+    let said = deployment.shell(&script, 0).await;
+    assert!(said.contains("ref: refs/heads/develop"), "{said}");
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_removed_item_comes_back_from_the_trash_also_if_its_name_was_used_again() {
+    let deployment = start(Wanted {
+        services: &[FILES, GIT],
+        ..Wanted::THREE
+    })
+    .await;
+    let to = url(&deployment, 0, "team/app");
+    deployment
+        .shell(
+            &format!("{NEW}; git push -q {to} main; tenure copies put team/app a --service files"),
+            0,
+        )
+        .await;
+    let writes_again = [
+        (
+            FILES,
+            "echo other | copies put team/app -".to_owned(),
+            "copies get team/app - | grep other".to_owned(),
+        ),
+        (
+            GIT,
+            format!("git -C work push -q {to} main:other"),
+            format!("git ls-remote {to} | grep other"),
+        ),
+    ];
+    for (service, write_again, is_second) in writes_again {
+        let copies = format!("copies() {{ tenure copies \"$@\" --service {service}; }}");
+        deployment.whole(service).await;
+        deployment
+            .shell(
+                &format!("{copies}; copies remove team/app; {write_again}"),
+                0,
+            )
+            .await;
+        let said = deployment
+            .shell(&format!("{copies}; ! copies restore team/app"), 0)
+            .await;
+        assert!(said.contains("already exists"), "{said}");
+        deployment.shell(&format!("{copies}; copies remove team/app; copies restore team/app; {is_second}; copies remove team/app; copies restore team/app --version 1"), 0).await;
+        deployment.whole(service).await;
+        let said = deployment
+            .shell(
+                &format!("{copies}; copies trash --empty; copies trash; copies verify"),
+                0,
+            )
+            .await;
+        assert!(said.contains("\nnone\n"), "{said}");
+    }
+    deployment.shell(&format!("tenure copies get team/app - --service files | cmp - work/a; git clone -q -b main {to} back"), 0).await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn an_operators_hook_refuses_a_push_and_another_hears_of_each_stored_one() {
+    let mut deployment = start(THREE).await;
+    let hooks = r#"printf '%s\n' '#!/bin/sh' 'read old new ref; git log -1 --format=%s $new | grep -v wip || { echo finish it first; exit 1; }' > pre
+        printf '%s\n' '#!/bin/sh' 'read old new ref; echo $TENURE_REPOSITORY $TENURE_VERSION $TENURE_USER $(git log -1 --format=%s $ref) >> $0.out' > post
+        chmod +x pre post
+        sed -i "/^settings.directory/a settings.pre_receive = '$PWD/pre'\nsettings.post_receive = '$PWD/post'" $(grep -l ^settings.directory *.toml)"#;
+    deployment.shell(hooks, 0).await;
+    for store in &mut deployment.stores {
+        store.process.kill().expect("it ran");
+        store.process.start().expect("it starts");
+    }
+    let to = url(&deployment, 1, "app");
+    deployment.shell(NEW, 0).await;
+    deployment
+        .succeeds_soon(&format!("git -C work push -q {to} main"))
+        .await;
+    let said = deployment
+        .shell(
+            &format!("cd work; git commit -q --allow-empty -m wip; git push {to} main"),
+            1,
+        )
+        .await;
+    assert!(said.contains("remote: finish it first"), "{said}");
+    deployment
+        .shell(
+            &format!("cd work; git commit -q --amend --allow-empty -m two; git push -q {to} main"),
+            0,
+        )
+        .await;
+    deployment.succeeds_soon("test \"$(sort post.out | xargs)\" = 'app 1 user/application one app 2 user/application two'").await;
+    deployment.stop().await;
+}
