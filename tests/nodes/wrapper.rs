@@ -94,7 +94,7 @@ async fn signals_pass_and_a_program_that_winds_down_keeps_its_role() {
     let mut b = cluster
         .run(&Host::LOOPBACK, "b", "echo begun; exec sleep 1000")
         .await;
-    let before = cluster.settled("cron", 2).await;
+    cluster.settled("cron", 2).await;
     a.hang_up().expect("a signal");
     prints("\nreload\n").await;
     let pid =
@@ -102,7 +102,13 @@ async fn signals_pass_and_a_program_that_winds_down_keeps_its_role() {
     rustix::process::kill_process(pid.expect("a pid"), rustix::process::Signal::TERM)
         .expect("a signal");
     prints("\nstopping\n").await;
-    assert_eq!(cluster.settled("cron", 2).await, before);
+    let findings = WAIT
+        .eventually("the report of the stop", async || {
+            Some(cluster.findings().await).filter(|it| it.contains("the program is stopping"))
+        })
+        .await;
+    assert!(findings.contains("cron has its lease on a"), "{findings}");
+    assert!(!b.log().contains("\nbegun\n"), "the successor waits");
     std::fs::write(cluster.dir().join("over"), "").expect("a file");
     says(
         WAIT.eventually("the exit", async || a.check().err()).await,
