@@ -6,6 +6,10 @@ use super::wire::{Id, MISSING, ZERO, delta, pack_entry, tree_entry};
 /// The kinds that Tenure may refuse although `receive.fsckObjects` lets them pass, each with the reason.
 pub const MAY_BE_REFUSED: &[(&str, &str)] = &[
     (
+        "trailing garbage",
+        "plain git also refuses it at random, once the pack is large enough for `index-pack`",
+    ),
+    (
         "objects of a push that was refused for its ref",
         "plain git keeps them by accident, and no client can know that",
     ),
