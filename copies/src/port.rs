@@ -4,6 +4,7 @@ mod authorization;
 mod files;
 mod peer_requests;
 mod repositories;
+mod turns;
 
 use crate::{
     Error, ErrorKind, ItemKind,
@@ -26,20 +27,16 @@ use tenure_core::{NodeId, access::ItemRight};
 use tenure_proto::net::{
     Acceptor, Admission, Connections, HttpVersion, Incoming, Listener, Remote,
 };
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use turns::Turns;
 
-/// How many requests of `curl` and `git` run at once; the others wait. They share the agent's file descriptors.
-const CALLERS_MAX: usize = 512;
 /// How long a caller may be silent before its first request, and in the middle of a file.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 struct Port {
     server: Arc<StorageServer>,
-    callers: Semaphore,
+    turns: Turns,
     authorizer: Authorizer,
 }
 
@@ -87,7 +84,7 @@ async fn bind(address: &str) -> io::Result<Listener> {
 pub(crate) async fn serve(server: Arc<StorageServer>, mut incoming: Incoming) {
     let port = Arc::new(Port {
         server,
-        callers: Semaphore::new(CALLERS_MAX),
+        turns: Turns::new(),
         authorizer: Authorizer::default(),
     });
     let own: Arc<dyn OwnPort> = port.clone();
@@ -172,15 +169,20 @@ impl Caller<'_> {
         }
     }
 
-    /// What is proven of the caller, followed by what it has `claimed` in percent-encoded form.
-    fn name(&self, claimed: &str) -> String {
+    /// The name in the caller's certificate, or else its address.
+    fn proven_name(&self) -> String {
         let principal = self
             .remote
             .as_ref()
             .and_then(|it| Some(it.presented()?.principal.to_string()));
-        let proven = principal
+        principal
             .or(self.address.map(|it| it.to_string()))
-            .unwrap_or_default();
+            .unwrap_or_default()
+    }
+
+    /// What is proven of the caller, followed by what it has `claimed` in percent-encoded form.
+    fn name(&self, claimed: &str) -> String {
+        let proven = self.proven_name();
         let claimed = percent_encoding::percent_decode_str(claimed).decode_utf8_lossy();
         match String::from_iter(claimed.chars().filter(|it| !it.is_control()).take(100)) {
             claimed if claimed.is_empty() => proven,
@@ -226,7 +228,7 @@ impl Port {
             return self.answer_peer(peer_request, request.into_body()).await;
         }
         caller.require(ItemRight::Read).await?;
-        let _permit = self.callers.acquire().await;
+        let _turn = self.turns.wait(caller.proven_name()).await;
         self.answer_caller(&caller, request).await
     }
 
