@@ -264,16 +264,23 @@ pub fn admission_to_wire(decision: Result<ItemRight, Denied>) -> v1::AdmitRespon
     }
 }
 
-/// The right of a storage node's caller.
-///
-/// # Errors
-/// Why the caller has none, as a sentence.
-pub fn admission(answer: v1::AdmitResponse) -> Result<ItemRight, String> {
+/// What the servers have decided about a storage node's caller.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CallerAccess {
+    /// The caller's highest right.
+    Allowed(ItemRight),
+    /// The servers' reason, which the storage node passes on to the caller.
+    Denied(String),
+}
+
+/// Reads the answer of [`admission_to_wire`].
+#[must_use]
+pub fn admission(answer: v1::AdmitResponse) -> CallerAccess {
     match answer.right() {
-        Right::Read => Ok(ItemRight::Read),
-        Right::Write => Ok(ItemRight::Write),
-        Right::Replicate => Ok(ItemRight::Replicate),
-        Right::Operate => Ok(ItemRight::Operate),
-        Right::Unspecified => Err(answer.refusal),
+        Right::Read => CallerAccess::Allowed(ItemRight::Read),
+        Right::Write => CallerAccess::Allowed(ItemRight::Write),
+        Right::Replicate => CallerAccess::Allowed(ItemRight::Replicate),
+        Right::Operate => CallerAccess::Allowed(ItemRight::Operate),
+        Right::Unspecified => CallerAccess::Denied(answer.refusal),
     }
 }

@@ -270,7 +270,7 @@ impl Copies {
     pub async fn right_of(
         &self,
         caller: &tenure_identity::Presented,
-    ) -> Result<Result<tenure_core::access::ItemRight, String>, Error> {
+    ) -> Result<tenure_proto::copies::CallerAccess, Error> {
         let request = v1::AdmitRequest {
             service: self.name(),
             principal: caller.principal.to_string(),

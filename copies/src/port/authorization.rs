@@ -5,24 +5,17 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
 use tenure_core::access::{Fingerprint, ItemRight, Principal};
 use tenure_identity::Presented;
-use tenure_proto::net::Remote;
+use tenure_proto::{copies::CallerAccess, net::Remote};
 use tokio::time::{Instant, timeout};
 
 /// How long the servers' decision on a caller is used. A revoked key works for this long.
 const DECISION_FOR: Duration = Duration::from_secs(2);
 const DECISIONS_MAX: usize = 4_096;
 
-#[derive(Clone, PartialEq, Eq)]
-enum Decision {
-    Allowed(ItemRight),
-    /// With the servers' reason.
-    Denied(String),
-}
-
 #[derive(Clone)]
 struct CachedDecision {
     made_at: Instant,
-    decision: Decision,
+    decision: CallerAccess,
 }
 
 #[derive(Default)]
@@ -46,7 +39,7 @@ impl Authorizer {
             ));
         };
         match self.decide(gateway, caller, needed).await? {
-            Decision::Allowed(right) => {
+            CallerAccess::Allowed(right) => {
                 remote.welcome();
                 let why = match needed {
                     _ if right >= needed => return Ok(()),
@@ -59,7 +52,7 @@ impl Authorizer {
                 Err(ErrorKind::Denied
                     .error(format!("access is denied to {}; {why}", caller.principal)))
             }
-            Decision::Denied(why) => {
+            CallerAccess::Denied(why) => {
                 Err(ErrorKind::Denied
                     .error(format!("access is denied to {}; {why}", caller.principal)))
             }
@@ -71,22 +64,21 @@ impl Authorizer {
         gateway: &Gateway,
         caller: &Presented,
         needed: ItemRight,
-    ) -> Result<Decision, Error> {
+    ) -> Result<CallerAccess, Error> {
         let key = (caller.principal.clone(), caller.key);
         let cached = self.cache.lock().get(&key).cloned();
         if let Some(cached) = &cached
-            && matches!(cached.decision, Decision::Allowed(right) if right >= needed)
+            && matches!(cached.decision, CallerAccess::Allowed(right) if right >= needed)
             && cached.made_at.elapsed() < DECISION_FOR
         {
             return Ok(cached.decision.clone());
         }
         let answer = timeout(DECISION_FOR / 2, gateway.copies.right_of(caller)).await;
-        let Ok(Ok(right)) = answer else {
+        let Ok(Ok(decision)) = answer else {
             return decide_without_servers(gateway, caller, needed, cached);
         };
-        let decision = right.map_or_else(Decision::Denied, Decision::Allowed);
         // A caller that was never allowed takes no room in the cache.
-        if matches!(decision, Decision::Allowed(_)) || cached.is_some() {
+        if matches!(decision, CallerAccess::Allowed(_)) || cached.is_some() {
             let mut cache = self.cache.lock();
             cache.insert(
                 key,
@@ -108,7 +100,7 @@ fn decide_without_servers(
     caller: &Presented,
     needed: ItemRight,
     cached: Option<CachedDecision>,
-) -> Result<Decision, Error> {
+) -> Result<CallerAccess, Error> {
     let is_storage_node = caller.vouched
         && gateway
             .peers()
@@ -116,7 +108,7 @@ fn decide_without_servers(
             .any(|peer| Principal::Node(peer.node) == caller.principal);
     match cached {
         Some(cached) if is_storage_node || needed == ItemRight::Read => Ok(cached.decision),
-        None if is_storage_node => Ok(Decision::Allowed(ItemRight::Replicate)),
+        None if is_storage_node => Ok(CallerAccess::Allowed(ItemRight::Replicate)),
         Some(_) | None => Err(ErrorKind::Unavailable.error(
             "the client certificate cannot be checked, because Tenure's servers do not answer. Check them with `tenure \
              status`, and try again",
