@@ -163,20 +163,24 @@ pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Error {
 /// The error of reading a copy. Only a fault of the file itself is damage: a machine that is out of memory or of file
 /// descriptors would otherwise quarantine every copy that it touches.
 pub(crate) fn unreadable(path: &Path, source: io::Error) -> Error {
-    use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, UnexpectedEof};
-    use rustix::io::Errno;
-    let is_damage = matches!(
-        source.kind(),
-        NotFound | UnexpectedEof | IsADirectory | NotADirectory
-    ) || matches!(
-        Errno::from_io_error(&source),
-        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN)
-    );
-    let kind = if is_damage {
+    let kind = if is_damage(&source) {
         ErrorKind::Damaged
     } else {
         ErrorKind::Unavailable
     };
     kind.caused_by(source)
         .reword(|why| format!("cannot read {}: {why}", path.display()))
+}
+
+/// Whether an error of a read shows that data are lost, rather than that the machine is in trouble.
+pub(crate) fn is_damage(error: &io::Error) -> bool {
+    use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, UnexpectedEof};
+    use rustix::io::Errno;
+    matches!(
+        error.kind(),
+        NotFound | UnexpectedEof | IsADirectory | NotADirectory
+    ) || matches!(
+        Errno::from_io_error(error),
+        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN)
+    )
 }

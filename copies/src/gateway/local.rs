@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     Error, ErrorKind, ItemKind, blocking,
-    disk::{FoundPath, files_below},
+    disk::{FoundPath, files_below, open_without_links},
     error::at,
     git::{self, ForeignRepository, Push, RefChange, Refs},
     item::{self, VersionId},
@@ -290,13 +290,13 @@ impl Gateway {
         source: &Path,
         existing: Option<VersionId>,
     ) -> Result<Option<Written>, Error> {
-        if source.is_symlink() || !source.is_file() {
+        let is_regular = |file: &File| file.metadata().is_ok_and(|it| it.is_file());
+        let Some(file) = open_without_links(source)?.filter(is_regular) else {
             return Err(ErrorKind::Invalid.error(
                 "only regular files can be stored, and this is a symbolic link or a special file. \
                  It was skipped; to store its content, put a regular file in its place",
             ));
-        }
-        let file = File::open(source).map_err(at(source))?;
+        };
         if let Some(existing) = existing {
             let hash =
                 blocking(move || Ok(blake3::Hasher::new().update_reader(file)?.finalize())).await?;
