@@ -1,7 +1,11 @@
 //! Makes one sound repository from the objects of damaged ones. Every function here blocks.
 //!
-//! If git cannot read an object from one pack, it tries every other pack that has it. So it is enough to put all packs into
-//! one repository, and to have git pack them anew.
+//! The damaged copies of each pack are joined first. If git then misses an object in one pack, it tries every other pack that
+//! has it. So all packs go into one repository, and git packs them anew.
+
+mod pack;
+#[cfg(test)]
+mod tests;
 
 use super::objects::{check_loose, check_trailer, loose_objects};
 use super::{PACKS, RefChange, Refs, ZERO, git, index_pack, prepare, run, run_with};
@@ -12,6 +16,9 @@ use std::{
     io::{self, BufReader, Cursor, Write},
     path::{Path, PathBuf},
 };
+
+/// The options for a pack that only shows whether its objects can be read.
+const UNCOMPRESSED: &[&str] = &["--window=0", "--compression=0"];
 
 /// A scratch repository with all that may still be read of some copies.
 pub(crate) struct Salvage {
@@ -63,23 +70,25 @@ impl Salvage {
     fn add_pack(&self, copies: &[PathBuf], name: &str) -> Result<(), Error> {
         let all = || copies.iter().map(|it| it.join(PACKS).join(name));
         let index = first_sound(all().map(|it| it.with_extension("idx")))?;
-        let packs = match (first_sound(all())?, &index) {
-            (Some(sound), _) => vec![sound],
-            (None, Some(_)) => all().filter(|it| it.is_file()).collect(),
-            (None, None) => Vec::new(),
-        };
-        for (number, pack) in packs.iter().enumerate() {
-            let linked = self.pool.join(PACKS).join(format!("{number}-{name}"));
-            fs::hard_link(pack, &linked)?;
-            if let Some(index) = &index {
-                fs::hard_link(index, linked.with_extension("idx"))?;
-            } else {
-                let mut command = git(&self.pool, &["index-pack"]);
-                command.arg(&linked);
-                run(command, String::new(), ErrorKind::Damaged)?;
-            }
+        let pack = self.pool.join(PACKS).join(name);
+        let own_index = pack.with_extension("idx");
+        if let Some(index) = &index {
+            fs::hard_link(index, &own_index)?;
         }
-        Ok(())
+        match (first_sound(all())?, index) {
+            (Some(sound), Some(_)) => Ok(fs::hard_link(sound, pack)?),
+            (Some(sound), None) => {
+                fs::hard_link(sound, &pack)?;
+                let mut command = git(&self.pool, &["index-pack"]);
+                command.arg(pack);
+                run(command, String::new(), ErrorKind::Damaged).map(drop)
+            }
+            (None, Some(_)) => {
+                let damaged = Vec::from_iter(all().filter(|it| it.is_file()));
+                pack::join_copies(&self.pool, &own_index, &damaged)
+            }
+            (None, None) => Ok(()),
+        }
     }
 
     fn pack<'a>(
@@ -108,12 +117,16 @@ impl Salvage {
         )
     }
 
-    /// Stores all that the refs lead to in the directory of a write, and what their log needs too if that can be read.
+    /// Stores all that the refs lead to in the directory of a write, and each commit of their log that can be read.
     pub(crate) fn extract(&self, refs: &Refs, work: &Path) -> Result<(), Error> {
         let file = self.pool.join("salvaged");
-        let with_log = refs.all.values().chain(refs.former_tips());
-        if !passes(self.pack(with_log, &[], &mut File::create(&file)?))? {
-            self.pack(refs.all.values(), &[], &mut File::create(&file)?)?;
+        let with_log = || refs.all.values().chain(refs.former_tips());
+        if !passes(self.pack(with_log(), &[], &mut File::create(&file)?))? {
+            // The search of the log is slow, and would be in vain if a ref itself is lost.
+            self.pack(refs.all.values(), UNCOMPRESSED, &mut io::sink())?;
+            let lost = self.unreadable(refs.former_tips().collect())?;
+            let readable = with_log().filter(|it| !lost.contains(it));
+            self.pack(readable, &[], &mut File::create(&file)?)?;
         }
         prepare(work, None)?;
         index_pack(work, BufReader::new(File::open(file)?))
@@ -151,11 +164,7 @@ impl Salvage {
         while let Some(part) = to_try.pop() {
             match part {
                 [] => {}
-                _ if passes(self.pack(
-                    part.iter().copied(),
-                    &["--window=0", "--compression=0"],
-                    &mut io::sink(),
-                ))? => {}
+                _ if passes(self.pack(part.iter().copied(), UNCOMPRESSED, &mut io::sink()))? => {}
                 [tip] => found.extend([*tip]),
                 _ => to_try.extend(<[_; 2]>::from(part.split_at(part.len() / 2))),
             }
