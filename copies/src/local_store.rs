@@ -19,7 +19,7 @@ mod reader;
 mod tests;
 mod trash;
 
-pub(crate) use locked_item::{Disposal, LockedItem};
+pub(crate) use locked_item::{Disposal, LockedItem, Remains};
 pub(crate) use range::ByteRange;
 pub(crate) use reader::VersionReader;
 

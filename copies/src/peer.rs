@@ -3,7 +3,7 @@
 //! A request is a `POST /` whose header has a [`PeerRequest`] as JSON. No web page can make a browser send that header.
 
 use crate::{
-    Error, ErrorKind,
+    Error, ErrorKind, LossConsent,
     git::{Exchange, ProtocolVersion},
     item::VersionId,
     local_store::ByteRange,
@@ -68,7 +68,7 @@ impl PeerRequest {
             return ItemRight::Operate;
         };
         match request {
-            ItemRequest::Relabel(_) | ItemRequest::Restore { .. } | ItemRequest::Prune(_) => {
+            ItemRequest::Relabel { .. } | ItemRequest::Restore { .. } | ItemRequest::Prune(_) => {
                 ItemRight::Operate
             }
             ItemRequest::Upload(_)
@@ -138,7 +138,7 @@ pub(crate) enum ItemRequest {
     /// Answers with a tar archive of a repository's files, in whatever state they are.
     Remains,
     /// Stages whatever the disk has under this version. Answers with [`StoredVersion`].
-    Relabel(u64),
+    Relabel { version: u64, loss: LossConsent },
     /// Takes a copy from the trash, and stages it under a new version. Answers with [`StoredVersion`].
     Restore { id: VersionId, version: u64 },
     /// Answers once the disk has none of the objects that this version has pruned.

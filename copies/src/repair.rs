@@ -8,7 +8,7 @@ use crate::{
 };
 use axum::body::Body;
 use bytes::Bytes;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,7 @@ const STAGED_WITHIN: Duration = Duration::from_secs(86_400);
 const PAGE: usize = 1_024;
 
 /// Whether the operator has agreed that a repair may lose writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LossConsent {
     /// The repair fails if it might lose a write.
     Withheld,
@@ -429,7 +429,7 @@ impl Gateway {
             .enter_staged(
                 name,
                 std::slice::from_ref(peer),
-                ItemRequest::Relabel(version),
+                ItemRequest::Relabel { version, loss },
                 sum,
             )
             .await;

@@ -2,7 +2,7 @@
 
 use crate::{
     Condition, Error, ErrorKind, Gateway, ItemKind, LoggedPush, RefChange, Written,
-    gateway::{Gathered, NEEDED_WITHIN, gather},
+    gateway::{Gathered, NEEDED_WITHIN, Reply, gather},
     git::{BRANCHES, HEAD, Push},
     item::VersionId,
     peer::{ItemRequest, Peer, PeerRequest, TrashEntry},
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, time::Duration};
 use tenure_core::{Timestamp, copies::ItemName};
+use tokio::time::{Instant, sleep};
 
 /// A version of an item that can be restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -235,13 +236,19 @@ impl Gateway {
     /// # Errors
     /// [`ErrorKind::Unexpected`] if the name is in use. [`ErrorKind::Absent`] if the trash does not have it. A retry is safe.
     pub async fn restore(&self, name: &ItemName, version: Option<u64>) -> Result<Written, Error> {
-        self.until_dropped(name).await?;
-        let (mut entries, incomplete) = self.trash_entries().await?;
-        if let Some(error) = incomplete.filter(|_| version.is_none()) {
-            return Err(error.reword(|why| format!(
-                "the latest version of {name} is unknown; {why}. Choose a version from `tenure copies trash`, and give it with --version"
-            )));
-        }
+        // A storage node that was left out may have a later version than all others.
+        let ensure_latest_is_known = |left_out: Option<Error>| match left_out {
+            Some(error) if version.is_none() => Err(error.reword(|why| {
+                format!(
+                    "the latest version of {name} is unknown; {why}. Choose a version from \
+                     `tenure copies trash`, and give it with --version"
+                )
+            })),
+            Some(_) | None => Ok(()),
+        };
+        ensure_latest_is_known(self.until_dropped(name).await?)?;
+        let (mut entries, left_out) = self.trash_entries().await?;
+        ensure_latest_is_known(left_out)?;
         entries.retain(|(_, it)| it.name == *name);
         let wanted = version.or(entries.iter().map(|(_, it)| it.id.version).max());
         let Some(id) = entries
@@ -271,28 +278,31 @@ impl Gateway {
     }
 
     /// Waits until the copies of a removed item have reached the trash. An older item of that name would be restored
-    /// otherwise, and would replace them.
-    async fn until_dropped(&self, name: &ItemName) -> Result<(), Error> {
+    /// otherwise, and would replace them. Returns why a storage node was left out, if one was.
+    async fn until_dropped(&self, name: &ItemName) -> Result<Option<Error>, Error> {
         let request = PeerRequest::Item(name.clone(), ItemRequest::CurrentVersion);
-        let began = tokio::time::Instant::now();
+        let deadline = Instant::now() + NEEDED_WITHIN;
+        let mut awaited = self.peers();
+        let mut left_out = None;
         loop {
             Condition::Absent.check(name, self.locate(name).await?.as_ref())?;
-            let Some(reply) = self
-                .ask_every_node::<VersionId>(&request, NEEDED_WITHIN)
-                .await
-                .replies
-                .pop()
-            else {
-                return Ok(());
+            // A silent node delays the round, and the others' answers may be out of date by its end.
+            let is_last_round = Instant::now() >= deadline;
+            let asked = self.ask_all::<VersionId>(&awaited, &request, &Bytes::new());
+            let Gathered { replies, error } = gather(asked, awaited.len(), NEEDED_WITHIN).await;
+            left_out = left_out.or(error.filter(|it| it.kind != ErrorKind::Absent));
+            let Some(Reply { peer, value }) = replies.iter().max_by_key(|it| it.value) else {
+                return Ok(left_out);
             };
-            if began.elapsed() > NEEDED_WITHIN {
-                let node = reply.peer.name;
+            if is_last_round {
+                let (node, version) = (&peer.name, value.version);
                 return Err(ErrorKind::Unexpected.error(format!(
-                    "{node} has not moved version {} of {name} to its trash. To bring that copy back, run `tenure copies accept {name} --from {node}`",
-                    reply.value.version
+                    "{node} has not moved version {version} of {name} to its trash. To bring that copy \
+                     back, run `tenure copies accept {name} --from {node}`"
                 )));
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            awaited = replies.into_iter().map(|it| it.peer).collect();
+            sleep(Duration::from_millis(100)).await;
         }
     }
 }

@@ -90,6 +90,33 @@ async fn a_repository_without_a_sound_copy_is_served_and_can_be_accepted() {
 
 #[tokio::test]
 #[ignore = "needs git"]
+async fn no_ref_is_given_up_for_a_node_that_is_only_silent() {
+    let (mut deployment, to) = filled().await;
+    deployment
+        .shell(&format!("{ROT}; rot 1 w; rot 2 w; rot 3 w"), 0)
+        .await;
+    deployment.says(&["copies", "verify"], 1).await;
+    deployment
+        .succeeds_soon("tenure copies list app | grep '0 of 3'")
+        .await;
+    deployment.stores[2].process.kill().expect("it ran");
+    let accept = "tenure copies accept app --from store-1";
+    let said = deployment.shell(&format!("! {accept}"), 0).await;
+    assert!(
+        said.contains("store-3") && said.contains("--accept-loss"),
+        "{said}"
+    );
+    deployment
+        .shell(
+            &format!("{accept} --accept-loss; git clone -q {to} back; cmp back/z work/z"),
+            0,
+        )
+        .await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
 async fn a_machine_that_is_out_of_file_descriptors_quarantines_nothing() {
     let deployment = start(Wanted {
         services: &[FILES, GIT],

@@ -24,7 +24,7 @@ const OWN_REQUESTS: [&str; 18] = [
     r#"{"Item":["a",{"Pack":"ID"}]}"#,
     r#"{"Item":["a",{"UploadPack":{"at":"ID","effort":"Usual","exchange":"Session","protocol":"V2"}}]}"#,
     r#"{"Item":["a",{"ReceivePack":{"effort":"Usual","exchange":"Session","by":"another"}}]}"#,
-    r#"{"Item":["a",{"Relabel":9}]}"#,
+    r#"{"Item":["a",{"Relabel":{"version":9,"loss":"Withheld"}}]}"#,
     r#"{"Item":["a",{"Restore":{"id":"ID","version":9}}]}"#,
     r#"{"Item":["a",{"Prune":9}]}"#,
 ];
@@ -107,18 +107,19 @@ async fn adopting_gives_the_owner_of_a_repository_nothing() {
     let deployment = start(THREE).await;
     let script = format!(
         "{NEW}; cd ..; old=$(mktemp -d -p /tmp); trap 'rm -rf $old' EXIT; chmod 777 $old; chmod 700 work
-        for name in honest runs borrows; do git clone -q --bare --no-local work $old/$name.git; done
+        for name in honest runs borrows hides; do git clone -q --bare --no-local work $old/$name.git; done
         rm $old/runs.git/objects/pack/* $old/borrows.git/objects/pack/*
         git -C $old/runs.git config remote.origin.promisor true
         git -C $old/runs.git config remote.origin.uploadpack \"touch $old/ran; false\"
         echo $PWD/work/.git/objects > $old/borrows.git/objects/info/alternates
         ln -s $PWD/work/.git $old/points.git
-        chown -hR nobody $old/*
+        git -C $old/hides.git branch team/x main
+        chown -hR nobody $old/*; chmod 0 $old/hides.git/refs/heads/team
         tenure copies adopt $old || true; test ! -e $old/ran; tenure copies list honest"
     );
     let said = deployment.shell(&script, 0).await;
     assert!(
-        said.contains("1 item stored, 0 were there already, 3 left out"),
+        said.contains("1 item stored, 0 were there already, 4 left out"),
         "{said}"
     );
     deployment.stop().await;

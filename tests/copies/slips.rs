@@ -126,6 +126,82 @@ async fn a_removed_item_comes_back_from_the_trash_also_if_its_name_was_used_agai
 
 #[tokio::test]
 #[ignore = "needs git"]
+async fn a_push_that_was_only_staged_keeps_no_repository_out_of_the_trash() {
+    let deployment = start(THREE).await;
+    let to = url(&deployment, 0, "app");
+    deployment
+        .shell(&format!("{NEW}; git push -q {to} main"), 0)
+        .await;
+    deployment.whole(GIT).await;
+    let stage =
+        "for it in store-*/git/app.git/tenure/1-*; do cp $it ${it%/*}/2-${it##*/1-}.staged; done";
+    let script = format!(
+        "{stage}; tenure copies remove app; tenure copies restore app; git clone -q {to} back; cmp back/a work/a"
+    );
+    deployment.shell(&script, 0).await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_node_that_has_missed_a_removal_puts_its_copy_into_the_trash_all_the_same() {
+    let mut deployment = start(Wanted {
+        services: &[FILES],
+        ..Wanted::THREE
+    })
+    .await;
+    deployment
+        .shell("echo first | tenure copies put note -", 0)
+        .await;
+    deployment.whole(FILES).await;
+    deployment.stores[2].process.kill().expect("it ran");
+    deployment
+        .shell(
+            "tenure copies remove note; echo second | tenure copies put note -",
+            0,
+        )
+        .await;
+    deployment.stores[2].process.start().expect("it starts");
+    deployment
+        .succeeds_soon("grep -r second store-3/files/items")
+        .await;
+    deployment.whole(FILES).await;
+    deployment
+        .shell("grep -r first store-3/files/.tenure/trash", 0)
+        .await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_restore_beside_a_frozen_node_asks_for_the_version_and_blames_no_other_node() {
+    let deployment = start(Wanted {
+        services: &[FILES],
+        ..Wanted::THREE
+    })
+    .await;
+    deployment
+        .shell("echo kept | tenure copies put note -", 0)
+        .await;
+    deployment.whole(FILES).await;
+    deployment.stores[2].process.freeze().expect("a signal");
+    let said = deployment
+        .shell("tenure copies remove note; ! tenure copies restore note", 0)
+        .await;
+    assert!(said.contains("give it with --version"), "{said}");
+    deployment
+        .shell("tenure copies restore note --version 1", 0)
+        .await;
+    deployment.stores[2].process.thaw().expect("a signal");
+    deployment.whole(FILES).await;
+    deployment
+        .shell("tenure copies get note - | grep kept", 0)
+        .await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
 async fn an_operators_hook_refuses_a_push_and_another_hears_of_each_stored_one() {
     let mut deployment = start(THREE).await;
     let hooks = r#"printf '%s\n' '#!/bin/sh' 'read old new ref; git log -1 --format=%s $new | grep -v wip || { echo finish it first; exit 1; }' > pre

@@ -51,9 +51,10 @@ impl Gateway {
         // The copies may have moved since the first round.
         for effort in [Effort::Usual, Effort::LastResort] {
             let mut target = self.read_target(name).await?;
+            // Damaged repositories are still served. The kind is unknown until the storage nodes have reported it.
             if effort == Effort::LastResort
                 && target.peers.is_empty()
-                && self.kind() == Some(ItemKind::Git)
+                && self.kind() != Some(ItemKind::Files)
             {
                 target.peers = self.peers();
             }

@@ -3,7 +3,7 @@
 use super::{DATA_FILE, LocalStore, SUM_FILE, Version, VersionReader, VersionState};
 use crate::{
     Error, ErrorKind, ItemKind,
-    disk::{DeleteOnDrop, delete, make_directory, names, sync},
+    disk::{DeleteOnDrop, delete, make_directory, names, remove_without_waiting, sync},
     error::at,
     git::{self, Push, Refs, Salvage},
     item::{Sum, VersionId},
@@ -26,6 +26,14 @@ const PRUNED_FILE: &str = "tenure-pruned";
 pub(crate) enum Disposal {
     Delete,
     Trash,
+}
+
+/// What is left of a damaged repository on all storage nodes.
+pub(crate) struct Remains {
+    /// The directories of the copies, on this node's disk.
+    pub(crate) copies: Vec<PathBuf>,
+    /// Why a copy is missing or incomplete here. It may have what the others lack.
+    pub(crate) left_out: Option<Error>,
 }
 
 /// The sole access to one item.
@@ -113,7 +121,12 @@ impl LockedItem<'_> {
         };
         for other in self.versions()? {
             if other != kept && other.id.version <= kept.id.version {
-                fs::remove_file(self.path(other))?;
+                // A removal leaves a gap in the versions. If the name is used again soon, no order to drop ever comes.
+                let may_be_removed = other.id.version.saturating_add(1) < kept.id.version;
+                if may_be_removed && other.state == VersionState::Current && !self.is_git() {
+                    self.link_into_trash(other)?;
+                }
+                remove_without_waiting(&self.path(other))?;
             }
         }
         Ok(())
@@ -258,13 +271,6 @@ impl LockedItem<'_> {
                 self.name
             )));
         }
-        // The item was removed, and the order to drop this copy has not come yet.
-        if attempt.base.is_none()
-            && !self.is_git()
-            && let Some(removed) = self.latest()?
-        {
-            self.link_into_trash(removed)?;
-        }
         let sum = match push {
             None => uploaded_sum(&work)?,
             Some(push) => self.apply_push(attempt, push)?,
@@ -323,10 +329,10 @@ impl LockedItem<'_> {
         git::check(work, before, after)?;
         let versions = self.versions()?;
         if before.is_none() {
-            // A repository that is only staged belongs to a first push, which may still win.
-            let is_only_staged =
-                !versions.is_empty() && versions.iter().all(|it| it.state == VersionState::Staged);
-            if !is_only_staged && self.root.exists() {
+            // A repository that is only staged belongs to a first push, which may still win unless it is from before a removal.
+            let may_still_win = versions.iter().all(|it| it.state == VersionState::Staged)
+                && versions.iter().any(|it| it.id.version >= after.created_at);
+            if !may_still_win && self.root.exists() {
                 self.move_to_trash()?;
             }
             git::create(&self.root)?;
@@ -359,7 +365,7 @@ impl LockedItem<'_> {
         &self,
         version: u64,
         write_id: u64,
-        remains: &[PathBuf],
+        remains: Option<&Remains>,
     ) -> Result<StoredVersion, Error> {
         let absent = || ErrorKind::Absent.error(format!("there is no copy of {}", self.name));
         let versions = self.versions()?.into_iter();
@@ -370,8 +376,8 @@ impl LockedItem<'_> {
             }
             let mut refs = self.recover_refs(best)?;
             match git::check_objects(&self.root, &refs) {
-                Err(error) if error.kind == ErrorKind::Damaged && !remains.is_empty() => {
-                    refs = self.keep_readable(&refs, version, write_id, remains)?
+                Err(error) if error.kind == ErrorKind::Damaged => {
+                    refs = self.keep_readable(&refs, version, write_id, remains.ok_or(error)?)?
                 }
                 checked => checked?,
             }
@@ -420,11 +426,18 @@ impl LockedItem<'_> {
         refs: &Refs,
         version: u64,
         write_id: u64,
-        remains: &[PathBuf],
+        remains: &Remains,
     ) -> Result<Refs, Error> {
         let work = self.local_store.work_directory(write_id);
-        let salvage = Salvage::of(remains, work.join("pool"))?;
+        let salvage = Salvage::of(&remains.copies, work.join("pool"))?;
         let retreat = Push::new("tenure copies accept".to_owned(), salvage.retreat(refs)?);
+        if let (Some(lost), Some(why)) = (retreat.changes.first(), &remains.left_out) {
+            return Err(ErrorKind::Unexpected.error(format!(
+                "{} is damaged, but another copy may have what it needs, so nothing was changed; {why}. \
+                 Try again when that node is back, or give its copy up with --accept-loss",
+                lost.name
+            )));
+        }
         let readable = refs.with_unchecked(&retreat, version);
         if readable.all.is_empty() && !refs.all.is_empty() {
             return Err(ErrorKind::Damaged.error(format!(
@@ -450,6 +463,12 @@ impl LockedItem<'_> {
                 Disposal::Trash => self.move_to_trash()?,
             }
             return Ok(None);
+        }
+        // The later version may be a write that was staged, and has never taken effect.
+        if disposal == Disposal::Trash
+            && let Some(last) = self.latest()?.filter(|it| it.id.version <= version)
+        {
+            self.link_into_trash(last)?;
         }
         for old in versions.iter().filter(|it| it.id.version <= version) {
             fs::remove_file(self.path(*old))?;

@@ -27,7 +27,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn a_reader_gets_the_catalogs_version_whatever_losers_and_late_requests_do(events in prop::collection::vec(event(), 1..16)) {
+    fn a_reader_and_the_trash_get_the_catalogs_version_whatever_losers_and_late_requests_do(events in prop::collection::vec(event(), 1..16)) {
         let (directory, name) = (tempfile::tempdir().unwrap(), ItemName::new("a/b").unwrap());
         let local_store = LocalStore::new(ItemKind::Files, directory.path().to_owned());
         local_store.write_marker(Era(0)).unwrap();
@@ -50,6 +50,10 @@ proptest! {
                 (Event::LateCommit, _, Some(id)) => local_store.lock(&name).unwrap().commit(id).unwrap(),
                 (Event::Read | Event::LateDrop | Event::LateCommit, ..) => {}
             }
+        }
+        if let Some((id, _)) = catalog.last() {
+            local_store.lock(&name).unwrap().drop_up_to(id.version, Disposal::Trash).unwrap();
+            prop_assert!(local_store.trash().unwrap().iter().any(|it| it.id == *id));
         }
     }
 

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     Error, ErrorKind, ItemKind,
-    disk::{DeleteOnDrop, delete, make_directory, names},
+    disk::{DeleteOnDrop, delete, make_directory, names, sync},
     error::at,
     git,
     item::{VersionId, escape, unescape},
@@ -102,12 +102,20 @@ impl LockedItem<'_> {
         fs::rename(&self.root, self.place_in_trash()?).map_err(at(&self.root))
     }
 
-    /// Keeps a version of a file that a new item of the same name is about to replace.
+    /// Keeps a version of a removed item whose directory must stay, because a later write may need it.
     pub(super) fn link_into_trash(&self, version: Version) -> Result<(), Error> {
-        let directory = self.place_in_trash()?;
+        let root = self.place_in_trash()?;
+        if self.is_git() {
+            let _packs_stay = self.local_store.repacking.lock();
+            git::create(&root)?;
+            git::link_packs(&self.root, &root)?;
+            git::pack_loose_objects(&self.root, &root)?;
+        }
+        let directory = self.local_store.versions_directory(&root);
         make_directory(&directory)?;
         fs::hard_link(self.path(version), directory.join(version.file_name()))
-            .map_err(at(&directory))
+            .map_err(at(&directory))?;
+        sync(&directory)
     }
 
     /// Checks a copy in the trash, and stages it under a new version. Its files are linked, so this takes no space, and

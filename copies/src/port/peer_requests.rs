@@ -3,6 +3,8 @@
 use super::{Port, json};
 use crate::{
     Error, ErrorKind, ItemKind, blocking,
+    disk::PastBadBlocks,
+    error::is_damage,
     git::{self, Exchange, Push},
     item::VersionId,
     local_store::{ByteRange, VersionState},
@@ -18,6 +20,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use hyper::{Response, header};
 use std::{
+    io::Read as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -99,8 +102,8 @@ impl Port {
                 let version = server.with_item(name, |item| item.current(None)).await?;
                 return json(&version.id);
             }
-            ItemRequest::Relabel(version) => {
-                return json(&server.relabel(name, version).await?);
+            ItemRequest::Relabel { version, loss } => {
+                return json(&server.relabel(name, version, loss).await?);
             }
             ItemRequest::Restore { id, version } => {
                 return json(
@@ -269,11 +272,16 @@ impl Port {
         Ok(Response::new(stream::produce(move |pipe| {
             let mut archive =
                 tar::Builder::new(std::io::BufWriter::with_capacity(stream::CHUNK, pipe));
-            archive.sparse(false);
             for found in files {
-                if let Ok(mut file) = std::fs::File::open(&found.source) {
-                    archive.append_file(&found.relative_path, &mut file)?;
-                }
+                let file = match std::fs::File::open(&found.source) {
+                    Err(error) if is_damage(&error) => continue,
+                    // An error of this machine must not make a file look lost.
+                    opened => opened?,
+                };
+                let (metadata, mut header) = (file.metadata()?, tar::Header::new_gnu());
+                header.set_metadata(&metadata);
+                let data = PastBadBlocks::new(file).take(metadata.len());
+                archive.append_data(&mut header, &found.relative_path, data)?;
             }
             Ok(std::io::Write::flush(&mut archive.into_inner()?)?)
         })))

@@ -53,7 +53,8 @@ impl StorageServer {
         let item = name.clone();
         let sound = self
             .in_local_store(move |local_store| local_store.verify(&item, version, id))
-            .await?;
+            .await
+            .inspect_err(|why| tracing::warn!(item = %name, %why, "cannot verify the copy"))?;
         if sound.is_none()
             && let Some(from) = order.from
             && let Some(id) = id

@@ -2,12 +2,12 @@
 
 use super::StorageServer;
 use crate::{
-    Error, ErrorKind, blocking,
+    Error, ErrorKind, LossConsent, blocking,
     disk::DeleteOnDrop,
     git::{Refs, Salvage},
     item::VersionId,
-    local_store::read_list_of_refs,
-    peer::{ItemRequest, PeerRequest, StoredVersion},
+    local_store::{Remains, read_list_of_refs},
+    peer::{ItemRequest, Peer, PeerRequest, StoredVersion},
     random,
     stream::Reader,
 };
@@ -60,51 +60,62 @@ impl StorageServer {
         self: &Arc<Self>,
         name: &ItemName,
         version: u64,
+        loss: LossConsent,
     ) -> Result<StoredVersion, Error> {
         let write_id = random()?;
         let work = DeleteOnDrop(self.local_store.work_directory(write_id));
         match self
-            .with_item(name, move |item| item.relabel(version, write_id, &[]))
+            .with_item(name, move |item| item.relabel(version, write_id, None))
             .await
         {
             Err(error) if error.kind == ErrorKind::Damaged => {
-                let remains = self.collect_remains(name, &work).await?;
-                self.with_item(name, move |item| item.relabel(version, write_id, &remains))
-                    .await
+                let mut remains = self.collect_remains(name, &work).await?;
+                if loss != LossConsent::Withheld {
+                    remains.left_out = None;
+                }
+                self.with_item(name, move |item| {
+                    item.relabel(version, write_id, Some(&remains))
+                })
+                .await
             }
             outcome => outcome,
         }
     }
 
-    /// Downloads the other copies of a repository. Returns their directories, and that of this node's own.
+    /// Downloads the other copies of a repository.
     async fn collect_remains(
         self: &Arc<Self>,
         name: &ItemName,
         work: &DeleteOnDrop,
-    ) -> Result<Vec<PathBuf>, Error> {
+    ) -> Result<Remains, Error> {
         let mut copies = vec![self.with_item(name, |item| Ok(item.root.clone())).await?];
-        let request = PeerRequest::Item(name.clone(), ItemRequest::Remains);
-        for peer in self
-            .gateway
-            .peers()
-            .iter()
-            .filter(|it| Some(it.node) != self.gateway.own_node())
-        {
-            let asked = timeout(
-                ANSWER_WITHIN,
-                self.gateway.peer_client.send(peer, &request, Body::empty()),
-            );
-            if let Ok(Ok(answer)) = asked.await {
-                let (archive, directory) = (
-                    Reader::new(answer.into_body()),
-                    work.0.join(format!("node-{}", peer.node)),
-                );
-                copies.push(directory.clone());
-                // A disk that fails half way may still have sent what is needed.
-                let _partial = blocking(move || unpack(archive, &directory)).await;
-            }
+        let mut left_out = None;
+        let peers = self.gateway.peers().into_iter();
+        for peer in peers.filter(|it| Some(it.node) != self.gateway.own_node()) {
+            let directory = work.0.join(format!("node-{}", peer.node));
+            // A disk that fails half way may still have sent what is needed.
+            copies.push(directory.clone());
+            left_out = left_out.or(self.download_remains(name, &peer, directory).await.err());
         }
-        Ok(copies)
+        Ok(Remains { copies, left_out })
+    }
+
+    async fn download_remains(
+        &self,
+        name: &ItemName,
+        peer: &Peer,
+        directory: PathBuf,
+    ) -> Result<(), Error> {
+        let request = PeerRequest::Item(name.clone(), ItemRequest::Remains);
+        let asked = self.gateway.peer_client.send(peer, &request, Body::empty());
+        let answer = timeout(ANSWER_WITHIN, asked)
+            .await
+            .map_err(|_| peer.does_not_answer())??;
+        let archive = Reader::new(answer.into_body());
+        let unpacked = blocking(move || unpack(archive, &directory)).await;
+        unpacked.map_err(|error| {
+            error.reword(|why| format!("the copy of {} cannot be downloaded ({why})", peer.name))
+        })
     }
 
     async fn join_copies(
@@ -114,7 +125,7 @@ impl StorageServer {
     ) -> Result<StoredVersion, Error> {
         let write_id = random()?;
         let work = DeleteOnDrop(self.local_store.work_directory(write_id));
-        let copies = self.collect_remains(name, &work).await?;
+        let copies = self.collect_remains(name, &work).await?.copies;
         let name = name.clone();
         self.in_local_store(move |local_store| {
             let text = copies.iter().find_map(|it| read_list_of_refs(it, id));
@@ -132,11 +143,14 @@ impl StorageServer {
 
 fn unpack(archive: Reader, directory: &Path) -> Result<(), Error> {
     std::fs::create_dir_all(directory)?;
-    for entry in tar::Archive::new(archive).entries()? {
+    let mut archive = tar::Archive::new(archive);
+    for entry in archive.entries()? {
         let mut entry = entry?;
         if entry.header().entry_type().is_file() {
             entry.unpack_in(directory)?;
         }
     }
+    // A sender that fails still closes its archive. Only the end of the stream shows its error.
+    std::io::copy(&mut archive.into_inner(), &mut std::io::sink())?;
     Ok(())
 }

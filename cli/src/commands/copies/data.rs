@@ -120,7 +120,7 @@ Example:
         from: NodeName,
         #[command(flatten)]
         of: OfService,
-        /// Proceed even if the item has an up-to-date copy, which is then overwritten
+        /// Proceed even if the item has an up-to-date copy, or a silent node may have what a damaged one lacks
         #[arg(long)]
         accept_loss: bool,
     },
