@@ -137,6 +137,7 @@ pub struct Identity {
     /// The revision that last changed `key` or `next`, if that was before `modified`.
     #[n(9)] pub keys_modified: Option<Revision>,
     /// For an ephemeral node: the user with whose shared credentials it has joined. The node loses its rights with that user.
+    /// None once an admin has revoked the node itself.
     #[n(10)] pub sponsor: Option<Principal>,
 }
 

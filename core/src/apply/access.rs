@@ -65,7 +65,7 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
             }
             put(change, identity)
         }
-        AccessCommand::Revoke { of, now } => revoke(change, of, *now),
+        AccessCommand::Revoke { of, now } => revoke_by_name(change, of, *now),
         AccessCommand::SetRights {
             of,
             expected,
@@ -142,12 +142,23 @@ fn sponsor(
             .state
             .services_on(id)
             .all(|it| user.rights.services.contains(it) && change.state.is_without_data(it));
-    if is_own {
-        // An earlier process of this name may be alive. It keeps its key until the new one has joined.
-        let (_, earlier) = changeable(change, &identity.principal)?;
-        if earlier.revoked {
+    let identities = &change.state.access.identities;
+    if identities
+        .get(&identity.principal)
+        .is_some_and(|it| it.revoked)
+    {
+        // A node that has only lost its rights with its user comes back with it, but without its old key.
+        if !is_own {
             return Err(Reject::denied(name, Denied::Revoked));
         }
+        // It keeps its instances, so taking their services from the user must still find it.
+        identity
+            .rights
+            .services
+            .extend(change.state.services_on(id).cloned());
+    } else if is_own {
+        // An earlier process of this name may be alive. It keeps its key until the new one has joined.
+        let (_, earlier) = changeable(change, &identity.principal)?;
         // Its rights stay too, or taking a service from the user would miss it.
         identity.rights.services.extend(earlier.rights.services);
         if earlier.key.key != key.key {
@@ -459,6 +470,19 @@ fn invited_node(
         node::add(change, name, None, &Attributes::default(), USUAL_WEIGHT)?;
     }
     Ok(Principal::Node(id))
+}
+
+/// A node that an admin revokes also loses its sponsor, who could otherwise give it a new key.
+fn revoke_by_name(change: &mut Change<'_>, of: &Principal, now: bool) -> ApplyResult {
+    revoke(change, of, now)?;
+    let (_, identity) = changeable(change, of)?;
+    put(
+        change,
+        Identity {
+            sponsor: None,
+            ..identity
+        },
+    )
 }
 
 fn revoke(change: &mut Change<'_>, of: &Principal, now: bool) -> ApplyResult {

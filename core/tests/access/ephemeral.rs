@@ -66,6 +66,38 @@ fn a_shared_login_gets_no_data_and_no_other_node_and_its_nodes_end_with_it() {
         !world.counts(&pod, 9),
         "a thief may have added it with the replaced key"
     );
+}
+
+#[test]
+fn a_name_comes_back_with_its_user_unless_the_node_itself_was_revoked() {
+    let mut world = with_pods();
+    sponsor(&mut world, "user/pods", "pod", "cron").expect("a node");
+    let pod = format!("node/{}", latest_node(&world));
+    world.0.must(add_instance("cron", latest_node(&world), 100));
+    world.lead(revoke("user/pods")).expect("revoked");
+    world.0.must(add_service(
+        "mail",
+        Policy::Primary(PrimaryPolicy::stateless()),
+    ));
+    world.enrol(invite(3, AccessRole::Service, "pods", &["cron", "mail"]));
+    let again = Access::Sponsor {
+        by: who("user/pods"),
+        name: node_name("pod"),
+        services: [service("mail")].into(),
+        key: key(10),
+    };
+    world
+        .send(Some("user/pods"), None, Command::Access(Box::new(again)))
+        .expect("the same name");
+    assert!(world.counts(&pod, 10) && !world.counts(&pod, 9));
+    let rights = &world.0.state.access().identities[&who(&pod)].rights;
+    assert!(
+        rights.services.contains(&service("cron")),
+        "its instance must stay revocable"
+    );
+
+    world.lead(revoke(&pod)).expect("revoked");
+    world.enrol(invite(4, AccessRole::Service, "pods", &["cron"]));
     assert_eq!(
         denied(sponsor(&mut world, "user/pods", "pod", "cron")),
         Denied::Revoked
