@@ -21,6 +21,7 @@ fn seeds_that_once_found_a_fault_pass() {
     let seeds = [
         524, // A failover waited for ever for a heartbeat of a primary that had exited and was then switched off.
         747, // A replica that had caught up still counted as restarted.
+        1_189, // A program that froze while it was stopping was said to serve.
         2_127, // Orders for a lost storage node kept the lease of its primary running.
         19_256, // Under an outage objective, lost grants were never sent through another server.
         19_616, // A replica whose agent got no grants confirmed writes, but the primary was said to fail.

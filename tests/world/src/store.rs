@@ -146,6 +146,10 @@ pub struct Store {
     pub is_peer: bool,
     /// Whether this is a program that holds a role. It has no position, and a fence ends its run.
     pub is_stateless: bool,
+    /// How long the program takes to stop in a planned move.
+    pub stop_time: Millis,
+    /// When the program will have stopped. Nothing takes a request to stop back.
+    stops_at: Option<Moment>,
     pub health: Health,
     pub facts: InstanceFacts,
     /// The agent's last observation, while the store refuses the agent's login.
@@ -203,6 +207,8 @@ impl Store {
             shown: 0,
             is_peer: false,
             is_stateless: false,
+            stop_time: Millis(0),
+            stops_at: None,
             health: Health::Healthy,
             facts: InstanceFacts::default(),
             unseen: None,
@@ -332,6 +338,7 @@ impl Store {
             let why = Note::new("it refuses the agent's login").expect("it is short");
             return Observation::unseen(self.run, last.role, last.position.clone(), why);
         }
+        self.stop_if_due(now);
         seen.presence = Presence::Running;
         seen.run = self.run;
         seen.health = self.reported_health(now);
@@ -375,6 +382,13 @@ impl Store {
             seen.stalled = now.since(self.jammed_since).max(Millis(1));
         }
         seen
+    }
+
+    fn stop_if_due(&mut self, now: Moment) {
+        if self.stops_at.is_some_and(|at| now >= at) {
+            self.fence(FenceKind::Full);
+            self.facts.resigned = true;
+        }
     }
 
     /// Notes what an agent can know after this observation.
@@ -435,6 +449,7 @@ impl Store {
         self.process = Process::Running;
         self.run += 1;
         self.restarts += 1;
+        (self.stops_at, self.facts.resigned) = (None, false);
         (self.abandoned, self.unseen) = (None, None);
         self.log.truncate(self.log.len().saturating_sub(lost));
         let kept = self.log.len();
@@ -606,7 +621,7 @@ impl Store {
 
     pub fn fence(&mut self, kind: FenceKind) {
         self.run += u64::from(self.is_stateless && self.is_open());
-        self.fenced = true;
+        (self.fenced, self.stops_at) = (true, None);
         if kind == FenceKind::Full {
             self.permits = Some(Vec::new());
             self.cut_off();
@@ -618,8 +633,13 @@ impl Store {
         self.unlink();
     }
 
-    /// Holds writes back for this long. None ends a pause.
+    /// Holds writes back for this long. None ends a pause. A program begins to stop instead, and has this long for it.
     pub fn pause(&mut self, now: Moment, lasting: Option<Millis>) {
+        if self.facts.program.is_some() {
+            let asked = lasting.map(|within| now.after(self.stop_time.min(within)));
+            self.stops_at = self.stops_at.or(asked);
+            return;
+        }
         self.quiesced_until = lasting.map_or(Moment(0), |lasting| now.after(lasting));
     }
 
@@ -639,6 +659,7 @@ impl Store {
     /// Lets the store take writes, which wait for `acks` replicas. `next` names its history if it begins one.
     pub fn promote(&mut self, epoch: Epoch, acks: u32, next: u64) {
         self.acks_needed = acks as usize;
+        self.facts.resigned = false;
         self.continues = None;
         let is_new = match self.flavor {
             Flavor::Plain => !self.writable,

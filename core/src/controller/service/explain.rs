@@ -81,6 +81,8 @@ impl ServiceState {
                     .map(|it| of(it, Severity::Warning))
                     .collect();
             }
+            // Nothing checks a program that is stopping, and it may take an hour.
+            _ if self.is_winding_down() => return Vec::from_iter(doing(Severity::Unknown)),
             _ if self.is_handing_over() => return Vec::from_iter(doing(Severity::Warning)),
             _ if replicas::has_interim_primary(view) => {
                 (Problem::InterimPrimary { node }, Severity::Critical)
@@ -109,6 +111,10 @@ impl ServiceState {
             );
         }
         found
+    }
+
+    fn is_winding_down(&self) -> bool {
+        matches!(&self.stage, Stage::Switchover(it) if it.step() == SwitchoverStep::WindDown)
     }
 
     /// Whether a planned switchover holds the writes back. It does so for a second at most.

@@ -11,6 +11,7 @@ mod loss;
 mod objectives;
 mod operators;
 mod peers;
+mod programs;
 mod recoveries;
 mod restores;
 mod returns;

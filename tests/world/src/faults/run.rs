@@ -6,7 +6,7 @@ use super::{
     plan::Plan,
     setting::{
         drift, has_restores, has_service_leases, heals_within, is_named_by_hand, items_heal_within,
-        setting, stays_cut, vary_stores,
+        setting, stays_cut, vary_programs, vary_stores,
     },
     tally::Tally,
     timed,
@@ -75,6 +75,7 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
     world.dice = plan.dice(0);
     drift(world);
     vary_stores(world);
+    vary_programs(world, plan.seed);
     if is_named_by_hand(plan.seed) {
         timed::named_as_it_begins(world);
     }

@@ -199,6 +199,14 @@ pub fn vary_stores(world: &mut World) {
     }
 }
 
+/// In most seeds without data, makes the instances programs, which a planned move waits for.
+pub fn vary_programs(world: &mut World, seed: u64) {
+    let mut dice = Dice::new(seed ^ 0x0057_0b5e);
+    if is_stateless(seed) && dice.percent(70) {
+        world.run_programs(Millis(dice.pick([0, 300, 3_000]).expect("not empty")));
+    }
+}
+
 /// The time limit for recovery after the faults. It is twice the sum of all waits that may follow
 /// each other, plus the timeout of a proposal.
 pub fn heals_within(world: &World) -> Millis {

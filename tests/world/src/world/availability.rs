@@ -3,6 +3,7 @@
 
 use super::{Place, World};
 use crate::store::{Flavor, Process, common};
+use tenure_core::decision::{Activity, SwitchoverStep};
 use tenure_core::{Lifecycle, LossPolicy, Millis, NodeId, PinKind};
 
 /// The time for retries and for late answers to a survey.
@@ -64,11 +65,23 @@ impl World {
             automation.agent_grace,
             automation.stuck_after,
             automation.switchover,
+            self.wait_for_program(),
             self.longest_lease,
             self.first_policy().1.anti_flap_ms,
             self.store(1).copy_time,
         ];
         waits.into_iter().fold(RETRIES, Millis::plus)
+    }
+
+    /// How long a planned move that is under way may wait for a program to stop.
+    fn wait_for_program(&self) -> Millis {
+        match self.explain_of(&self.services[0]).map(|it| it.decision) {
+            Some(Ok(Activity::Switchover {
+                step: SwitchoverStep::WindDown,
+                ..
+            })) => self.first_policy().1.stop_timeout(),
+            Some(_) | None => Millis(0),
+        }
     }
 
     /// Why the first service need not serve now. None if it must.

@@ -27,6 +27,14 @@ impl World {
         self.node(node).stores[service].as_ref()
     }
 
+    /// Makes the instances of the first service, which is stateless, programs that take this long to stop.
+    pub fn run_programs(&mut self, stop_time: Millis) {
+        for store in self.nodes.iter_mut().filter_map(|it| it.stores[0].as_mut()) {
+            store.facts.program = Some(tenure_core::ProgramLease::Released);
+            store.stop_time = stop_time;
+        }
+    }
+
     pub fn kill_store(&mut self, node: u64) {
         self.kill_store_of(node, 0);
     }

@@ -1,0 +1,131 @@
+//! Programs that are slow to stop, that keep crashing, and that never come back.
+
+use super::{done, pin};
+use crate::failover::world::{Setup, World};
+use tenure_core::decision::Blocker;
+use tenure_core::{
+    Command, FenceProof, Millis, NodeId, NodeRecord, PinKind, PrimaryPolicy, Severity,
+};
+
+const SOON: Millis = Millis(3_000);
+const STOP_TIME: Millis = Millis(8_000);
+
+fn begun(nodes: u64) -> World {
+    let mut world = World::new(&Setup::of(1, nodes, PrimaryPolicy::stateless()));
+    world.run_programs(STOP_TIME);
+    world.run_until(SOON, World::is_whole);
+    world.run(Millis(300));
+    world
+}
+
+/// A world in which the program was asked to stop a second ago, and the node that is to succeed it.
+fn winding_down() -> (World, u64) {
+    let mut world = begun(3);
+    let successor = world.primary() % 3 + 1;
+    world.switchover(Some(successor));
+    world.run(Millis(1_000));
+    (world, successor)
+}
+
+#[test]
+fn a_program_gets_its_time_to_stop_whatever_happens_to_the_others() {
+    type Fault = fn(&mut World, u64);
+    let faults: [(&str, Fault); 5] = [
+        ("nothing", |_, _| {}),
+        ("the leader dies", |it, _| {
+            it.kill_server(it.leader().unwrap())
+        }),
+        ("all servers stall", |it, _| {
+            (1..=3).for_each(|server| it.stall_server(server, SOON))
+        }),
+        ("the successor dies", World::power_off),
+        ("the successor is pinned", |it, node| {
+            it.must(pin(node, PinKind::Down))
+        }),
+    ];
+    for (name, fault) in faults {
+        let (mut world, successor) = winding_down();
+        let old = world.primary();
+        fault(&mut world, successor);
+        let is_fenced_early =
+            world.comes(Millis(STOP_TIME.0 - 1_100), |it| !it.store(old).is_open());
+        assert!(!is_fenced_early, "{name}\n{}", world.describe());
+        assert!(
+            world.comes(SOON, |it| it.moved_to(2)),
+            "{name}\n{}",
+            world.describe()
+        );
+        assert!(!world.receipt().is_open(), "{name}: {:?}", world.receipt());
+        done(world);
+    }
+}
+
+#[test]
+fn a_program_that_is_stopping_is_not_said_to_serve() {
+    let (world, _) = winding_down();
+    assert_eq!(
+        Severity::worst(&world.findings_of(0).unwrap()),
+        Severity::Unknown
+    );
+}
+
+#[test]
+fn a_machine_that_fails_while_its_program_stops_is_not_waited_for() {
+    for fault in [World::isolate, World::power_off] {
+        let (mut world, _) = winding_down();
+        let old = world.primary();
+        fault(&mut world, old);
+        world.run_until(SOON, |it| it.moved_to(2));
+        assert!(matches!(
+            world.receipt().account.fence,
+            FenceProof::LeaseOver { .. }
+        ));
+        done(world);
+    }
+}
+
+#[test]
+fn the_pauses_of_a_crash_loop_double_up_to_a_limit_and_an_acknowledgement_ends_them() {
+    let mut world = begun(1);
+    let seconds = Vec::from_iter((2..=11).map(|epoch| {
+        world.restart_store(1);
+        (world.run_until(Millis(20_000), |it| it.moved_to(epoch)).0 + 100) / 1_000
+    }));
+    assert_eq!(seconds, [0, 0, 0, 0, 1, 2, 4, 8, 15, 15]);
+
+    world.restart_store(1);
+    world.run_until(SOON, |it| {
+        matches!(it.blocked(), Some(Blocker::CrashLoop { .. }))
+    });
+    world.must(Command::Acknowledge {
+        service: world.services[0].clone(),
+        epoch: world.assignment().epoch,
+    });
+    world.run_until(SOON, |it| it.moved_to(12));
+    done(world);
+}
+
+#[test]
+fn a_silent_node_is_removed_after_five_minutes_only_if_it_is_ephemeral_and_not_pinned() {
+    let mut world = begun(4);
+    let [ephemeral, pinned, lasting] = [0, 1, 2].map(|it| (world.primary() + it) % 4 + 1);
+    for node in [ephemeral, pinned] {
+        world.must(Command::UpdateNode {
+            node: NodeId(node).into(),
+            expected: world.revision_of(node),
+            zone: None,
+            labels: NodeRecord::ephemeral_labels(),
+            weight: 100,
+        });
+    }
+    world.must(pin(pinned, PinKind::Down));
+    for node in [ephemeral, pinned, lasting] {
+        world.power_off(node);
+    }
+    let is_present = |it: &World, node| it.state.nodes()[&NodeId(node)].is_present();
+    let waited = world.run_until(Millis(305_000), |it| !is_present(it, ephemeral));
+    assert!(waited > Millis(299_000), "{waited}");
+    world.run(SOON);
+    assert!(is_present(&world, pinned) && is_present(&world, lasting) && world.moved_to(1));
+    done(world);
+}
