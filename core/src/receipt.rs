@@ -276,6 +276,16 @@ impl Account {
         self.evidence.contains(&Evidence::Interim)
     }
 
+    /// Why a program has failed, in its own words or those of `tenure run`.
+    pub(crate) fn program_failure(&self) -> Option<&crate::Note> {
+        self.evidence.iter().find_map(|it| {
+            let Evidence::ProgramFailed { note, .. } = it else {
+                return None;
+            };
+            Some(note)
+        })
+    }
+
     /// Whether a program has handed its role over. Such a receipt needs no acknowledgement.
     pub(crate) fn is_resignation(&self) -> bool {
         self.evidence

@@ -242,6 +242,9 @@ pub enum Problem {
         epoch: Epoch,
         at: Timestamp,
         cause: Cause,
+        /// What a program has said about its own failure. Its exit may be only the result of that.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        program_failure: Option<Note>,
         completeness: Completeness,
     },
     /// The primary before `epoch` has come back with writes that its successor lacks. `tail` quotes its agent.
@@ -562,6 +565,7 @@ impl State {
                 epoch: it.epoch,
                 at: it.stamp,
                 cause: it.account.cause,
+                program_failure: it.account.program_failure().cloned(),
                 completeness: it.account.completeness.clone(),
             });
         let lost = self

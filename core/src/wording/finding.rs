@@ -179,12 +179,16 @@ impl Display for Finding {
                 epoch,
                 at,
                 cause,
+                program_failure,
                 completeness,
             } => write!(
                 f,
                 "{service} failed over to {to} at {at}, because {}. {completeness} Read `tenure receipts {service} \
                  --epoch {epoch}`, then clear this warning with `tenure service ack {service}`.",
-                cause.clause()
+                match program_failure {
+                    Some(why) => format!("its primary reported a failure ({why})"),
+                    None => cause.clause().to_owned(),
+                }
             ),
             Problem::WritesLost {
                 service,
