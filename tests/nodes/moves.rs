@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use tenure_core::{FenceProof, Millis, Note, Policy, PrimaryPolicy};
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
@@ -148,10 +149,84 @@ async fn a_program_that_is_never_ready_or_hangs_is_replaced() {
     let second = is_replaced("was not ready within").await;
     std::fs::remove_file(cluster.dir().join("ready")).expect("the file");
     assert_ne!(is_replaced("has failed its check").await, second);
-    let program =
-        rustix::process::Pid::from_raw(cluster.read("pid").trim().parse().expect("a number"));
-    rustix::process::kill_process(program.expect("an id"), rustix::process::Signal::STOP)
-        .expect("a signal");
+    let program = Pid::from_raw(cluster.read("pid").trim().parse().expect("a number"));
+    kill_process(program.expect("an id"), Signal::STOP).expect("a signal");
     assert_eq!(is_replaced("is suspended").await, second);
-    says(cluster.findings().await, "failed over");
+    says(cluster.findings().await, "is suspended");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_check_that_hangs_leaves_no_process_behind() {
+    let cluster = start(Options::servers(1)).await;
+    // Only the first check hangs. The later ones pass once its lock is free.
+    let check = "mkdir first && timeout 999 flock lock sleep 999; flock -n lock true";
+    let args = [
+        "run",
+        "cron",
+        "--check",
+        check,
+        "--start-timeout",
+        "1h",
+        "--",
+        "sleep",
+        "999",
+    ];
+    let credentials = cluster.node_credentials("a", "cron").await;
+    let _wrapper = cluster.spawn(&Host::LOOPBACK, "a", credentials, cluster.program(), &args);
+    assert_eq!(cluster.settled("cron", 1).await.1, 1);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_program_is_not_checked_after_any_signal_to_stop() {
+    let cluster = start(Options::servers(1).production_timing()).await;
+    let credentials = cluster.node_credentials("a", "cron").await;
+    let script = "trap 'trap - TERM; rm ready; sleep 4; exit 0' TERM INT QUIT; touch ready; sleep 999 & wait";
+    let args = [
+        "run",
+        "cron",
+        "--check",
+        "test -e ready",
+        "--fail-after",
+        "1s",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ];
+    for signal in [Signal::TERM, Signal::INT, Signal::QUIT] {
+        let mut wrapper = cluster.spawn(
+            &Host::LOOPBACK,
+            "a",
+            credentials.clone(),
+            cluster.program(),
+            &args,
+        );
+        cluster.settled("cron", 1).await;
+        let pid = wrapper.pid().and_then(|it| Pid::from_raw(it.cast_signed()));
+        kill_process(pid.expect("it runs"), signal).expect("a signal");
+        says(
+            WAIT.eventually("the exit", async || wrapper.check().err())
+                .await,
+            "exit status: 0",
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_program_that_outlives_sigquit_is_checked_again() {
+    let cluster = start(Options::servers(1).production_timing()).await;
+    let credentials = cluster.node_credentials("a", "cron").await;
+    let script = "trap 'touch hangs; exec sleep 999' QUIT; touch ready; sleep 999 & wait";
+    let mut args = Vec::from_iter("run cron --start-timeout 5s --fail-after 1s --check".split(' '));
+    args.extend(["test -e ready -a ! -e hangs", "--", "sh", "-c", script]);
+    let mut wrapper = cluster.spawn(&Host::LOOPBACK, "a", credentials, cluster.program(), &args);
+    cluster.settled("cron", 1).await;
+    let pid = wrapper.pid().and_then(|it| Pid::from_raw(it.cast_signed()));
+    kill_process(pid.expect("it runs"), Signal::QUIT).expect("a signal");
+    WAIT.eventually("the exit", async || wrapper.check().err())
+        .await;
+    says(wrapper.log(), "has failed its check");
 }

@@ -104,7 +104,7 @@ async fn signals_pass_and_a_program_that_winds_down_keeps_its_role() {
     prints("\nstopping\n").await;
     let findings = WAIT
         .eventually("the report of the stop", async || {
-            Some(cluster.findings().await).filter(|it| it.contains("the program is stopping"))
+            Some(cluster.findings().await).filter(|it| it.contains("was asked to stop"))
         })
         .await;
     assert!(findings.contains("cron has its lease on a"), "{findings}");

@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::{io, time::Duration};
 use tenure_client::Node;
-use tenure_core::Millis;
+use tenure_core::{Endpoint, Millis};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpStream, unix::pipe};
 use tokio::time::{Instant, sleep, timeout};
@@ -18,6 +18,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(250);
 const WITHIN: Duration = Duration::from_secs(5);
 
 pub const STARTING: &str = "the program has not been checked yet";
+pub const ASKED_TO_STOP: &str = "the program was asked to stop";
 const NO_CHECK: &str =
     "nothing shows whether the program works. Give `tenure run` --endpoint or --check";
 
@@ -29,16 +30,29 @@ enum Outcome {
     Unknown(String),
 }
 
+impl Outcome {
+    fn timed_out() -> Self {
+        Self::Failed("the check of the program has timed out".to_owned())
+    }
+
+    fn cannot_run(why: impl std::fmt::Display) -> Self {
+        Self::Unknown(format!("the command of --check cannot be run ({why})"))
+    }
+}
+
 /// Tells the node the result of each check. Returns why the program must be replaced, once it has failed for too long.
-pub async fn until_unhealthy(args: &RunArgs, node: &Node, program: Pid) -> String {
-    let mut was_ready = args.check.is_none() && args.endpoint.is_none();
+///
+/// `pause` delays the first check of a program that was asked to stop.
+pub async fn until_unhealthy(args: &RunArgs, node: &Node, program: Pid, pause: Duration) -> String {
+    if !pause.is_zero() {
+        let _has_the_instance = node.set_unproven(args.service.as_str(), Some(ASKED_TO_STOP));
+        sleep(pause).await;
+    }
+    let mut was_ready = !pause.is_zero() || (args.check.is_none() && args.endpoint.is_none());
     let mut failing_since = None;
     loop {
         let began = Instant::now();
-        let timed_out = |_| Outcome::Failed("the check of the program has timed out".to_owned());
-        let outcome = timeout(WITHIN, check(args, program))
-            .await
-            .unwrap_or_else(timed_out);
+        let outcome = check(args, program).await;
         let why = match &outcome {
             Outcome::Passed => None,
             Outcome::Failed(why) | Outcome::Unknown(why) => Some(why.as_str()),
@@ -71,26 +85,23 @@ async fn check(args: &RunArgs, program: Pid) -> Outcome {
     if super::tree::is_stopped(program) {
         return Outcome::Failed("the program is suspended by a signal".to_owned());
     }
-    let cannot_run = |why: &dyn std::fmt::Display| {
-        Outcome::Unknown(format!("the command of --check cannot be run ({why})"))
-    };
     match (&args.check, &args.endpoint) {
-        (Some(line), _) => match exit_code(line).await.as_deref() {
-            Ok("0") => Outcome::Passed,
-            Ok("126" | "127" | "") => cannot_run(&"the shell cannot find or start it"),
-            Ok(code) => Outcome::Failed(format!("the command of --check exits with code {code}")),
-            Err(why) => cannot_run(why),
-        },
-        (None, Some(endpoint)) => match TcpStream::connect(endpoint.as_str()).await {
-            Ok(_) => Outcome::Passed,
-            Err(why) if why.kind() == io::ErrorKind::ConnectionRefused => Outcome::Failed(format!(
-                "the program accepts no connection at {endpoint} ({why})"
-            )),
-            Err(why) => Outcome::Unknown(format!(
-                "{endpoint} cannot be reached from its own machine ({why})"
-            )),
-        },
+        (Some(line), _) => run_command(line).await.unwrap_or_else(Outcome::cannot_run),
+        (None, Some(endpoint)) => connect(endpoint).await,
         (None, None) => Outcome::Unknown(NO_CHECK.to_owned()),
+    }
+}
+
+async fn connect(endpoint: &Endpoint) -> Outcome {
+    match timeout(WITHIN, TcpStream::connect(endpoint.as_str())).await {
+        Ok(Ok(_)) => Outcome::Passed,
+        Ok(Err(why)) if why.kind() == io::ErrorKind::ConnectionRefused => Outcome::Failed(format!(
+            "the program accepts no connection at {endpoint} ({why})"
+        )),
+        Ok(Err(why)) => Outcome::Unknown(format!(
+            "{endpoint} cannot be reached from its own machine ({why})"
+        )),
+        Err(_) => Outcome::timed_out(),
     }
 }
 
@@ -104,7 +115,7 @@ impl Drop for Group {
 }
 
 /// The keeper reaps all its children, so the exit code comes through a pipe.
-async fn exit_code(line: &str) -> io::Result<String> {
+async fn run_command(line: &str) -> io::Result<Outcome> {
     let mut shell = Command::new("/bin/sh");
     shell.args([
         "-c",
@@ -115,9 +126,19 @@ async fn exit_code(line: &str) -> io::Result<String> {
     let mut child = shell.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
     let _group = Group(Pid::from_child(&child));
     let output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+    let mut output = pipe::Receiver::from_owned_fd(OwnedFd::from(output))?;
     let mut code = String::new();
-    pipe::Receiver::from_owned_fd(OwnedFd::from(output))?
-        .read_to_string(&mut code)
-        .await?;
-    Ok(code)
+    let Ok(read) = timeout(WITHIN, output.read_to_string(&mut code)).await else {
+        // A command such as `timeout` leaves the process group, and each check would add one that hangs. The search
+        // reads all of /proc, and must not delay the renewal of the keeper's timer.
+        tokio::task::spawn_blocking(move || super::tree::kill_from(Pid::from_child(&child)))
+            .await?;
+        return Ok(Outcome::timed_out());
+    };
+    read?;
+    Ok(match code.as_str() {
+        "0" => Outcome::Passed,
+        "126" | "127" | "" => Outcome::cannot_run("the shell cannot find or start it"),
+        code => Outcome::Failed(format!("the command of --check exits with code {code}")),
+    })
 }

@@ -216,7 +216,9 @@ impl Keeper<'_> {
         let mut kill_at: Option<Instant> = None;
         let mut unhealthy = None;
         let mut has_got_sigterm = false;
-        let mut checking = Box::pin(evidence::until_unhealthy(self.args, node, program));
+        let args = self.args;
+        let check_after = |pause| evidence::until_unhealthy(args, node, program, pause);
+        let mut checking = Box::pin(check_after(Duration::ZERO));
         loop {
             arm()?;
             let status = tree::reap(program);
@@ -249,12 +251,16 @@ impl Keeper<'_> {
             // A program that winds down may well fail its check.
             let is_checked = !has_got_sigterm;
             if !is_checked {
-                node.set_unproven(self.args.service.as_str(), Some("the program is stopping"))?;
+                node.set_unproven(self.args.service.as_str(), Some(evidence::ASKED_TO_STOP))?;
             }
             tokio::select! {
                 signal = self.wake(next) => {
                     let is_repeat = cause.is_some() && signal == Some(Signal::TERM);
                     has_got_sigterm |= signal == Some(Signal::TERM);
+                    // SIGQUIT makes nginx wind down, but Java only prints its threads. So the checks must resume.
+                    if signal.is_some_and(asks_to_stop) {
+                        checking.set(check_after(args.start_timeout));
+                    }
                     signal.into_iter().filter(|_| !is_repeat).for_each(|it| send(program, it));
                 }
                 () = lease.lost(), if cause.is_none() => {}

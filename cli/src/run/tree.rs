@@ -46,10 +46,24 @@ fn children() -> Vec<Pid> {
     ) {
         return Vec::new();
     }
-    let own = getpid().as_raw_pid();
+    children_of(getpid())
+}
+
+/// Kills a process and all that descend from it, whatever their process groups. It does not wait for them.
+pub fn kill_from(root: Pid) {
+    let mut left = vec![root];
+    while let Some(process) = left.pop() {
+        // Once it is dead, its children have another parent. While it runs, it could start more.
+        let _has_ended = kill_process(process, Signal::STOP);
+        left.extend(children_of(process));
+        let _has_ended = kill_process(process, Signal::KILL);
+    }
+}
+
+fn children_of(parent: Pid) -> Vec<Pid> {
     let all = all_processes().into_iter().flatten().flatten();
     all.filter_map(|process| process.stat().ok())
-        .filter(|stat| stat.ppid == own)
+        .filter(|stat| stat.ppid == parent.as_raw_pid())
         .filter_map(|stat| Pid::from_raw(stat.pid))
         .collect()
 }
