@@ -271,6 +271,7 @@ impl HealthRounds {
         }
         // A pause has its own finding. A pause of the cluster would otherwise be repeated for each service.
         findings.retain(|it| !matches!(it.what, Problem::Unguarded(Blocker::Paused { .. })));
+        drop_repeated_disks(&mut findings);
         let own = Subject::Server(self.consensus.id());
         for (hook, why) in self.consensus.meters().failing_hooks() {
             let why = Note::truncated(&why);
@@ -474,4 +475,19 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
         backup_error: backup_error.unwrap_or_default(),
         sync_p99_us: sync.and_then(|it| it.as_micros().try_into().ok()),
     }
+}
+
+/// Each service of a node reports its disk, which they may share. A finding does not name the disk, so two of the same
+/// size count as one.
+fn drop_repeated_disks(findings: &mut Vec<Finding>) {
+    let mut seen = Vec::new();
+    findings.retain(|finding| {
+        let Problem::DiskLow { total, .. } = finding.what else {
+            return true;
+        };
+        let disk = (finding.subject.clone(), total);
+        let is_new = !seen.contains(&disk);
+        seen.push(disk);
+        is_new
+    });
 }
