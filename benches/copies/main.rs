@@ -1,6 +1,7 @@
 //! Measures the storage nodes of files and repositories beside plain `git` and plain copies, on one disk.
 
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -10,8 +11,10 @@ use tenure_benches::{run::bounded, summary};
 use testkit::Error;
 use testkit::cluster;
 use testkit::deployment::storage_nodes::{Deployment, FILES, GIT, Wanted};
+use testkit::failover::network::Host;
 use testkit::launcher::Launcher;
-use testkit::tools::in_repository;
+use testkit::process::Process;
+use testkit::tools::{self, in_repository};
 
 /// Measure the drivers `files` and `git`. It needs root, for sshd.
 #[derive(Parser)]
@@ -62,22 +65,7 @@ async fn bench(options: &Options) -> Result<(), Error> {
     )
     .await;
     let mut rows = repositories(&deployment, options.rounds).await;
-    deployment
-        .shell("head -c 256M /dev/urandom > file; sync", 0)
-        .await;
-    let plain =
-        "for n in 1 2 3; do dd if=file of=copy-$n bs=512K conv=fsync status=none & done; wait";
-    let put = "tenure copies put file file --service files";
-    rows.push(
-        compare(
-            &deployment,
-            "256 MiB, three copies",
-            options.rounds,
-            "sync",
-            [put, plain],
-        )
-        .await,
-    );
+    rows.extend(files(&deployment, options.rounds).await);
     let head = ["job", "tenure, ms", "plain, ms", "times as long"].map(str::to_owned);
     let text = format!(
         "medians of {}\n{}\n{}\n{}",
@@ -89,7 +77,59 @@ async fn bench(options: &Options) -> Result<(), Error> {
     writeln!(std::io::stdout(), "{text}").map_err(Error::failed("printing"))
 }
 
-/// Runs Tenure's script and the plain one in turn. `before` is not measured.
+/// Writes a file of 256 MiB under a new name, and over an earlier one.
+async fn files(deployment: &Deployment, rounds: usize) -> Vec<Vec<String>> {
+    deployment
+        .shell("head -c 256M /dev/urandom > file", 0)
+        .await;
+    let mut rows = Vec::new();
+    for (job, name) in [("new file", "new-$$"), ("replaced file", "same")] {
+        let ours = format!("tenure copies put {name} file --service files");
+        let plain = format!(
+            "for n in 1 2 3; do dd if=file of={name}-$n bs=512K conv=fsync status=none & done; wait"
+        );
+        // Tenure frees a replaced file in the background, which must not slow the plain copies down.
+        let settle = "rm -f new-*; sleep 2; sync";
+        rows.push(compare(deployment, job, rounds, settle, [&ours, &plain]).await);
+    }
+    // The later measurement of a repair would copy these files too.
+    deployment.shell("for it in $(ls store-*/files/items/* | grep ^new- | sort -u); do tenure copies remove $it --service files; done", 0).await;
+    rows
+}
+
+/// Serves the repositories in the deployment's directory with `git http-backend`. Returns the server and its address.
+async fn plain_http_server(deployment: &Deployment) -> (Process, SocketAddr) {
+    let address = Host::LOOPBACK.free_address().expect("a port");
+    let programs = deployment.shell("git --exec-path", 0).await;
+    let (programs, root) = (programs.trim(), deployment.dir().display());
+    let (ip, port) = (address.ip(), address.port());
+    let config = format!(
+        r#"server.modules = ("mod_setenv", "mod_alias", "mod_cgi")
+        server.bind = "{ip}"
+        server.port = {port}
+        server.document-root = "{root}"
+        server.stream-response-body = 2
+        alias.url = ("/git" => "{programs}/git-http-backend")
+        cgi.assign = ("" => "")
+        setenv.add-environment = ("GIT_PROJECT_ROOT" => "{root}", "GIT_HTTP_EXPORT_ALL" => "1", "REMOTE_USER" => "bench")
+        "#
+    );
+    let lighttpd = tools::find("lighttpd").expect("lighttpd is installed");
+    let launcher = deployment.cluster.launcher();
+    let server = launcher.start(
+        &Host::LOOPBACK,
+        "lighttpd.conf",
+        &lighttpd,
+        &["-D", "-f"],
+        &config,
+    );
+    deployment
+        .succeeds_soon(&format!("curl -s http://{address}"))
+        .await;
+    (server.expect("it starts"), address)
+}
+
+/// Runs the plain script and Tenure's in turn. `before` is not measured.
 async fn compare(
     deployment: &Deployment,
     job: &str,
@@ -100,7 +140,7 @@ async fn compare(
     let mut times = [Vec::new(), Vec::new()];
     for _ in 0..rounds {
         deployment.shell(before, 0).await;
-        for (times, script) in times.iter_mut().zip(scripts) {
+        for (times, script) in times.iter_mut().zip(scripts).rev() {
             let began = Instant::now();
             deployment.shell(script, 0).await;
             times.push(began.elapsed().as_secs_f64() * 1e3);
@@ -115,7 +155,7 @@ async fn compare(
     ]
 }
 
-/// Pushes to and clones this project's repository. Over HTTP, plain git is on the same disk, without any server.
+/// Pushes to and clones this project's repository.
 async fn repositories(deployment: &Deployment, rounds: usize) -> Vec<Vec<String>> {
     let ((_forced, ours), (_free, plain)) = (
         deployment.sshd("forced", true).await,
@@ -135,6 +175,7 @@ async fn repositories(deployment: &Deployment, rounds: usize) -> Vec<Vec<String>
             0,
         )
         .await;
+    let (_lighttpd, plain_http) = plain_http_server(deployment).await;
     let ssh = |command: &str| format!("-c core.sshCommand='{command}'");
     let mut rows = Vec::new();
     for (way, remotes) in [
@@ -149,39 +190,42 @@ async fn repositories(deployment: &Deployment, rounds: usize) -> Vec<Vec<String>
             "HTTP",
             [
                 (String::new(), http.clone()),
+                (String::new(), format!("http://{plain_http}/git/plain.git")),
+            ],
+        ),
+        (
+            "HTTP beside no server",
+            [
+                (String::new(), http.clone()),
                 (String::new(), format!("file://{bare}")),
             ],
         ),
     ] {
-        let [ours, plain] = remotes
-            .each_ref()
-            .map(|(how, to)| format!("git {how} -C work push -q {to} bench"));
-        let commit = "cd work; date +%N >> README.md; git commit -qam small";
-        rows.push(
-            compare(
-                deployment,
-                &format!("small push, {way}"),
-                rounds,
-                commit,
-                [&ours, &plain],
-            )
-            .await,
-        );
-        let [ours, plain] = remotes
-            .each_ref()
-            .map(|(how, from)| format!("git {how} clone -q --bare {from} clones/$$"));
-        rows.push(
-            compare(
-                deployment,
-                &format!("clone, {way}"),
-                rounds,
-                "rm -rf clones",
-                [&ours, &plain],
-            )
-            .await,
-        );
+        rows.extend(push_and_clone(deployment, way, rounds, &remotes).await);
     }
     rows
+}
+
+/// `remotes` has the options of git and the URL, for Tenure and for plain git.
+async fn push_and_clone(
+    deployment: &Deployment,
+    way: &str,
+    rounds: usize,
+    remotes: &[(String, String); 2],
+) -> [Vec<String>; 2] {
+    let [ours, plain] = remotes
+        .each_ref()
+        .map(|(how, to)| format!("git {how} -C work push -q {to} bench"));
+    let commit = "cd work; date +%N >> README.md; git commit -qam small";
+    let job = format!("small push, {way}");
+    let push = compare(deployment, &job, rounds, commit, [&ours, &plain]).await;
+
+    let [ours, plain] = remotes
+        .each_ref()
+        .map(|(how, from)| format!("git {how} clone -q --bare {from} clones/$$"));
+    let job = format!("clone, {way}");
+    let clone = compare(deployment, &job, rounds, "rm -rf clones", [&ours, &plain]).await;
+    [push, clone]
 }
 
 /// The highest memory of an agent, after a large file has passed through one of them in both directions.

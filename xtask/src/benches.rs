@@ -69,7 +69,8 @@ impl Bench {
             Name::Failover if self.has("--clients") || self.is_of_mariadb() => Some(Need::Tests),
             Name::Failover => Some(Need::Bench),
             Name::Proxy => Some(Need::Tests),
-            Name::Copies | Name::Size => None,
+            Name::Copies => Some(Need::Copies),
+            Name::Size => None,
         }
     }
 

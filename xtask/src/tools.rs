@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::debian::run;
 use crate::packages::Package;
 use crate::stage::Failure;
-use Need::{Alerts, Bench, Clients, Etcd, Mysql, Tests};
+use Need::{Alerts, Bench, Clients, Copies, Etcd, Mysql, Tests};
 
 /// The MySQL of the tests. Debian's stable release has none. `tests/src/mariadb/dialect.rs` looks for this version.
 const MYSQL: Package = Package::Apart("mysql=9.6.0");
@@ -25,6 +25,8 @@ pub enum Need {
     Bench,
     /// `cargo xtask bench etcd` and `cargo xtask bench singleton`.
     Etcd,
+    /// `cargo xtask bench copies`.
+    Copies,
 }
 
 /// Something that the machine lacks.
@@ -48,9 +50,10 @@ const PROGRAMS: &[Program] = &[
     ("mariadbd",       "mariadb-server=1:10.11.*", "mariadbd",       &[Tests]),
     ("mariadb-backup", "mariadb-backup=1:10.11.*", "mariadbd",       &[Tests]),
     ("ip",             "iproute2",       "namespaces", &[Tests, Bench, Etcd]),
-    ("curl",           "curl",           "curl",       &[Tests]),
-    ("git",            "git",            "git",        &[Tests]),
-    ("sshd",           "openssh-server", "sshd",       &[Tests]),
+    ("curl",           "curl",           "curl",       &[Tests, Copies]),
+    ("git",            "git",            "git",        &[Tests, Copies]),
+    ("sshd",           "openssh-server", "sshd",       &[Tests, Copies]),
+    ("lighttpd",       "lighttpd",       "lighttpd",   &[Copies]),
     ("npm",            "npm",            "node",       &[Tests]),
     ("chromium",       "chromium",       "chromium",   &[Tests]),
     ("haproxy",        "haproxy",        "haproxy",    &[Tests]),
