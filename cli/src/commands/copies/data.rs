@@ -120,7 +120,7 @@ Example:
         from: NodeName,
         #[command(flatten)]
         of: OfService,
-        /// Proceed even if the item has an up-to-date copy, or a silent node may have what a damaged one lacks
+        /// Overwrite even an up-to-date copy, or a copy on a silent node that may have what this one lacks
         #[arg(long)]
         accept_loss: bool,
     },
