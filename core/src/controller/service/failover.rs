@@ -133,12 +133,10 @@ impl Failover {
         if self.vouched {
             return Some(FenceProof::Operator);
         }
-        // The lease of a primary that has exited long ago is over too. But that proof needs an in-sync replica, and the
+        // The lease of a primary that has stopped long ago is over too. But that proof needs an in-sync replica, and the
         // primary's next heartbeat does not.
-        let has_exited = |it: &InstanceStatus| {
-            it.presence == Presence::Exited && it.primary_state.writes_in().is_none()
-        };
-        if heard.is_some() && view.primary_status().is_some_and(has_exited) {
+        let has_stopped = |it: &InstanceStatus| it.primary_state.writes_in().is_none();
+        if heard.is_some() && view.primary_status().is_some_and(has_stopped) {
             return None;
         }
         let silent = view.now.since(self.change.base);

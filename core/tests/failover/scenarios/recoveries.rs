@@ -73,6 +73,33 @@ fn a_reseed_ends_the_outage_after_a_crash_of_all_and_leaves_the_policy() {
     }
 }
 
+/// No replica is in sync, so none can say that it has stopped pledging. The primary's own word must do.
+#[test]
+fn a_reseed_does_not_call_a_primary_silent_between_two_of_its_heartbeats() {
+    let mut blocked = world(5);
+    blocked.store_mut(3).loads_until = blocked.now.after(Millis(300));
+    blocked.store_mut(3).unlink();
+    blocked.run(Millis(200));
+    blocked.kill_store(1);
+    blocked.run_until(Millis(2_000), |it| it.epoch() == 2);
+    blocked.kill_agent(2);
+    blocked.kill_store(2);
+    (1..=2).for_each(|node| blocked.restart_store(node));
+    blocked.start_agent(2);
+    blocked.run(Millis(5_000));
+    assert_eq!(
+        (blocked.epoch(), blocked.assignment().in_sync.len()),
+        (2, 1)
+    );
+
+    for _ in 0..20 {
+        blocked.run(Millis(37));
+        let mut world = blocked.clone();
+        let ask = world.reseed(1);
+        world.answer(ask, Millis(5_000)).expect("accepted");
+    }
+}
+
 #[test]
 fn a_replica_is_rebuilt_only_from_a_working_primary() {
     let mut world = world(5);
