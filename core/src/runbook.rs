@@ -199,7 +199,9 @@ impl Problem {
             Self::DiskLow { .. } => Code::DiskLow,
             Self::DiskFull { .. } => Code::DiskFull,
             Self::DiskSlow(_) => Code::DiskSlow,
-            Self::BackupOld { .. } | Self::NoRecentBackup(_) => Code::BackupOverdue,
+            Self::BackupOld { .. } | Self::NoRecentBackup(_) | Self::BackupBeforeRotation => {
+                Code::BackupOverdue
+            }
             Self::AwaitsAgents { .. } => Code::RestoreWaiting,
             Self::EraUnproven(_) => Code::ClaimUnproven,
             Self::FollowsOtherRestore(_) => Code::ServersSuperseded,

@@ -13,9 +13,9 @@ mod access;
 
 use crate::recovery::RecoveryStage;
 use crate::{
-    Cause, Completeness, Endpoint, Epoch, Era, Health, HookName, Instance, InstanceRole, Lifecycle,
-    LogIndex, Millis, NodeId, NodeName, NodeRef, Note, PinKind, Scope, ServerId, ServerStatus,
-    ServiceName, State, Subject, Timestamp,
+    Cause, Completeness, Endpoint, Epoch, Era, Health, HistoryEvent, HookName, Instance,
+    InstanceRole, Lifecycle, LogIndex, Millis, NodeId, NodeName, NodeRef, Note, PinKind, Scope,
+    ServerId, ServerStatus, ServiceName, State, Subject, Timestamp,
     access::AccessProblem,
     decision::{Activity, Blocker, Lag, NodeProblem, PassedOver},
     wording::Unknown,
@@ -266,6 +266,8 @@ pub enum Problem {
     BackupOld { age: Millis, why: String },
     /// Nobody has taken a backup for more than a day. The value is the time of the latest one, if there was any.
     NoRecentBackup(Option<Timestamp>),
+    /// The latest backup is older than the latest rotation of the CA.
+    BackupBeforeRotation,
     /// The restored servers have not taken over, because only `available` of `all` agents are free to follow them.
     AwaitsAgents { available: u64, all: u64 },
     /// A node claims to know of later decisions in this era, but has no leader's signature for them.
@@ -424,10 +426,28 @@ impl State {
         /// A day, and time for a daily job to be late.
         const AGE_MAX: Millis = Millis(26 * 3_600_000);
         let latest = self.settings().backed_up;
+        if latest.is_some() && latest < self.ca_rotated_at(now) {
+            return Some(Problem::BackupBeforeRotation.of(Subject::Cluster, Warning));
+        }
         let since = latest.or(self.history().values().next().map(|it| it.stamp))?;
         // A backup from the future has an unknown age.
         (now.0.abs_diff(since.0) > AGE_MAX.0)
             .then(|| Problem::NoRecentBackup(latest).of(Subject::Cluster, Warning))
+    }
+
+    /// When a rotation of the CA last began or finished. A server that is restored from an earlier backup and the agents
+    /// would not trust each other.
+    ///
+    /// Entries from after `now` do not count, because no backup could ever be newer than they are.
+    #[must_use]
+    pub fn ca_rotated_at(&self, now: Timestamp) -> Option<Timestamp> {
+        let rotations = self.history().values().filter(|it| {
+            matches!(
+                it.what,
+                HistoryEvent::Changed(Subject::Ca) | HistoryEvent::RotationFinished
+            )
+        });
+        rotations.map(|it| it.stamp).filter(|it| *it <= now).max()
     }
 
     /// The health of an instance. A report from an earlier incarnation of its node does not count.

@@ -487,6 +487,31 @@ async fn a_saved_backup_ends_the_warning() {
     server.until("status", "has never been backed up").await;
     server.backup();
     goes_away(&server, "[backup-overdue]").await;
+
+    server.run("access ca rotate");
+    server.until("status", "older than the rotation").await;
+    server.run(&format!("backup {}", server.path("after").display()));
+    goes_away(&server, "[backup-overdue]").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_scheduled_backup_follows_a_rotation_despite_a_restart() {
+    let mut server = Machine::new().found().await;
+    let backups = server.path("backups");
+    let has = async |count| {
+        let files = fs::read_dir(&backups).ok()?.flatten();
+        let whole = files.filter(|it| it.path().extension().is_some_and(|it| it == "backup"));
+        (whole.count() == count).then_some(())
+    };
+    server.configure(&format!("backup.dir = {backups:?}"));
+    server.start("server");
+    WAIT.eventually("the first backup", async || has(1).await)
+        .await;
+    server.run("access ca rotate");
+    server.start("server");
+    WAIT.eventually("the second backup", async || has(2).await)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

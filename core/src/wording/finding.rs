@@ -399,6 +399,11 @@ impl Display for Finding {
                     " Run `tenure backup` daily, or add a [backup] section to server.toml."
                 )
             }
+            Problem::BackupBeforeRotation => write!(
+                f,
+                "The latest backup of Tenure's own state is older than the rotation of the CA, so all nodes would have \
+                 to join again after a restore. Run `tenure backup` now."
+            ),
             Problem::AwaitsAgents { available, all } => write!(
                 f,
                 "The restored server has not taken over yet. It needs more than half of the agents, and has {available} \

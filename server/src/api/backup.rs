@@ -212,6 +212,11 @@ impl Writer {
             let age = named.and_then(|it| now.0.checked_sub(it));
             standing.latest =
                 age.and_then(|it| Instant::now().checked_sub(Duration::from_millis(it)));
+            // The server may have stopped between a rotation and its next backup.
+            let rotated = self.consensus.reader().read(|it| it.ca_rotated_at(now));
+            if named.map(Timestamp) < rotated {
+                saved_cas.clear();
+            }
         }
         let cas = self.trusted_cas();
         if named.is_some()

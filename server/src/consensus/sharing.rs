@@ -177,7 +177,9 @@ fn note_backup(state: &State, answers: &Answers) -> Option<Command> {
     let age = answers.values().filter_map(|it| it.backup_age_ms).min()?;
     let (now, slack) = (clock::wall().0, BACKUP_NOTED_WITHIN.0);
     let at = Timestamp(now.saturating_sub(age));
-    let plausible = at.0.saturating_sub(slack)..now.saturating_add(slack);
+    // The first backup after a rotation ends a warning, so it must be noted at once.
+    let rotated = state.ca_rotated_at(at).map_or(0, |it| it.0);
+    let plausible = at.0.saturating_sub(slack).max(rotated)..now.saturating_add(slack);
     let is_noted = state
         .settings()
         .backed_up
