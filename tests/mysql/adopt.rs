@@ -163,6 +163,7 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     let load = Load::at(deployment.address(PRIMARY));
     load.acknowledged(300).await;
     let (before, processes) = (Moment::now(), deployment.processes());
+    let encryption = replica_encryption(&deployment).await;
 
     deployment.handed_over().await;
     load.acknowledged(300).await;
@@ -182,6 +183,7 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     let clients = dialect.semi_sync("clients");
     let acknowledge = shown(&deployment, PRIMARY, &format!("STATUS LIKE '{clients}'")).await;
     assert_eq!(acknowledge, "2", "both replicas acknowledge");
+    assert_eq!(replica_encryption(&deployment).await, encryption);
     deployment.nothing_lost(load).await;
     deployment.all_alike().await;
 
@@ -310,4 +312,15 @@ async fn a_scheduled_event_makes_the_adoption_ask_for_more_rights() {
         "{said}"
     );
     deployment.stop().await;
+}
+
+/// Whether a replica's link uses TLS, as recent versions do by default.
+async fn replica_encryption(deployment: &Deployment) -> String {
+    let replica = deployment.address(PRIMARY % 3 + 1);
+    let rows = link::ask::<mysql_async::Row>(replica, OPERATOR, "SHOW REPLICA STATUS").await;
+    let row = rows.expect("it answers").remove(0);
+    let column = row
+        .get("Source_SSL_Allowed")
+        .or_else(|| row.get("Master_SSL_Allowed"));
+    column.expect("one of the two")
 }

@@ -36,6 +36,8 @@ pub(crate) struct Replica {
     pub(crate) filter: Option<String>,
     /// Whether the replica uses TLS.
     pub(crate) is_encrypted: bool,
+    /// Whether MySQL's link has a CA or a certificate.
+    pub(crate) has_certificates: bool,
     /// How many seconds it waits before it applies a transaction.
     pub(crate) delay_s: u64,
     /// The file and the offset in the relay log at which the applier goes on.
@@ -108,6 +110,13 @@ impl Replica {
             is_denied: row.number("last_io_errno") == Some(ACCESS_DENIED),
             filter: filter(row),
             is_encrypted: either(row, "master_ssl_allowed", "source_ssl_allowed") == "Yes",
+            has_certificates: [
+                "source_ssl_ca_file",
+                "source_ssl_ca_path",
+                "source_ssl_cert",
+            ]
+            .iter()
+            .any(|it| !row.text(it).is_empty()),
             delay_s: row.number("sql_delay").unwrap_or(0),
             resumes_at: row
                 .number("relay_log_pos")
@@ -291,14 +300,17 @@ impl Status {
 
     /// Why an agent without TLS settings must not take over the replication that an operator has set up.
     pub(crate) fn loses_encryption(&self) -> Option<&'static str> {
-        // From 11.4 on, MariaDB encrypts each new link by itself.
-        let is_default = self.dialect == Dialect::MariaDb
-            && super::dialect::at_least(self.values.text("version"), (11, 4));
         let by_hand = self
             .upstream()
             .filter(|it| !it.user.starts_with("tenure-"))?;
+        // These versions encrypt each new link by themselves.
+        let is_at_least = |version| super::dialect::at_least(self.values.text("version"), version);
+        let is_default = match self.dialect {
+            Dialect::MariaDb => is_at_least((11, 4)),
+            Dialect::MySql => is_at_least((9, 5)) && !by_hand.has_certificates,
+        };
         (by_hand.is_encrypted && !is_default).then_some(
-            "this replica replicates over TLS, and the agent would replicate in plain text. List the service in \
+            "this replica replicates over TLS, and the agent would lose its settings for that. List the service in \
              agent.toml by hand, with the table settings.tls (see docs/guides/adopt.md)",
         )
     }

@@ -223,6 +223,7 @@ impl Sql {
             is_denied,
             filter: None,
             is_encrypted: false,
+            has_certificates: false,
             delay_s: 0,
             resumes_at: None,
         }

@@ -92,6 +92,7 @@ fn replica() -> Facts {
         is_denied: false,
         filter: None,
         is_encrypted: false,
+        has_certificates: false,
         delay_s: 0,
         resumes_at: None,
     });
