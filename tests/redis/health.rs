@@ -42,6 +42,8 @@ async fn a_setting_that_stops_writes_or_a_failover_is_named() {
         };
         deployment.judged(Severity::Ok).await;
         tell(slip).await;
+        // Another check may find another sign of the same slip first.
+        deployment.named(words).await;
         let said = deployment.judged(severity).await;
         assert!(said.contains(words), "{said}");
         tell(remedy).await;

@@ -280,7 +280,7 @@ impl Store for Redis {
     /// While writers wait for the replicas of a new primary, only an observation shows that those have attached.
     async fn changed(&mut self) {
         match self.paused {
-            Some((Pause::WaitingForReplicas, since)) => {
+            Some((Pause::WaitingForReplicas | Pause::Adoption, since)) => {
                 tokio::time::sleep(since.elapsed() / 8).await
             }
             Some((Pause::SwitchoverFence, _)) | None => std::future::pending().await,

@@ -299,6 +299,32 @@ async fn a_replica_that_rejects_a_write_is_never_promoted() {
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
+async fn a_restart_without_the_agent_does_not_hide_a_rejected_write() {
+    let lacking = Server::with(&["--rename-command", "FLUSHDB", ""]);
+    let mut group = Group::of(vec![Server::start(), lacking, Server::start()], PLAIN).await;
+    let journal = group.servers[1].path().join("agent/redis-server.journal");
+    let is_noted = |_: &Observation| {
+        let bytes = std::fs::read(&journal).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).contains(r#""may_reject":true"#)
+    };
+    let seen = see(&mut group.drivers[1], "the comparison", is_noted).await;
+    assert!(!seen.facts.never_primary);
+    group.drivers.truncate(1);
+
+    assert!(group.servers[0].client().ask(&["FLUSHDB"]).is("OK"));
+    group.write("a", "1");
+    for (at, is_barred) in [(1, true), (2, false)] {
+        let server = &mut group.servers[at];
+        assert!(server.client().ask(&["SAVE"]).is("OK"));
+        server.kill();
+        server.launch();
+        let seen = driver(server, PLAIN).observe().await;
+        assert_eq!(seen.facts.never_primary, is_barred, "{seen:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
 async fn a_failover_command_that_waits_is_aborted() {
     let mut group = Group::of(vec![Server::start(), Server::start()], PLAIN).await;
     group.servers[1].freeze();

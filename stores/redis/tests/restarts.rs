@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use tenure_client::store::{Observation, Proof, Reconciler};
-use tenure_core::Health;
+use tenure_core::{Health, Writes};
 
 use super::server::Server;
 use super::setup::{
-    BOUND, Group, IDLE, PLAIN, driver, endpoint, following, permission, promote, see, see_linked,
-    sees,
+    BOUND, FENCE, Group, IDLE, PLAIN, driver, endpoint, following, permission, promote, see,
+    see_linked, sees, strict_promotion,
 };
 
 /// A short timeout for links, because the links in these tests never come up.
@@ -264,4 +264,57 @@ async fn the_configuration_gets_one_line_once_and_its_loss_is_reported() {
 
     std::fs::write(&file, format!("{template}{line}\n")).unwrap();
     would_start(&mut own, "fenced").await;
+}
+
+/// Shuts Redis down and starts it again. Returns the run that the new process is proven to continue.
+async fn restart(server: &mut Server, driver: &mut Reconciler, shutdown: &[&str]) -> Option<u64> {
+    let mut client = server.client();
+    client.send(shutdown);
+    assert!(server.ends_within(BOUND));
+    driver.observe().await;
+    server.launch();
+    driver.observe().await.continues
+}
+
+/// A primary that has restarted from its snapshot, was promoted again, and has taken no write since.
+async fn promoted_again() -> (Server, Reconciler) {
+    let primary = Server::with(&["--save", "3600 1", "--replicaof", "127.0.0.1", "1"]);
+    let mut group = Group::of(vec![primary, Server::start()], PLAIN).await;
+    see(&mut group.drivers[0], "a test write", |it| {
+        it.writes == Writes::Confirmed
+    })
+    .await;
+    let (mut server, mut driver) = (group.servers.remove(0), group.drivers.remove(0));
+    driver.carry_out(FENCE, None).await.unwrap();
+    driver.observe().await;
+    drop(group);
+    assert!(
+        restart(&mut server, &mut driver, &["SHUTDOWN"])
+            .await
+            .is_some()
+    );
+    driver
+        .carry_out(strict_promotion(2, 1), None)
+        .await
+        .unwrap();
+    (server, driver)
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn an_orderly_restart_between_a_promotion_and_its_first_write_is_proven() {
+    for observations in 0..2 {
+        for (shutdown, is_proven) in [("SAVE", true), ("NOSAVE", false)] {
+            let (mut server, mut driver) = promoted_again().await;
+            for _ in 0..observations {
+                driver.observe().await;
+            }
+            let continues = restart(&mut server, &mut driver, &["SHUTDOWN", shutdown]).await;
+            assert_eq!(
+                continues.is_some(),
+                is_proven,
+                "{shutdown} after {observations} observations"
+            );
+        }
+    }
 }

@@ -47,15 +47,23 @@ pub(crate) const KEY_PREFIX: &str = "tenure:probe:";
 pub(crate) enum Pause {
     /// A new primary waits for the replicas that a write needs. `min-replicas-to-write` is 0.
     WaitingForReplicas,
+    /// The same at an adopted primary that had to cut its links. Its replicas need longer, because the leader has not told
+    /// their agents to attach them yet.
+    Adoption,
     /// The orderly fence of a former primary. It shows the fence's number, but `min-replicas-max-lag` is 0.
     SwitchoverFence,
 }
 
 impl Pause {
+    fn waits_for_replicas(self) -> bool {
+        matches!(self, Self::WaitingForReplicas | Self::Adoption)
+    }
+
     /// After this time the agent lets Redis refuse writes.
     pub(crate) fn time_limit(self) -> Duration {
         match self {
             Self::WaitingForReplicas => Duration::from_millis(500),
+            Self::Adoption => Duration::from_secs(3),
             Self::SwitchoverFence => Duration::from_secs(1),
         }
     }
@@ -312,12 +320,11 @@ impl Facts {
     pub(crate) fn replicas_after(&self, pause: Pause) -> Option<u32> {
         let (_, acks) = self.notes.as_primary()?;
         // An operator, or the agent of a successor, may have fenced the instance during the pause.
-        (pause == Pause::WaitingForReplicas && !self.own.is_fenced()).then_some(acks)
+        (pause.waits_for_replicas() && !self.own.is_fenced()).then_some(acks)
     }
 
     pub(crate) fn is_waiting_for_replicas(&self) -> bool {
-        self.paused
-            .is_some_and(|it| it.pause == Pause::WaitingForReplicas)
+        self.paused.is_some_and(|it| it.pause.waits_for_replicas())
     }
 
     /// Whether an admission cuts all links that an operator has set up, at an adopted primary whose writes need them.

@@ -87,6 +87,12 @@ pub(crate) struct Notes {
     /// Redis's count of rejected commands when the latest rebuild began. Those concern the data before.
     #[serde(default)]
     pub(crate) rejected_before: u64,
+    /// Whether the replica lacks a database, a module or a command of its primary.
+    #[serde(default)]
+    pub(crate) may_reject: bool,
+    /// Whether it may have rejected commands that no agent has counted.
+    #[serde(default)]
+    pub(crate) is_count_lost: bool,
     /// The `repl-backlog-size` that the agent has set.
     pub(crate) backlog_size: Option<u64>,
     /// The operator's `repl-diskless-sync-delay`, while the agent has set it to 0.
@@ -112,6 +118,16 @@ impl Notes {
         (self.loaded, self.rejected_before) = (None, 0);
         // The new process numbers its connections from the start.
         self.adopted_up_to = self.adopted_up_to.map(|_| 0);
+    }
+
+    /// Notes that Redis has restarted while no agent read its count of rejected commands.
+    pub(crate) fn note_unwatched_restart(&mut self) {
+        self.is_count_lost |= self.may_reject;
+    }
+
+    /// Notes that the data which lacked the rejected commands are gone.
+    pub(crate) fn forget_rejections(&mut self) {
+        (self.rejected, self.is_count_lost) = (0, false);
     }
 
     /// Notes a promotion. All that is known of the instance as a replica ends with it, except its losses.
@@ -141,7 +157,7 @@ impl Notes {
             .take_if(|it| matches!(it, Rebuild::Begun(_)))
             .is_some()
         {
-            self.rejected = 0;
+            self.forget_rejections();
         }
     }
 

@@ -232,7 +232,9 @@ impl Instance {
         if !std::mem::replace(&mut agent.has_looked, true) && !is_another && agent.paused.is_none()
         {
             match self.server.status(world, at).inherited_pause(&self.notes) {
-                Some(pause @ Pause::WaitingForReplicas) => agent.paused = Some((pause, world.now)),
+                Some(pause @ (Pause::WaitingForReplicas | Pause::Adoption)) => {
+                    agent.paused = Some((pause, world.now))
+                }
                 Some(Pause::SwitchoverFence) => agent.is_fence_due = true,
                 None => {}
             }

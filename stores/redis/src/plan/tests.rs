@@ -530,6 +530,8 @@ fn each_chore_is_a_step_of_its_kind() {
         ("", |it| { lacks_a_member(it); it.own.replication.attached = vec![Attached { host: "one".to_owned(), port: 1, state: crate::facts::info::LinkState::Online }]; }),
         ("", |it| paused(it, Pause::WaitingForReplicas, 499)),
         ("Fence Unpause", |it| paused(it, Pause::WaitingForReplicas, 500)),
+        ("", |it| paused(it, Pause::Adoption, 2_999)),
+        ("Fence Unpause", |it| paused(it, Pause::Adoption, 3_000)),
     ]);
     let deposing = changed(|it| it.chores.to_depose = Some(FormerPrimary { endpoint: endpoint("old"), history: "a".to_owned() }));
     assert!(repairs_of(&deposing).starts_with("Fence Depose"));

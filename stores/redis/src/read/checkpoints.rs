@@ -26,6 +26,11 @@ impl Checkpoints {
         self.latest.as_ref().is_none_or(Checkpoint::is_append_only)
     }
 
+    /// Whether the agent could read the latest process until now, or until its end.
+    pub(super) fn has_recent_reading(&self) -> bool {
+        self.latest.is_some()
+    }
+
     pub(super) fn test_write(&self) -> Option<TestWrite> {
         self.latest.as_ref()?.test_write
     }

@@ -12,6 +12,7 @@ use tenure_core::store::Observation;
 use tokio::time::Instant;
 
 use super::bypass::Bypass;
+use super::capabilities::CapabilityCheck;
 use crate::commands::{self, RIGHTS_TRIED};
 use crate::connection::answer::{Answers, Refusal, text};
 use crate::connection::connections::Connections;
@@ -34,6 +35,7 @@ pub(crate) struct Checks {
     /// When the accounts of the attached replicas are read.
     pub(crate) attachments: Every,
     pub(super) bypass: Bypass,
+    pub(super) capabilities: CapabilityCheck,
     missing_commands: Vec<String>,
     /// Whether Redis has denied the latest attempt to read the test write.
     is_get_denied: bool,

@@ -2,6 +2,7 @@
 
 pub(crate) mod acknowledgers;
 pub(crate) mod bypass;
+pub(crate) mod capabilities;
 pub(crate) mod checkpoints;
 pub(crate) mod checks;
 pub(crate) mod config_file;
@@ -321,6 +322,9 @@ impl Redis {
             self.received.forget();
             self.forget_tail();
             self.checkpoints.note_exit(&mut self.journal);
+            if !self.checkpoints.has_recent_reading() {
+                self.journal.note(Notes::note_unwatched_restart);
+            }
             self.checkpoints.forget();
             self.journal
                 .note(|notes| notes.note_new_run(&own.process.run));
@@ -340,7 +344,7 @@ impl Redis {
         }
         self.journal.note(|notes| {
             if own.keys == 0 && !own.persistence.loading && !own.is_linked() {
-                notes.rejected = 0;
+                notes.forget_rejections();
             }
             if own.replication.upstream.is_some() {
                 notes.rejected_before = notes.rejected_before.min(own.rejected);
@@ -384,6 +388,19 @@ impl Redis {
                 .await;
         } else {
             self.checks.bypass = bypass::Bypass::default();
+        }
+        if let Some(followed) = facts
+            .notes
+            .followed
+            .as_ref()
+            .filter(|_| facts.own.is_linked())
+        {
+            let (check, own) = (&mut self.checks.capabilities, &self.connections.connector);
+            if let Some(lacks) = check.poll(own, &followed.primary) {
+                let is_intended = |name| self.settings.may_differ.iter().any(|it| it == name);
+                let may_reject = !lacks.into_iter().all(is_intended);
+                self.journal.note(|notes| notes.may_reject = may_reject);
+            }
         }
         self.checks.name_slow_command(&mut self.connections).await;
         self.checks
@@ -442,7 +459,9 @@ impl Redis {
         }
         match own.inherited_pause(self.journal.notes()) {
             Some(Pause::SwitchoverFence) => self.supervisor.fence_due = true,
-            Some(pause @ Pause::WaitingForReplicas) => self.paused = Some((pause, Instant::now())),
+            Some(pause @ (Pause::WaitingForReplicas | Pause::Adoption)) => {
+                self.paused = Some((pause, Instant::now()))
+            }
             None => {}
         }
     }

@@ -176,16 +176,28 @@ impl Redis {
     }
 }
 
-/// Adds the reasons for which the instance is never promoted.
-fn add_bars(facts: &Facts, reported: &mut InstanceFacts, remarks: &mut Vec<String>) {
-    let own = &facts.own;
-    let has_rejected = facts.notes.rejected > 0;
-    if has_rejected {
-        let said = format!(
+/// Says that the replica lacks writes which it has acknowledged, or may lack them.
+fn rejections(facts: &Facts) -> Option<String> {
+    if facts.notes.rejected > 0 {
+        return Some(format!(
             "this replica has rejected {} from its primary, so it lacks writes and is never promoted. Fix the cause \
              that the Redis log names, then rebuild the replica with `tenure service reseed --only`",
             tenure_core::wording::counted(facts.notes.rejected, "command")
-        );
+        ));
+    }
+    facts.notes.is_count_lost.then(|| {
+        "this replica lacked databases, modules or commands of its primary, and restarted while its agent was away. It \
+         may have rejected writes, so it is never promoted. Make the instances equal, then rebuild it with \
+         `tenure service reseed --only`".to_owned()
+    })
+}
+
+/// Adds the reasons for which the instance is never promoted.
+fn add_bars(facts: &Facts, reported: &mut InstanceFacts, remarks: &mut Vec<String>) {
+    let own = &facts.own;
+    let rejections = rejections(facts);
+    let has_rejected = rejections.is_some();
+    if let Some(said) = rejections {
         reported.warning = Some(Note::truncated(&said));
         remarks.push(said);
     }

@@ -233,7 +233,7 @@ impl Redis {
             change.push(commands::set_parameter("masteruser", &value));
         }
         if acks > 0 && is_replica {
-            change.push(self.await_replicas());
+            change.push(self.await_replicas(Pause::WaitingForReplicas));
         }
         self.apply(&change, facts, access).await
     }
@@ -248,7 +248,7 @@ impl Redis {
         let is_paused =
             self.paused.is_some() || self.supervisor.quiesced_until > Some(Instant::now());
         if !is_paused && facts.would_lose_adopted_links(admission) {
-            change.push(self.await_replicas());
+            change.push(self.await_replicas(Pause::Adoption));
         }
         for account in &admission.accounts {
             change.push(commands::make_account(account));
@@ -270,10 +270,10 @@ impl Redis {
     }
 
     /// Lets writers wait for the replicas that are about to attach. Redis would refuse them.
-    fn await_replicas(&mut self) -> Change {
+    fn await_replicas(&mut self, pause: Pause) -> Change {
         let now = Instant::now();
-        self.paused = Some((Pause::WaitingForReplicas, now));
-        self.supervisor.quiesced_until = Some(now + Pause::WaitingForReplicas.time_limit() * 2);
+        self.paused = Some((pause, now));
+        self.supervisor.quiesced_until = Some(now + pause.time_limit() * 2);
         commands::pause(ENDLESS).and(commands::set_parameter("min-replicas-to-write", "0"))
     }
 

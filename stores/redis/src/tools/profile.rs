@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
-use redis::Value;
 use tenure_agent::driver::net::{ConnectionError, Denial};
 use tenure_agent::driver::{ClockReading, InspectionFinding, Profile};
 use tenure_core::{Digest, Endpoint, Timestamp};
@@ -13,6 +12,7 @@ use crate::commands;
 use crate::connection::{Connection, Connector};
 use crate::facts::account::PREFIX;
 use crate::facts::info::Process;
+use crate::read::capabilities::{OFTEN_RENAMED, modules, renamed_commands};
 use crate::settings::Settings;
 
 /// The parameters whose change applications would notice, or with which a replica rejects what its primary accepts.
@@ -24,20 +24,6 @@ const COMPARED: [&str; 7] = [
     "maxmemory-policy",
     "notify-keyspace-events",
     "proto-max-bulk-len",
-];
-/// The writes that operators often disable or rename. A replica rejects one that only its primary knows.
-const OFTEN_RENAMED: [&str; 11] = [
-    "del",
-    "flushall",
-    "flushdb",
-    "move",
-    "pexpireat",
-    "rename",
-    "renamenx",
-    "restore",
-    "srem",
-    "swapdb",
-    "unlink",
 ];
 /// The places of the answers. Those of [`COMPARED`] follow.
 const SERVER: usize = 0;
@@ -92,11 +78,11 @@ async fn read_at(
     profile.settings.extend(
         answers
             .text(MODULES)
-            .map(|it| ("modules".to_owned(), modules(&it))),
+            .map(|it| ("modules".to_owned(), Vec::from_iter(modules(&it)).join(" "))),
     );
-    profile
-        .settings
-        .extend(answers.get(COMMANDS).ok().and_then(renamed_commands));
+    let renamed = answers.get(COMMANDS).ok().and_then(renamed_commands);
+    let renamed = renamed.map(|it| ("rename-command".to_owned(), Vec::from_iter(it).join(" ")));
+    profile.settings.extend(renamed);
     // Only instances of one version print the same rights alike.
     let user = settings.login.username.as_deref();
     for line in answers.texts::<Vec<String>>(USERS).unwrap_or_default() {
@@ -127,23 +113,6 @@ async fn read_at(
 fn values<'a>(info: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
     info.lines()
         .filter_map(move |line| line.strip_prefix(prefix))
-}
-
-/// The setting that lists those of [`OFTEN_RENAMED`] which the instance does not know.
-fn renamed_commands(described: &Value) -> Option<(String, String)> {
-    let all = OFTEN_RENAMED.into_iter().zip(described.as_sequence()?);
-    let unknown = all
-        .filter(|(_, it)| **it == Value::Nil)
-        .map(|(name, _)| name);
-    Some((
-        "rename-command".to_owned(),
-        Vec::from_iter(unknown).join(" "),
-    ))
-}
-
-fn modules(info: &str) -> String {
-    let names = values(info, "module:name=").filter_map(|it| it.split(',').next());
-    Vec::from_iter(BTreeSet::from_iter(names)).join(" ")
 }
 
 /// The name in a line of `ACL LIST`, and a digest of its commands, keys and channels.
