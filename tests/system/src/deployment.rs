@@ -185,6 +185,11 @@ impl Deployment {
         Ok((store.mode(), proof))
     }
 
+    /// Whether the agents have seen all other stores catch up. Until then, a restarted store is no use for a proof.
+    pub fn are_others_seen_complete(&self, node: usize) -> bool {
+        (0..NODES).all(|it| it == node || self.stores[it].is_provably_complete())
+    }
+
     /// The number of a store's present process.
     pub fn run_of(&self, node: usize) -> u64 {
         self.stores[node].run
@@ -247,6 +252,7 @@ impl Deployment {
         if goal.relies_on_data(aspect) && store.shown != store.run {
             return Err("another process than was shown".to_owned());
         }
+        self.stores[node].is_told_to_follow = matches!(goal, Goal::Replica { .. });
         Ok(())
     }
 

@@ -78,6 +78,12 @@ pub struct Store {
     continues: Option<u64>,
     /// The latest run in which an agent could see that the store lacks none of the writes that it has acknowledged.
     seen_complete: u64,
+    /// The latest run that an agent has seen complete in its role. Unlike the proof of an orderly restart, that outlasts
+    /// the agent's process.
+    seen_in_role: u64,
+    /// Whether the latest role that the present agent has given this run is that of a replica. Otherwise the agent has no primary
+    /// to compare it with, and cannot see it catch up.
+    pub is_told_to_follow: bool,
     /// How far each write moves the offset.
     pub bytes_per_write: u64,
     /// The replica has no login with which it could attach. A link or a copy that it has goes on.
@@ -168,6 +174,8 @@ impl Store {
             is_saved: false,
             continues: None,
             seen_complete: 0,
+            seen_in_role: 0,
+            is_told_to_follow: false,
             bytes_per_write: 1,
             lacks_login: false,
             overwritten: Vec::new(),
@@ -394,8 +402,11 @@ impl Store {
     /// Notes what an agent can know after this observation.
     fn note_evidence(&mut self, seen: &Observation) {
         // The position of a replica that fails to apply its writes does not show that it has caught up.
-        let follows = self.linked && !self.is_broken;
+        let follows = self.linked && !self.is_broken && (self.is_told_to_follow || self.run == 1);
         let has_role = self.recovery == Recovery::Complete && (follows || self.is_open());
+        if has_role {
+            self.seen_in_role = self.run;
+        }
         if has_role || seen.continues == Some(self.seen_complete) {
             self.seen_complete = self.run;
         }
@@ -463,6 +474,7 @@ impl Store {
             self.wipe();
         }
         (self.received_in, self.recovery) = (None, Recovery::Due);
+        self.is_told_to_follow = false;
         (self.writable, self.fenced, self.permits) = (false, false, None);
         self.follows = None;
         self.unlink();
@@ -479,6 +491,10 @@ impl Store {
 
     /// A new agent does not know what its predecessor has observed.
     pub fn forget_observations(&mut self) {
+        self.is_told_to_follow = false;
+        if self.continues.is_none() {
+            self.seen_complete = self.seen_complete.min(self.seen_in_role);
+        }
         self.shown_position = Position::Unknown;
         if let Some(last) = &mut self.unseen {
             (last.role, last.position) = (Observed::Nothing, Position::Unknown);
@@ -572,7 +588,7 @@ impl Store {
     fn discard(&mut self, epoch: Epoch) {
         if self.received_in.take() == Some(epoch) {
             self.run += 1;
-            self.recovery = Recovery::Due;
+            (self.recovery, self.is_told_to_follow) = (Recovery::Due, false);
         }
         self.wipe();
     }

@@ -103,7 +103,7 @@ impl Run<'_> {
         let mut stores = self.stores.lock();
         // Kill a store only while all are healthy. Losing every copy of a write would need an
         // operator's decision.
-        if stores.is_whole().is_err() {
+        if stores.is_whole().is_err() || !stores.are_others_seen_complete(node) {
             return Ok(());
         }
         stores.kill(node);

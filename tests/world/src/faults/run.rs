@@ -131,7 +131,8 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
 /// operator must accept the loss first.
 fn comes_to_rest(world: &mut World) {
     let within = heals_within(world);
-    let whole = world.comes(within, World::is_whole);
+    let whole = world.comes(within, World::is_whole)
+        || (world.overrule_later_restore() && world.comes(within, World::is_whole));
     let strict = world.is_strict();
     if !whole {
         let any = world.loss() == LossPolicy::Available;

@@ -210,6 +210,7 @@ impl<M: Model> Driver<M> {
                 }
                 Next::Reached(proof) => {
                     world.check_same_process(order);
+                    world.store_at(at).is_told_to_follow = matches!(goal, Goal::Replica { .. });
                     self.model.fulfilled(at, &order.request, Some(&facts));
                     return Progress::Ended(Ok(proof));
                 }
@@ -341,7 +342,8 @@ impl<M: Model> AnyDriver for Driver<M> {
                 let noted = self.model.rebuild(world, order.at, *epoch);
                 Progress::Ended(noted.map(|()| Proof::at(Position::Unknown)))
             }
-            StoreRequest::Reach { aspect, .. } => {
+            StoreRequest::Reach { goal, aspect } => {
+                world.store_at(order.at).is_told_to_follow &= matches!(goal, Goal::Replica { .. });
                 self.follow_lifecycle(world, order.at);
                 self.instance(order.at).running = Some(Running {
                     attempt: Attempt::new(*aspect),

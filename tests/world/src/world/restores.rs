@@ -3,7 +3,8 @@
 use super::{Event, Place, World, elections::Voter};
 use std::{collections::BTreeSet, rc::Rc};
 use tenure_core::{
-    Command, Endpoint, Envelope, Era, Heartbeat, Member, NodeId, Note, Restore, ServerId, State,
+    Command, Endpoint, Envelope, Era, Heartbeat, Member, NodeId, Note, Problem, Restore, ServerId,
+    State,
     controller::{Controller, ControllerInput, ControllerOutput},
 };
 
@@ -60,6 +61,28 @@ impl World {
             self.server_mut(server).voter.term = term;
             self.start_server(server);
         }
+    }
+
+    /// If agents follow a later restore than this one, an admin decides for these servers, as the finding says. Returns
+    /// whether there was such a finding.
+    pub fn overrule_later_restore(&mut self) -> bool {
+        let era = self.state.era();
+        let findings = self.leader().and_then(|leader| {
+            let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
+            controller.node_findings(now, self.wall(), &self.state, &[])
+        });
+        let later = findings.into_iter().flatten().filter_map(|it| {
+            let Problem::FollowsOtherRestore(other) = it.what else {
+                return None;
+            };
+            (other > era).then_some(other)
+        });
+        let after = later.max();
+        if after.is_some() {
+            self.must(Command::ConfirmRecovery { era, after });
+            self.count("later restore overruled");
+        }
+        after.is_some()
     }
 
     /// Each agent that the log does not know says so, as the client's registrar does.
