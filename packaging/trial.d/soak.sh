@@ -46,9 +46,20 @@ END
     done
 }
 
+# With the default limits, the log and the events would need several hours to fill up, and a leak could hide behind them.
+lower_limits() {
+    local n
+    for n in 1 2 3; do
+        on $n 'cat >> /etc/tenure/server.toml && systemctl restart tenure-server && tenure status --wait' << 'END'
+storage = { checkpoint_entries = 1000, log_keep_entries = 400, events_max = 2000 }
+END
+    done
+}
+
 soak() {
     local line
     follow Redis
+    lower_limits
     add_mariadb
     add_repositories
     add_program

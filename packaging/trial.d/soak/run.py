@@ -1,7 +1,7 @@
 """The soak of packaging/trial: two faults every 20 s under load, for SOAK_MINUTES. SOAK_SEED chooses the faults.
 
 It prints one line for each result, as `NAME: ok, FIGURES` if all is well, and plots Tenure's use of resources in
-target/soak.png.
+target/soak.png. The samples are in target/soak.csv, which is written after each round.
 """
 import os
 import queue
@@ -33,13 +33,15 @@ def run_rounds(minutes, chance, usage):
     errors = queue.SimpleQueue()
     threading.excepthook = lambda ended: errors.put(ended.exc_value)
     loads = start_load()
+    repository = next(it for it in loads if isinstance(it, Repository))
     began, rounds = time.monotonic(), 0
     while time.monotonic() < began + 60 * minutes:
         faults.inflict(chance, leader=health.wait_until_whole())
         health.wait_until_whole()
         for load in loads:
             load.check()
-        usage.sample((time.monotonic() - began) / 60)
+        usage.sample((time.monotonic() - began) / 60, pushes=repository.count)
+        usage.save("target/soak.csv")
         rounds += 1
         log(f"round {rounds} is checked")
         # After a slow recovery, the next rounds follow at once until they are on time again.

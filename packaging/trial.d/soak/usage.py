@@ -1,4 +1,5 @@
 """What Tenure uses on the spared machine: sampled, judged and plotted."""
+import csv
 import statistics
 from collections import defaultdict
 
@@ -8,23 +9,29 @@ from machines import SPARED, Violation, on
 
 UNITS = ("tenure-server", "tenure-agent", "tenure-proxy", "tenure-run")
 MEMORY, FILES, DISK, LOG = "Memory (MB)", "Open files", "Disk (MB)", "Log of each round (kB)"
-# A figure has grown if it exceeds its earlier level by a quarter, plus this much.
-NOISE = {MEMORY: 2, FILES: 4, DISK: 1, LOG: 1}
+# A figure has grown if it exceeds its earlier level by more than this share, plus this amount. The log of a round
+# depends on the faults that were drawn, so it varies most.
+NOISE = {MEMORY: (0.05, 1), FILES: (0, 2), DISK: (0.05, 1), LOG: (0.25, 0.2)}
+# A repository must keep what is pushed to it. This is room for the three small objects of one commit.
+COMMIT_MB = 0.0005
+# The Raft log is deleted in segments of 16 MiB, one of which takes about four hours to fill here.
+RAFT_LOG_MB = 18
 
-# Prints the id, the anonymous memory in kB, and the open files of each of Tenure's lasting processes in a unit.
+# Prints the id, the anonymous and swapped memory in kB, and the open files of each of Tenure's lasting processes in a unit.
 PROCESSES = """main=$(systemctl show --value -p MainPID {unit})
 for pid in $main $(pgrep -P $main -f run-keeper); do
-    echo $pid $(awk '/^RssAnon/ {{ print $2 }}' /proc/$pid/status) $(ls /proc/$pid/fd | wc -l)
+    echo $pid $(awk '/^(RssAnon|VmSwap)/ {{ kb += $2 }} END {{ print kb }}' /proc/$pid/status) $(ls /proc/$pid/fd | wc -l)
 done"""
 
 
 class Usage:
     def __init__(self):
         self.minutes = []
+        self.pushes = []
         self.series = defaultdict(list)
         self.pids = {}
 
-    def sample(self, minute):
+    def sample(self, minute, pushes):
         sample = {}
         for unit in UNITS:
             lines = on(SPARED, PROCESSES.format(unit=unit)).splitlines()
@@ -37,9 +44,12 @@ class Usage:
             sample[LOG, unit] = int(logged) / 1e3
         for directory in ("server", "agent", "git"):
             # Files come and go while du runs.
-            used = on(SPARED, f"du -sk /var/lib/tenure/{directory} 2> /dev/null || true")
+            used = on(SPARED, f"du -sk --exclude '*.wal' /var/lib/tenure/{directory} 2> /dev/null || true")
             sample[DISK, directory] = int(used.split()[0]) / 1e3
+        segments = on(SPARED, "find /var/lib/tenure/server -ignore_readdir_race -name '*.wal' -printf '%k\\n'")
+        sample[DISK, "Raft log"] = sum(map(int, segments.split())) / 1e3
         self.minutes.append(minute)
+        self.pushes.append(pushes)
         for key, value in sample.items():
             self.series[key].append(value)
 
@@ -50,8 +60,20 @@ class Usage:
             # Disk use rises and falls with each compaction, so its peaks count.
             level = max if quantity == DISK else statistics.mean
             earlier, later = level(values[quarter : 2 * quarter]), level(values[-quarter:])
-            trend = "grows" if later > 1.25 * earlier + NOISE[quantity] else "ok"
+            share, amount = NOISE[quantity]
+            limit = (1 + share) * earlier + amount
+            if name == "git":
+                limit += COMMIT_MB * (self.pushes[-1] - self.pushes[2 * quarter - 1])
+            if name == "Raft log":
+                limit = RAFT_LOG_MB
+            trend = "grows" if later > limit else "ok"
             yield f"{quantity}, {name}: {trend}, from {earlier:.1f} to {later:.1f}"
+
+    def save(self, path):
+        with open(path, "w", newline="") as file:
+            table = csv.writer(file)
+            table.writerow(["Minutes", *(f"{quantity}: {name}" for quantity, name in self.series)])
+            table.writerows(zip(self.minutes, *self.series.values()))
 
     def plot(self, path, title):
         figure = matplotlib.figure.Figure(figsize=(10, 6), layout="constrained")
