@@ -24,6 +24,9 @@ pub(crate) struct Checkpoint {
     pub(crate) offset: u64,
     pub(crate) test_write: Option<TestWrite>,
     files: Files,
+    /// The history of the snapshot that the process has loaded, for as long as that is the snapshot on disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) history_on_disk: Option<String>,
     /// Whether no write can arrive any more, because the instance is detached or is shutting down.
     pub(crate) is_final: bool,
     /// Whether every later write is on disk, by `appendfsync always` or by an orderly exit.
@@ -78,6 +81,7 @@ impl Checkpoint {
             offset: own.replication.track.offset,
             test_write: own.test_write,
             files,
+            history_on_disk: history_on_disk(own, before),
             is_final: match upstream {
                 Some(upstream) => upstream.is_nowhere(),
                 None => own.process.is_shutting_down,
@@ -128,17 +132,37 @@ impl Checkpoint {
     pub(crate) fn is_loaded_by(&self, own: &Status) -> bool {
         let track = &own.replication.track;
         let is_as_late = self.test_write.is_some() && own.test_write >= self.test_write;
+        // A promotion changes the history but not the offset. Until its first write, only the history shows a new snapshot.
+        let least = |later_from: u64| match &self.history_on_disk {
+            Some(old) if reach(track, old).is_none() => self.offset,
+            Some(_) | None => later_from,
+        };
         let has_as_much = match (self.files, reach(track, &self.history)) {
             // Without `appendonly` in its configuration file, Redis has loaded an older snapshot.
             (Files::AppendOnly { .. }, _) => is_as_late && own.persistence.append_only.is_some(),
-            (Files::Snapshot { later_from }, Some(loaded)) => loaded >= later_from,
+            (Files::Snapshot { later_from }, Some(loaded)) => loaded >= least(later_from),
             // The instance was promoted or attached in its last moment. A snapshot names only the latest history.
             (Files::Snapshot { later_from }, None) => {
-                is_as_late && track.offset >= later_from.max(2)
+                is_as_late && track.offset >= least(later_from).max(2)
             }
             (Files::Nothing, _) => false,
         };
         self.is_exactly(own) || (self.is_durable && has_as_much)
+    }
+}
+
+fn history_on_disk(own: &Status, before: Option<&Checkpoint>) -> Option<String> {
+    // A full resync replaces the snapshot too.
+    if own.persistence.saves != Some(0) || own.follows() {
+        return None;
+    }
+    let replication = &own.replication;
+    let is_as_loaded = replication.upstream.is_some()
+        && replication.backlog_from.is_none()
+        && replication.track.before.is_none();
+    match before {
+        Some(before) => before.history_on_disk.clone(),
+        None => is_as_loaded.then(|| replication.track.history.clone()),
     }
 }
 

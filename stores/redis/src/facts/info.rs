@@ -79,6 +79,8 @@ pub(crate) struct Persistence {
     pub(crate) has_save_failed: bool,
     /// Whether the latest snapshot, or one that is being written, may have the present data.
     pub(crate) may_be_saved: bool,
+    /// How many snapshots the process has begun to save. Redis 6 does not tell.
+    pub(crate) saves: Option<u64>,
     /// None with `appendonly no`.
     pub(crate) append_only: Option<AppendOnlyFile>,
 }
@@ -102,6 +104,7 @@ impl Persistence {
             has_save_failed: fields.is("rdb_last_bgsave_status", "err"),
             may_be_saved: fields.is("rdb_changes_since_last_save", "0")
                 || fields.is("rdb_bgsave_in_progress", "1"),
+            saves: fields.number("rdb_saves"),
             append_only: fields
                 .number("aof_current_size")
                 .map(|written| AppendOnlyFile {

@@ -103,7 +103,10 @@ impl Checkpoints {
     ) -> Result<(), StoreError> {
         let reopen = |it: &mut Checkpoint| {
             it.is_final = false;
-            it.is_durable &= opening == Opening::Promotion;
+            if opening == Opening::Attach {
+                it.is_durable = false;
+                it.history_on_disk = None;
+            }
         };
         self.latest.iter_mut().for_each(reopen);
         self.may_be_on_disk |= journal.notes().checkpoint.is_some();
