@@ -506,6 +506,8 @@ pub(crate) struct BeforeAdoption {
 /// What only an observation reads, most of it once a second.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct UpkeepFacts {
+    /// Whether this observation has listed the primary's connections, and found that of a member.
+    pub(crate) has_attached_member: bool,
     /// The time since the promotion, or else since the agent's start.
     pub(crate) as_primary: Duration,
     /// Whether the agent has recently disconnected clients. The last statement of that may still take effect.

@@ -470,6 +470,7 @@ impl Sql {
         }
         let mut facts = self.facts(world, node);
         facts.own.values = self.server(node).with_settings(&facts.own.values);
+        facts.upkeep.has_attached_member = self.attached(world, node).count() > non_members.len();
         facts.non_members = non_members;
         facts.upkeep.as_primary = Duration::from_millis(now.since(promoted_at).0);
         facts.upkeep.unfenced = unfenced;

@@ -172,15 +172,14 @@ fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
     const ERROR: &str = "commits could succeed without a replica's acknowledgement";
     let own = &facts.own;
     let upkeep = &facts.upkeep;
+    // The operator's replicas may reconnect and acknowledge, but they are about to be detached again. The count is older
+    // than the list, so it may include one that is gone.
+    let does_member_acknowledge =
+        upkeep.has_attached_member && own.semi.clients > facts.non_members.len() as u64;
     let steps = match (own.semi.gap(primary_role.acks), primary_role.is_adopting) {
         (Some(_), true) if upkeep.as_primary < ALONE_FOR => Vec::new(),
         (Some(_), true) => vec![Step::PauseAndWait(ADOPTION_PAUSE, primary_role)],
-        // The operator's replicas may reconnect and acknowledge, but they are about to be detached again.
-        (None, true)
-            if own.semi.clients <= facts.non_members.len() as u64 && own.pause().is_some() =>
-        {
-            Vec::new()
-        }
+        (None, true) if own.pause().is_some() && !does_member_acknowledge => Vec::new(),
         (None, true) => vec![
             Step::Resume,
             Step::Assume(PrimaryRole {

@@ -809,6 +809,8 @@ fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
     };
     assert!(!resumes(&facts));
     facts.non_members.clear();
+    assert!(!resumes(&facts), "the count may be of the detached replica");
+    facts.upkeep.has_attached_member = true;
     assert!(resumes(&facts));
 }
 

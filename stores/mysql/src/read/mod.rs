@@ -342,7 +342,7 @@ impl Mysql {
         if let (Goal::Primary(goal), Aspect::Members) = (goal, aspect) {
             self.members = Some(goal.members.values().cloned().collect());
             setup = self.read_setup(dialect, false).await?;
-            non_members = self.read_non_members(dialect).await?;
+            non_members = self.read_attached(dialect).await?.non_members;
         } else if matches!((goal, aspect), (Goal::Primary(_), Aspect::Role))
             && !self.checks.is_set_up
         {
@@ -640,16 +640,16 @@ impl Mysql {
         Ok(setup)
     }
 
-    /// The connections of replicas that are no members. None of them while the members are unknown.
+    /// Lists the connections of replicas. It finds none while the members are unknown.
     ///
     /// A reader that acknowledges would let commits succeed that no member has. So if more connections acknowledge
     /// than members are attached, readers count as non-members too.
-    pub(crate) async fn read_non_members(
+    pub(crate) async fn read_attached(
         &mut self,
         dialect: Dialect,
-    ) -> Result<Vec<NonMember>, StoreError> {
+    ) -> Result<AttachedReplicas, StoreError> {
         let Some(members) = self.member_accounts() else {
-            return Ok(Vec::new());
+            return Ok(AttachedReplicas::default());
         };
         let answers = self
             .connections
@@ -674,8 +674,18 @@ impl Mysql {
                 name: format!("{} at {}", it.text("user"), it.text("host")),
             })
         };
-        Ok(non_members.filter_map(non_member).collect())
+        Ok(AttachedReplicas {
+            has_member: !own.is_empty(),
+            non_members: non_members.filter_map(non_member).collect(),
+        })
     }
+}
+
+/// The replicas that are connected to a primary.
+#[derive(Debug, Default)]
+pub(crate) struct AttachedReplicas {
+    has_member: bool,
+    non_members: Vec<NonMember>,
 }
 
 /// Whether the primary has all transactions of the instance.

@@ -260,12 +260,14 @@ impl Mysql {
             && self.members.is_some()
             && self.checks.may_have_non_members(connections, own).await
         {
-            let non_members = self.read_non_members(own.dialect).await;
+            let attached = self.read_attached(own.dialect).await;
             // The next observation lists them again.
             self.checks
                 .registered
-                .take_if(|_| !non_members.as_ref().is_ok_and(Vec::is_empty));
-            facts.non_members = non_members.unwrap_or_default();
+                .take_if(|_| !attached.as_ref().is_ok_and(|it| it.non_members.is_empty()));
+            let attached = attached.unwrap_or_default();
+            facts.upkeep.has_attached_member = attached.has_member;
+            facts.non_members = attached.non_members;
         }
     }
 
