@@ -6,7 +6,7 @@
 
 mod woven;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -110,8 +110,15 @@ impl Mutants {
         };
         checks.pass(&search)?;
         let mut survived = BTreeMap::new();
+        // Most mutants fail a test that has found another one in the same file, so those few tests run first.
+        let mut finders: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
         for mutant in &mutants {
-            let by = checks.run(mutant.number, &search)?.example;
+            let likely = finders.entry(mutant.name.split(':').next()).or_default();
+            let by = match checks.first_failure(mutant.number, likely)? {
+                Some(test) => Some(test),
+                None => checks.run(mutant.number, &search)?.example,
+            };
+            likely.extend(by.clone());
             println!("{}: {}", mutant.name, by.as_deref().unwrap_or("SURVIVED"));
             *survived.entry(name(&mutant.name)).or_default() += usize::from(by.is_none());
         }

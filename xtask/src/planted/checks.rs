@@ -1,6 +1,6 @@
 //! Runs the tests of a woven core against one planted bug or mutant.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -13,6 +13,23 @@ pub const QUICK: &[&str] = &["unit", "machines", "transcripts", "scenarios", "ta
 /// The other kinds of tests.
 pub const SLOW: &[&str] = &["copies", "walk", FAULTS, "exhaustive", "small worlds"];
 const FAULTS: &str = "random faults";
+
+/// A bug may loop or allocate without end, so the tests get limits.
+#[derive(Debug, Clone, Copy)]
+struct Limits {
+    /// CPU time, because a busy machine must not look like a finding.
+    seconds: u32,
+    kilobytes: u32,
+}
+
+const QUICK_LIMITS: Limits = Limits {
+    seconds: 40,
+    kilobytes: 2_000_000,
+};
+const SLOW_LIMITS: Limits = Limits {
+    seconds: 1_800,
+    kilobytes: 16_000_000,
+};
 
 /// The programs that hold all checks of the core.
 #[derive(Debug)]
@@ -133,30 +150,53 @@ impl Checks {
         Ok(found)
     }
 
-    /// A bug may loop or allocate without end, so the tests get limits. The time limit counts CPU time:
-    /// a busy machine must not look like a finding.
+    /// The first of these quick integration tests that fails with the bug of this number.
+    ///
+    /// # Errors
+    /// When the tests cannot be started.
+    pub fn first_failure(
+        &self,
+        number: usize,
+        tests: &BTreeSet<String>,
+    ) -> Result<Option<String>, String> {
+        // Without a name, all tests would run.
+        if tests.is_empty() {
+            return Ok(None);
+        }
+        let mut command = self.limited(&self.integration, QUICK_LIMITS);
+        command.arg("--exact").args(tests);
+        let (_, said) = output(command.env(VARIABLE, number.to_string()), true)?;
+        Ok(failed(&said).next().map(str::to_owned))
+    }
+
     fn command(&self, of: &str) -> Result<Command, String> {
-        let (seconds, kilobytes) = if QUICK.contains(&of) {
-            (40, 2_000_000)
+        let limits = if QUICK.contains(&of) {
+            QUICK_LIMITS
         } else {
-            (1_800, 16_000_000)
+            SLOW_LIMITS
         };
+        if of == "unit" {
+            return Ok(self.limited(&self.unit, limits));
+        }
+        let names: Vec<_> = self.names.iter().filter(|it| kind(it) == of).collect();
+        if names.is_empty() {
+            return Err(format!("no test is of the kind {of}; update {}", file!()));
+        }
+        let mut command = self.limited(&self.integration, limits);
+        command.arg("--exact").args(names);
+        Ok(command)
+    }
+
+    fn limited(&self, tests: &Path, Limits { seconds, kilobytes }: Limits) -> Command {
         let limited =
             format!("ulimit -c 0; ulimit -t {seconds}; ulimit -d {kilobytes}; exec \"$@\" 2>&1");
         let mut command = Command::new("sh");
-        command.args(["-c", &limited, "sh"]);
-        let names: Vec<_> = self.names.iter().filter(|it| kind(it) == of).collect();
-        if of == "unit" {
-            command.arg(&self.unit);
-        } else if names.is_empty() {
-            return Err(format!("no test is of the kind {of}; update {}", file!()));
-        } else {
-            command.arg(&self.integration).arg("--exact").args(names);
-        }
         command
+            .args(["-c", &limited, "sh"])
+            .arg(tests)
             .arg("--test-threads=1")
             .current_dir(self.directory.join("core"));
-        Ok(command)
+        command
     }
 }
 
