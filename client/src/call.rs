@@ -326,6 +326,16 @@ impl<'a> Run<'a> {
         Next::Now
     }
 
+    /// An error of the transport names no server, so it would not tell where a firewall drops the packets.
+    fn last_with_addresses(&self) -> String {
+        let silent = self.tried.iter().map(String::as_str);
+        let unnamed = Vec::from_iter(silent.filter(|it| !self.last.contains(it)));
+        if self.refused.is_some() || unnamed.is_empty() {
+            return self.last.clone();
+        }
+        format!("{}; no answer from {}", self.last, unnamed.join(", "))
+    }
+
     fn give_up(&self) -> Error {
         let last = self.last.clone();
         if self.may_have_arrived && self.plan.repeat != Repeat::Harmless {
@@ -346,7 +356,7 @@ impl<'a> Run<'a> {
             },
             (Route::Leader | Route::Read | Route::Any, _) => Error::Deadline {
                 after: self.began.elapsed(),
-                last,
+                last: self.last_with_addresses(),
                 leader: self.leader.clone(),
             },
         }

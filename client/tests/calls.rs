@@ -99,6 +99,17 @@ async fn the_unreachable_error_names_the_endpoints() {
 }
 
 #[tokio::test]
+async fn the_deadline_error_names_a_server_that_never_answers() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let options = impatient().with_deadline(Duration::from_millis(500));
+    let error = Client::connect([address.clone()], options)
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains(&address), "{error:?}");
+}
+
+#[tokio::test]
 async fn servers_that_are_down_are_skipped() {
     let cluster = Cluster::start(2).await;
     let (_held, down) = refusing();
