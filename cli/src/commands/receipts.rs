@@ -7,7 +7,9 @@ use crate::{
 };
 use clap::Args;
 use tenure_client::ops::ReceiptView;
-use tenure_core::{Completeness, Epoch, Millis, Phase, Receipt, ServiceName, decision::Evidence};
+use tenure_core::{
+    Completeness, Epoch, FenceProof, Millis, Phase, Receipt, ServiceName, decision::Evidence,
+};
 
 /// Width of the label column.
 const LABEL_WIDTH: usize = 12;
@@ -79,7 +81,14 @@ pub(super) fn body(view: &ReceiptView) -> String {
     let data = [account.completeness.to_string()].into_iter();
     let mut lines = Vec::from_iter(labelled("data", data.chain(view.other_writes.clone())));
     if let Some(name) = &view.from {
-        let fenced = format!("{name} was fenced. {}", account.fence);
+        let fenced = if is_confirmed(&account.fence) {
+            format!("{name} was fenced. {}", account.fence)
+        } else {
+            format!(
+                "{name} did not confirm that it had stopped. {}",
+                account.fence
+            )
+        };
         let now = match &view.returned {
             None if *name == view.to => None,
             None => Some(format!("{name} has not come back as a replica yet.")),
@@ -136,6 +145,14 @@ pub(super) fn outage(receipt: &Receipt) -> Option<String> {
     }
 }
 
+/// Whether the old primary is known to have stopped. A database whose agent is dead outlives its lease.
+fn is_confirmed(fence: &FenceProof) -> bool {
+    match fence {
+        FenceProof::Nobody | FenceProof::Confirmed | FenceProof::Exited => true,
+        FenceProof::LeaseOver { .. } | FenceProof::LeaseRanOut | FenceProof::Operator => false,
+    }
+}
+
 fn is_planned(receipt: &Receipt) -> bool {
     matches!(
         receipt.account.cause,
@@ -173,7 +190,8 @@ fn timeline(view: &ReceiptView) -> Vec<String> {
     let step = |(phase, at): (&Phase, &Millis)| {
         let what = match phase {
             Phase::Detected => "Tenure decides to move the primary".to_owned(),
-            Phase::Fenced => format!("{old} is fenced"),
+            Phase::Fenced if is_confirmed(&account.fence) => format!("{old} is fenced"),
+            Phase::Fenced => format!("{old} counts as fenced"),
             Phase::Surveyed => "the candidates have reported their positions".to_owned(),
             Phase::Committed => format!("the servers have agreed on {new}"),
             Phase::Confirmed => format!("{new} serves as primary"),
@@ -299,7 +317,7 @@ mod tests {
 redis-server failed over from db-1 to db-2 at 2000-02-28T23:59:59Z (epoch 5), because the primary's node stopped responding.
   data         No write that a replica had acknowledged was lost.
                Writes that had not reached a replica may be lost, and it is unknown how many.
-  old primary  db-1 was fenced. Its lease expired after 1 s without a heartbeat.
+  old primary  db-1 did not confirm that it had stopped. Its lease expired after 1 s without a heartbeat.
                db-1 has not come back as a replica yet.
   candidates   db-2 was chosen (position 8f3a:1234)
                db-3 is behind by 34 in its replication position (position 8f3a:1200)
@@ -307,7 +325,7 @@ redis-server failed over from db-1 to db-2 at 2000-02-28T23:59:59Z (epoch 5), be
                db-3 could still reach the old primary
   timeline        0 ms  last sign of life from db-1
                1004 ms  Tenure decides to move the primary
-               1010 ms  db-1 is fenced
+               1010 ms  db-1 counts as fenced
                1013 ms  the candidates have reported their positions
                1016 ms  the servers have agreed on db-2
                1024 ms  db-2 serves as primary
