@@ -142,9 +142,27 @@ pub fn began(name: &str) -> Option<u64> {
     Some(booted.saturating_add(started / ticks_per_second()))
 }
 
-/// Whether a process has run for this many seconds, which is what the store reports. If the id is from a
-/// container or another machine, it belongs to a process of another age here.
-pub fn has_run_for(id: i32, seconds: u64) -> bool {
+/// Whether the process id that a store reports is that store's on this machine. An id from a container or another
+/// machine belongs to some other process here. `uptime_s` is the store's own count of seconds since its start.
+///
+/// Unlike [`LocalProcess::find`], this needs no rights over the process. It is weaker too, so never kill on its word.
+#[must_use]
+pub fn is_local(id: i32, port: u16, uptime_s: u64) -> bool {
+    // The ages differ for good if the store was slow to start, or if the wall clock has been set since.
+    has_run_for(id, uptime_s) || runs_as_owner_of(id, port)
+}
+
+/// Whether a process runs as the user who listens on the port. Root does not count, because a container's low ids are
+/// those of root's processes here.
+fn runs_as_owner_of(id: i32, port: u16) -> bool {
+    let Ok(status) = Process::new(id).and_then(|it| it.status()) else {
+        return false;
+    };
+    let is_its_own = |it: &Socket| it.address.port() == port && it.user == status.euid;
+    status.euid != 0 && listening("self").values().any(is_its_own)
+}
+
+fn has_run_for(id: i32, seconds: u64) -> bool {
     let age = || {
         let up = Uptime::current().ok()?.uptime_duration().as_secs();
         Some(up.saturating_sub(stat(id)?.starttime / ticks_per_second()))
@@ -208,7 +226,7 @@ fn stat(id: i32) -> Option<Stat> {
 /// and stops at the first that does.
 fn listens(id: i32, port: u16) -> bool {
     let mut sockets = listening(&id.to_string());
-    sockets.retain(|_, address| address.port() == port);
+    sockets.retain(|_, socket| socket.address.port() == port);
     !sockets.is_empty() && Process::new(id).is_ok_and(|it| held(&it, &sockets).next().is_some())
 }
 
@@ -235,29 +253,35 @@ pub fn listeners() -> Vec<Listening> {
 }
 
 /// The addresses of those `sockets` that a process holds.
-fn held(
-    process: &Process,
-    sockets: &BTreeMap<u64, SocketAddr>,
-) -> impl Iterator<Item = SocketAddr> {
+fn held(process: &Process, sockets: &BTreeMap<u64, Socket>) -> impl Iterator<Item = SocketAddr> {
     let descriptors = process.fd().into_iter().flatten().flatten();
     descriptors.filter_map(|descriptor| {
         let FDTarget::Socket(inode) = descriptor.target else {
             return None;
         };
-        sockets.get(&inode).copied()
+        sockets.get(&inode).map(|it| it.address)
     })
+}
+
+struct Socket {
+    address: SocketAddr,
+    user: u32,
 }
 
 /// The listening sockets in a process's network, by inode.
 ///
 /// Linux lists listening sockets first, so this stops at the first socket in another state. `procfs` would read a row for
 /// every connection, and a failover would wait for that.
-fn listening(process: &str) -> BTreeMap<u64, SocketAddr> {
+fn listening(process: &str) -> BTreeMap<u64, Socket> {
     const LISTEN: &str = "0A";
     let row = |line: String| {
         let fields = Vec::from_iter(line.split_whitespace());
         fields.get(3).filter(|it| **it == LISTEN)?;
-        Some((fields.get(9)?.parse().ok()?, address(fields.get(1)?)?))
+        let socket = Socket {
+            address: address(fields.get(1)?)?,
+            user: fields.get(7)?.parse().ok()?,
+        };
+        Some((fields.get(9)?.parse().ok()?, socket))
     };
     let tables = ["tcp", "tcp6"].map(|it| fs::File::open(format!("/proc/{process}/net/{it}")));
     let rows = |file| {
@@ -296,6 +320,7 @@ fn address(text: &str) -> Option<SocketAddr> {
 mod tests {
     use super::*;
     use std::net::TcpListener;
+    use std::os::unix::process::CommandExt as _;
 
     #[test]
     fn a_process_is_known_by_its_age() {
@@ -313,6 +338,26 @@ mod tests {
         assert!(name(own).and_then(|name| work(&name)).is_some());
         assert!(name(own).and_then(|name| super::began(&name)).is_some());
         assert_eq!(name(own).and_then(|name| work(&format!("{name}0"))), None);
+    }
+
+    #[test]
+    fn a_store_whose_uptime_is_not_its_age_is_known_by_its_user() {
+        const NOBODY: u32 = 65_534;
+        const WRONG_UPTIME_S: u64 = u64::MAX;
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let mut store = std::process::Command::new("sleep");
+        if rustix::process::geteuid().is_root() {
+            assert!(!is_local(1, port, WRONG_UPTIME_S));
+            std::os::unix::fs::fchown(&listener, Some(NOBODY), None).unwrap();
+            store.uid(NOBODY);
+        }
+        let mut store = store.arg("60").spawn().unwrap();
+        let id = i32::try_from(store.id()).unwrap();
+        let found = [port, 0].map(|port| is_local(id, port, WRONG_UPTIME_S));
+        store.kill().unwrap();
+        store.wait().unwrap();
+        assert_eq!(found, [true, false]);
     }
 
     #[tokio::test]

@@ -249,7 +249,7 @@ impl Connector {
         let pid_file = said.text("pid_file");
         let known = self.process.as_ref();
         let process = known.and_then(|it| it.find(pid_file, self.place.port));
-        let id = process::id(pid_file, uptime.unwrap_or(0));
+        let id = process::id(pid_file, self.place.port, uptime.unwrap_or(0));
         Ok(Connection {
             dialect: Dialect::of(said.text("version"), said.text("comment")),
             run: match &process {

@@ -53,11 +53,11 @@ fn read_id(pid_file: &str) -> Option<i32> {
         .ok()
 }
 
-/// The id of the process that wrote this file, if the process is as old as the server says. Unlike
+/// The id of the process that wrote this file, if it is the server on this port. Unlike
 /// [`Process::find`], this takes no rights over the process.
-pub(crate) fn id(pid_file: &str, uptime_s: u64) -> Option<i32> {
+pub(crate) fn id(pid_file: &str, port: u16, uptime_s: u64) -> Option<i32> {
     let id = read_id(pid_file)?;
-    pid::has_run_for(id, uptime_s).then_some(id)
+    pid::is_local(id, port, uptime_s).then_some(id)
 }
 
 const BEGAN: &str = "began ";

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::process::StartFacts;
-use tenure_agent::driver::process::pid::{LocalProcess, has_run_for};
+use tenure_agent::driver::process::pid::{LocalProcess, is_local};
 use tenure_agent::driver::{LongStepState, disk};
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal};
@@ -481,13 +481,14 @@ impl Redis {
     /// Finds the instance's process by its id. The id counts only if it is proven to be this instance on this
     /// machine.
     fn find_process(&mut self, process: &Process) {
-        let found = process
+        let port = self.connections.connector.port();
+        let found = process.id.and_then(|id| LocalProcess::find(id, port));
+        // The agent may run as another user, and then cannot see the sockets of the process.
+        let local = process
             .id
-            .and_then(|id| LocalProcess::find(id, self.connections.connector.port()));
-        let is_local = |id: &i32| found.is_some() || has_run_for(*id, process.uptime_s);
-        self.checks = Checks::of(process.id.filter(is_local));
-        // The agent may run as another user, and can then know the process only by its age.
-        self.checkpoints.process = process.id.filter(is_local).and_then(LocalProcess::open);
+            .filter(|id| found.is_some() || is_local(*id, port, process.uptime_s));
+        self.checks = Checks::of(local);
+        self.checkpoints.process = local.and_then(LocalProcess::open);
         self.config_file = config_file::FileWatch::default();
 
         self.supervisor.watch(found);

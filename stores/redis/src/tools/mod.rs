@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tenure_agent::driver::health::ProbeWriter as _;
 use tenure_agent::driver::{
     DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile, SettingsError,
-    net::ConnectionError, process::pid::has_run_for,
+    net::ConnectionError, process::pid::is_local,
 };
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
@@ -85,7 +85,7 @@ impl OperatorTools for Tools {
             if self.settings.on_restart == OnRestart::Leave {
                 return Ok(Prepared::default());
             }
-            let place = config_place(&self.releasing().status().await?.process);
+            let place = config_place(&self.releasing().status().await?.process, &self.settings);
             let has_changed = config_file::prepare(&place, access)
                 .map_err(|why| StoreError::Blocked(why.to_string()))?;
             Ok(Prepared {
@@ -128,9 +128,12 @@ impl Tools {
     }
 }
 
-fn config_place(process: &Process) -> Place {
+fn config_place(process: &Process, settings: &Settings) -> Place {
+    let port = Connector::new(settings).port();
     Place {
         file: process.file.clone().into(),
-        process: process.id.filter(|id| has_run_for(*id, process.uptime_s)),
+        process: process
+            .id
+            .filter(|id| is_local(*id, port, process.uptime_s)),
     }
 }

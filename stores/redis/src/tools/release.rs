@@ -254,7 +254,10 @@ impl Release<'_> {
         released: Option<&Released<'_>>,
         access: &WriteAccess,
     ) -> Result<Option<String>, StoreError> {
-        let (place, file) = (super::config_place(&own.process), &own.process.file);
+        let (place, file) = (
+            super::config_place(&own.process, self.settings),
+            &own.process.file,
+        );
         let cleaned = match self.settings.on_restart {
             OnRestart::Fence => config_file::clean(&place, released, access),
             OnRestart::Leave => Err(FileError::Elsewhere),
