@@ -11,6 +11,9 @@ guest() {
     # An agent recognises a reboot by this id.
     cat /proc/sys/kernel/random/uuid > ../boot_id
     mount --bind ../boot_id proc/sys/kernel/random/boot_id
+    # systemd gives the agent a /proc of its own, in which the id would be that of the host again.
+    printf '[Service]\nBindReadOnlyPaths=/proc/sys/kernel/random/boot_id\n' |
+        install -D -m 644 /dev/stdin usr/local/lib/systemd/system/tenure-agent.service.d/boot-id.conf
     mount -t sysfs -o ro sysfs sys
     mount -t cgroup2 cgroup2 sys/fs/cgroup
     mount -t tmpfs -o mode=755 tmpfs dev

@@ -93,6 +93,24 @@ upgrade() {
     report 'upgrade, back, upgrade, finalize' "$moved primary moved, $counts" '^no.* 0 refused, 0 lost'
 }
 
+# On a busy disk, a process is seconds older than the uptime that Redis reports. The agent must recognise it all the same,
+# or it would not repair the file with the fence.
+slow_start() {
+    local n fence=/etc/redis/redis.conf.tenure
+    n=$(others "$(primary)" | tail -n 1)
+    on "$n" "install -D -m 644 /dev/stdin /run/systemd/system/$unit.service.d/slow.conf" << 'END'
+[Service]
+ExecPaths=/usr/bin
+ExecStart=
+ExecStart=/bin/sh -c 'sleep 5; exec redis-server /etc/redis/redis.conf --supervised systemd --daemonize no'
+END
+    on "$n" "systemctl daemon-reload && systemctl restart $unit"
+    await redis_follows "$n" "$(primary)"
+    on "$n" "truncate --size 0 $fence"
+    await on "$n" "test -s $fence"
+    report 'slow start of a replica' "$(on 1 'tenure status --wait' | sed -n 1p)" '^OK'
+}
+
 reboot_each() {
     start_writer "$(primary)"
     for n in 1 2 3; do
@@ -101,6 +119,8 @@ reboot_each() {
         await is_off $n
         power_off $n
         boot $n
+        # An agent that has not noticed the reboot resumes its membership, and the job would test only a restart.
+        await on $n 'journalctl --boot --unit tenure-agent --grep "joined the cluster"'
     done
     # The health would warn of anything that waits for an operator.
     on 1 'tenure status --wait'
