@@ -113,7 +113,8 @@ class MariaDb(Database):
     service, port, own_port = "mysql-server", 3306, 3306
 
     def connect(self, machine, port):
-        login = {"user": "app", "password": "change-me", "database": "app"}
+        # Otherwise PyMySQL loads all the system's certificates each time that a replica's writer connects again.
+        login = {"user": "app", "password": "change-me", "database": "app", "ssl_disabled": True}
         return pymysql.connect(host=address(machine), port=port, autocommit=True, connect_timeout=2, read_timeout=2, **login)
 
     def write(self, connection, number):
