@@ -1,4 +1,5 @@
 """The three machines and their cluster, as the soak reaches them."""
+import contextlib
 import http.client
 import json
 import os
@@ -67,6 +68,17 @@ def get(route):
         finally:
             connection.close()
     return None
+
+
+def post_all(machine, requests):
+    """Sends pairs of a route and its parameters to one server, on one connection."""
+    with contextlib.closing(http.client.HTTPSConnection(address(machine), 7400, timeout=30, context=TLS)) as connection:
+        for route, parameters in requests:
+            connection.request("POST", f"/v1/{route}", json.dumps(parameters), {"Content-Type": "application/json"})
+            response = connection.getresponse()
+            answer = response.read()
+            if response.status != 200:
+                raise Violation(f"/v1/{route} has failed on db-{machine}: {answer}")
 
 
 def wait_for(condition, seconds, every=0.2):

@@ -8,14 +8,30 @@ import queue
 import random
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import faults
 import health
 from load import MariaDb, Program, Redis, Repository
-from machines import SPARED, Violation, log, on, wait_for
+from machines import SPARED, Violation, log, on, post_all, wait_for
 from usage import Usage
 
 ROUND_S = 20
+# sled fills five segments of 8 MiB, each through a buffer of that size, before it uses the first one again.
+FILLING_CHANGES = 30_000
+
+
+def fill_servers():
+    """Brings the servers to their lasting size. The rounds would take hours to do so, which would look like a leak."""
+    leader = health.wait_until_whole()
+
+    def pause_and_resume(service):
+        pair = [("pause", {"service": service, "reason": "x" * 500, "for": "1h"}), ("resume", {"service": service})]
+        post_all(leader, pair * (FILLING_CHANGES // len(pair) // len(faults.UNITS)))
+
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(pause_and_resume, faults.UNITS))
+    log("the servers are filled")
 
 
 def start_load():
@@ -62,6 +78,7 @@ def main():
     log(f"SOAK_SEED={seed}")
     version, usage = on(SPARED, "tenure --version").strip(), Usage()
     try:
+        fill_servers()
         run_rounds(minutes, random.Random(seed), usage)
     except Violation as violation:
         print(f"SOAK_SEED={seed}, after {len(usage.minutes)} rounds: {violation}")
