@@ -148,8 +148,17 @@ pub fn began(name: &str) -> Option<u64> {
 /// Unlike [`LocalProcess::find`], this needs no rights over the process. It is weaker too, so never kill on its word.
 #[must_use]
 pub fn is_local(id: i32, port: u16, uptime_s: u64) -> bool {
-    // The ages differ for good if the store was slow to start, or if the wall clock has been set since.
-    has_run_for(id, uptime_s) || runs_as_owner_of(id, port)
+    // Linux guards this link with the same right as a process's descriptors.
+    let Some(process) = Process::new(id).ok().filter(|it| it.root().is_ok()) else {
+        // The ages differ for good if the store was slow to start, or if the wall clock has been set since.
+        return has_run_for(id, uptime_s) || runs_as_owner_of(id, port);
+    };
+    // In a sidecar container, the agent or its init process can have the store's id, user and age.
+    let is_this_process = u32::try_from(id) == Ok(std::process::id());
+    let is_as_old = has_run_for(id, uptime_s);
+    // A store behind a tunnel listens on another port than its endpoint's.
+    let is_the_stores = |address: SocketAddr| address.port() == port || is_as_old;
+    !is_this_process && held(&process, &listening(&id.to_string())).any(is_the_stores)
 }
 
 /// Whether a process runs as the user who listens on the port. Root does not count, because a container's low ids are
@@ -321,18 +330,14 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
     use std::os::unix::process::CommandExt as _;
+    use std::process::Command;
 
     #[test]
     fn a_process_is_known_by_its_age() {
         let began = Instant::now();
-        let mut child = std::process::Command::new("sleep")
-            .arg("60")
-            .spawn()
-            .unwrap();
-        let id = i32::try_from(child.id()).unwrap();
-        let ages = [began.elapsed().as_secs(), 1_000].map(|age| has_run_for(id, age));
-        child.kill().unwrap();
-        child.wait().unwrap();
+        let ages = ask(&mut Command::new("sleep"), |id| {
+            [began.elapsed().as_secs(), 1_000].map(|age| has_run_for(id, age))
+        });
         assert_eq!(ages, [true, false]);
         let own = i32::try_from(std::process::id()).unwrap();
         assert!(name(own).and_then(|name| work(&name)).is_some());
@@ -340,24 +345,60 @@ mod tests {
         assert_eq!(name(own).and_then(|name| work(&format!("{name}0"))), None);
     }
 
-    #[test]
-    fn a_store_whose_uptime_is_not_its_age_is_known_by_its_user() {
-        const NOBODY: u32 = 65_534;
-        const WRONG_UPTIME_S: u64 = u64::MAX;
+    /// Asks a question about a running program, by its process id.
+    fn ask<T>(sleep: &mut Command, question: impl FnOnce(i32) -> T) -> T {
+        let mut child = sleep.arg("60").spawn().unwrap();
+        let answer = question(i32::try_from(child.id()).unwrap());
+        child.kill().unwrap();
+        child.wait().unwrap();
+        answer
+    }
+
+    fn listen() -> (TcpListener, u16) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let mut store = std::process::Command::new("sleep");
+        (listener, port)
+    }
+
+    #[test]
+    fn a_store_of_another_user_is_known_by_the_owner_of_its_socket() {
+        const NOBODY: u32 = 65_534;
+        let (listener, port) = listen();
+        let mut store = Command::new("sleep");
         if rustix::process::geteuid().is_root() {
-            assert!(!is_local(1, port, WRONG_UPTIME_S));
+            assert!(!runs_as_owner_of(1, port));
             std::os::unix::fs::fchown(&listener, Some(NOBODY), None).unwrap();
             store.uid(NOBODY);
         }
-        let mut store = store.arg("60").spawn().unwrap();
-        let id = i32::try_from(store.id()).unwrap();
-        let found = [port, 0].map(|port| is_local(id, port, WRONG_UPTIME_S));
-        store.kill().unwrap();
-        store.wait().unwrap();
+        let found = ask(&mut store, |id| {
+            [port, 0].map(|it| runs_as_owner_of(id, it))
+        });
         assert_eq!(found, [true, false]);
+    }
+
+    #[test]
+    fn a_store_whose_uptime_is_not_its_age_is_known_by_its_socket() {
+        const WRONG_UPTIME_S: u64 = u64::MAX;
+        let (listener, port) = listen();
+        let found = ask(Command::new("sleep").stdin(OwnedFd::from(listener)), |id| {
+            [port, 0].map(|port| is_local(id, port, WRONG_UPTIME_S))
+        });
+        assert_eq!(found, [true, false]);
+    }
+
+    #[test]
+    fn a_sidecar_takes_neither_itself_nor_its_init_for_the_store() {
+        let (_listener, port) = listen();
+        let own = i32::try_from(std::process::id()).unwrap();
+        assert!(!is_local(own, port, 0));
+        let is_taken = ask(&mut Command::new("sleep"), |init| {
+            // Until its `exec` is complete, the child holds this process's sockets.
+            while !has_started(init) {
+                std::thread::yield_now();
+            }
+            is_local(init, port, 0)
+        });
+        assert!(!is_taken);
     }
 
     #[tokio::test]
