@@ -249,14 +249,19 @@ impl Connector {
         let pid_file = said.text("pid_file");
         let known = self.process.as_ref();
         let process = known.and_then(|it| it.find(pid_file, self.place.port));
-        let id = process::id(pid_file, self.place.port, uptime.unwrap_or(0));
+        let id = match (&process, known) {
+            (Some(process), _) => Some(process.local.id),
+            (None, Some(_)) => process::id(pid_file, self.place.port, uptime.unwrap_or(0)),
+            // Another node's server may have the same path for its file as the server on this machine.
+            (None, None) => None,
+        };
         Ok(Connection {
             dialect: Dialect::of(said.text("version"), said.text("comment")),
             run: match &process {
                 Some(process) => process.name.clone(),
                 None => process::began(uptime.unwrap_or(0)),
             },
-            id: process.as_ref().map(|process| process.local.id).or(id),
+            id,
             process,
             pid_file: pid_file.to_owned(),
             conn,
