@@ -358,3 +358,9 @@ fn an_account_is_bounded() {
         ],
     );
 }
+
+#[test]
+fn a_program_that_has_not_let_go_is_no_fence_for_a_service_with_data() {
+    let reject = World::small().must_reject(resting_on(FenceProof::LeaseRanOut, heard(&[2])));
+    assert_eq!(reject.code, RejectCode::NotFenced);
+}

@@ -35,7 +35,7 @@ pub fn other() -> Member {
     }
 }
 
-fn endpoint(name: &str) -> Endpoint {
+pub fn endpoint(name: &str) -> Endpoint {
     Endpoint::new(&format!("{name}:1")).expect("a valid value")
 }
 
@@ -202,6 +202,26 @@ impl Bench {
         self.tell(AgentInput::Granted(grant))
     }
 
+    /// Answers the next heartbeat with this directive.
+    pub fn direct(&mut self, directive: Directive) -> Vec<AgentOutput> {
+        let answers = self.beats();
+        self.granted(answers, directive)
+    }
+
+    /// Makes the instance a linked replica in `epoch`. Returns the request that has attached it.
+    pub fn attached(&mut self, epoch: u64) -> StoreRequest {
+        let (id, request) = one(&self.direct(replica(epoch)));
+        self.conclude(id, Ok(proof()));
+        self.see(running(1, Observed::Following { linked: true }));
+        request
+    }
+
+    /// The status in the next heartbeat.
+    pub fn next_status(&mut self) -> &InstanceStatus {
+        self.beats();
+        self.status()
+    }
+
     /// Ends a request. The reporter has given up a request that a later one has replaced, so only the agent hears of its end.
     pub fn conclude(&mut self, id: u64, outcome: Result<Proof, RequestError>) -> Vec<AgentOutput> {
         if id == self.latest_request {
@@ -212,8 +232,7 @@ impl Bench {
 
     /// Makes the instance primary in `epoch`, with a lease that starts now.
     pub fn promoted(&mut self, epoch: u64) {
-        let answers = self.beats();
-        let begun = self.granted(answers, primary(epoch));
+        let begun = self.direct(primary(epoch));
         let (id, what) = one(&begun);
         assert!(what.promotion().is_some(), "{what:?}");
         let next = self.conclude(id, Ok(proof()));

@@ -2,6 +2,7 @@
 
 mod blockers;
 mod enumeration;
+mod restarted;
 
 use super::*;
 use crate::{
@@ -103,13 +104,17 @@ impl Message {
     }
 
     fn choose(&self) -> Result<FailoverDecision, Blocker> {
+        choose(&self.input())
+    }
+
+    fn input(&self) -> FailoverInput<'_> {
         let policy = PrimaryPolicy {
             loss: self.loss,
             write_acks: self.write_acks,
             replicas: 3,
             ..PrimaryPolicy::default()
         };
-        choose(&FailoverInput {
+        FailoverInput {
             assignment: &self.assignment,
             policy,
             primary: self.primary.clone(),
@@ -120,7 +125,7 @@ impl Message {
             only: self.only.map(NodeId),
             lossless: self.lossless,
             candidates: self.candidates.clone(),
-        })
+        }
     }
 }
 
@@ -463,4 +468,26 @@ fn under_available_the_best_history_is_followed() {
         it.of(4).position = at("g", 900);
     });
     assert_eq!(restarted, NodeId(2), "n2 has all that n3 has, and more");
+}
+
+#[test]
+fn the_receipt_marks_restarted_candidates_and_has_room_for_the_last_of_many() {
+    let mut message = Message {
+        loss: LossPolicy::Available,
+        only: Some(99),
+        candidates: (2..=99).map(candidate).collect(),
+        ..message()
+    };
+    message.of(99).data_intact = false;
+    let rows = message.choose().unwrap().considered;
+    assert_eq!(rows.len(), crate::limits::CONSIDERED_MAX);
+    let restarted = rows.iter().filter(|it| it.restarted).map(|it| it.node);
+    assert_eq!(Vec::from_iter(restarted), [NodeId(99)]);
+}
+
+#[test]
+fn after_a_change_of_the_rules_no_replica_is_proven_complete() {
+    let message = changed(|it| it.assignment = assignment(&[2, 3], &[4]).restated());
+    assert_eq!(message.assignment, assignment(&[], &[2, 3, 4]));
+    assert!(message.choose().is_err());
 }

@@ -1,0 +1,93 @@
+//! What becomes of a receipt and an assignment after the promotion.
+
+use crate::fixture::*;
+use crate::promotions::{nodes, now, policy_of, said, with};
+use tenure_core::limits::RECEIPTS_PER_SERVICE_MAX;
+use tenure_core::{
+    Command, Completeness, Epoch, LossPolicy, Millis, Note, RejectCode, Rejoin, Returned, Revision,
+};
+
+fn after_a_failover() -> World {
+    let mut world = World::small();
+    world.must(said().command());
+    world
+}
+
+/// Acknowledges the failover, and returns whether the history shows that.
+fn acknowledge(world: &mut World) -> bool {
+    let before = world.at_assignment("sql");
+    world.must(Command::Acknowledge {
+        service: service("sql"),
+        epoch: Epoch(2),
+    });
+    world.at_assignment("sql") != before
+}
+
+fn returns(rejoin: Rejoin) -> Command {
+    Command::NoteReturn {
+        service: service("sql"),
+        returned: Returned {
+            epoch: Epoch(2),
+            rejoin,
+            tail: Note::default(),
+        },
+    }
+}
+
+#[test]
+fn extra_writes_of_the_old_primary_need_one_more_acknowledgement() {
+    for (rejoin, needs_another) in [(Rejoin::Behind, false), (Rejoin::Diverged, true)] {
+        let mut world = after_a_failover();
+        assert!(acknowledge(&mut world));
+        world.must(returns(rejoin));
+        assert_eq!(acknowledge(&mut world), needs_another, "{rejoin:?}");
+        world.must(returns(rejoin));
+        assert!(!acknowledge(&mut world), "{rejoin:?}");
+    }
+}
+
+#[test]
+fn only_the_latest_receipts_of_a_primary_that_keeps_restarting_are_kept() {
+    let mut world = World::small();
+    world.must(policy_of(&world, LossPolicy::Available, 1));
+    for epoch in 1..=40 {
+        world.must(with(|it| {
+            it.succeeds = epoch;
+            it.account.completeness = Completeness::Unknown;
+        }));
+    }
+    let epochs = Vec::from_iter(world.state.receipts(&service("sql")).map(|it| it.epoch));
+    assert_eq!(epochs.len(), RECEIPTS_PER_SERVICE_MAX);
+    assert_eq!(epochs.last(), Some(&Epoch(41)));
+}
+
+fn limit_lease(expected: Revision) -> Command {
+    Command::LimitLease {
+        service: service("sql"),
+        expected,
+        limit: Some(Millis(300)),
+    }
+}
+
+fn add_syncing_member(expected: Revision) -> Command {
+    Command::SetMembers {
+        service: service("sql"),
+        epoch: Epoch(2),
+        expected,
+        in_sync: nodes(&[2]),
+        syncing: nodes(&[1, 3]),
+    }
+}
+
+#[test]
+fn a_change_of_the_assignment_voids_the_proposals_from_before_it() {
+    let mut world = after_a_failover();
+    for change in [limit_lease, add_syncing_member] {
+        let before = world.at_assignment("sql");
+        world.must(change(before));
+        assert_eq!(world.must_reject(change(before)).code, RejectCode::Changed);
+    }
+    let sql = now(&world, "sql");
+    assert_eq!(sql.lease_limit, Some(Millis(300)));
+    assert_eq!(sql.syncing, nodes(&[1, 3]));
+}
