@@ -24,6 +24,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
 /// No lease depends on a wall clock. But the times in the history do, and so does the end of each join token and key.
 const SKEW_MAX: Duration = Duration::from_secs(2);
+/// How often a port is tried before the network counts as slow. On a busy machine, a few tries only measure the wait for
+/// the processor.
+const TRIES_MAX: usize = 12;
 const AT_ONCE: usize = 64;
 
 /// Runs the checks. Returns the nodes and instances that a server knows; none if no server answers.
@@ -165,14 +168,20 @@ async fn of_server(subject: &str, api: &str, answer: Result<ServerAnswer, Error>
     [way].into_iter().chain(more).collect()
 }
 
-/// Connects three times, and judges the fastest. A refusal shows that the machine is there, and no firewall drops packets.
+/// Connects several times, and judges the fastest. A refusal shows that the machine is there, and no firewall drops packets.
 async fn port(subject: String, address: &str) -> Checked {
     let mut fastest = Duration::MAX;
-    for _ in 0..3 {
+    let mut address = address.to_owned();
+    for tried in 0..TRIES_MAX {
+        if tried >= 3 && fastest <= ROUND_TRIP_MAX {
+            break;
+        }
         let began = Instant::now();
-        let (severity, what) = match timeout(ANSWER_WITHIN, TcpStream::connect(address)).await {
-            Ok(Ok(_)) => {
+        let (severity, what) = match timeout(ANSWER_WITHIN, TcpStream::connect(&address)).await {
+            Ok(Ok(stream)) => {
                 fastest = fastest.min(began.elapsed());
+                // With a host name, each try would measure the name server too.
+                address = stream.peer_addr().map_or(address, |it| it.to_string());
                 continue;
             }
             Ok(Err(why)) if why.kind() == ErrorKind::ConnectionRefused => (
