@@ -9,7 +9,7 @@ use testkit::deployment::storage_nodes::{Deployment, GIT};
 use testkit::power_loss::chance::Chance;
 
 use super::draft::Draft;
-use super::kinds::MAY_BE_REFUSED;
+use super::kinds::{DECIDED_BY_A_RACE, MAY_BE_REFUSED};
 use super::wire::{self, Id, Push, Refs, ZERO};
 use crate::copies::oracle;
 
@@ -81,8 +81,11 @@ impl<'a> Repository<'a> {
         let plain = self.push_to_plain_git(push, outcome).await;
         let plain_accepts = wire::accepted(&plain) == push.commands.len();
         let plain_refs = self.refs_in(Path::new("plain.git")).await;
-        let is_exception = MAY_BE_REFUSED.iter().any(|(name, _)| *name == kind);
+        let is_race = DECIDED_BY_A_RACE.contains(&kind);
+        let is_exception = is_race || MAY_BE_REFUSED.iter().any(|(name, _)| *name == kind);
         match outcome {
+            // The refs differ now, so the repository is cloned and verified next.
+            Outcome::Accepted if !plain_accepts && is_race => Ok(()),
             Outcome::Accepted if !plain_accepts => Err(format!(
                 "accepted, but plain git refuses: {}",
                 excerpt(&plain)
