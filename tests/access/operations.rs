@@ -235,6 +235,27 @@ async fn a_check_names_a_taken_port_and_a_missing_right_with_its_statement() {
 #[ignore = "needs redis-server"]
 async fn a_rehearsal_measures_a_move_and_waits_while_anything_is_in_doubt() {
     let mut deployment = deployment(&[BEFORE, ADOPT]).await;
+    deployment
+        .paste([1], "redis-cli -h 10.0.0.1 SETRANGE big 10000000 x")
+        .await;
+    let shrinking = "until_said 10000001 redis-cli -h 10.0.0.2 STRLEN big
+        used=$(redis-cli -h 10.0.0.2 INFO memory | sed -n 's/^used_memory:\\([0-9]*\\).*/\\1/p')
+        redis-cli -h 10.0.0.2 CONFIG SET maxmemory-policy allkeys-lru maxmemory $((used * 9 / 10))";
+    deployment.paste([2], shrinking).await;
+    deployment
+        .paste([1], "until_said 'would evict' tenure status")
+        .await;
+    says(
+        exits(&mut deployment, 1, 1, "tenure rehearse cache").await,
+        "db-2 has a lower memory limit",
+    );
+    deployment
+        .paste(
+            [2],
+            "redis-cli -h 10.0.0.2 CONFIG SET maxmemory 0 maxmemory-policy noeviction; tenure status --wait",
+        )
+        .await;
+
     let said = exits(&mut deployment, 1, 0, "tenure rehearse cache").await;
     for part in [
         "switched over from db-1",
@@ -258,28 +279,12 @@ async fn a_rehearsal_measures_a_move_and_waits_while_anything_is_in_doubt() {
         "above the objective",
     );
 
-    deployment.paste([1], "tenure service set cache outage=0s; tenure switchover cache --to db-1 || tenure status --wait").await;
-    deployment
-        .paste([1], "redis-cli -h 10.0.0.1 SETRANGE big 10000000 x")
-        .await;
-    let shrinking = "until_said 10000001 redis-cli -h 10.0.0.2 STRLEN big
-        used=$(redis-cli -h 10.0.0.2 INFO memory | sed -n 's/^used_memory:\\([0-9]*\\).*/\\1/p')
-        redis-cli -h 10.0.0.2 CONFIG SET maxmemory-policy allkeys-lru maxmemory $((used * 9 / 10))";
-    deployment.paste([2], shrinking).await;
-    deployment
-        .paste([1], "until_said 'would evict' tenure status")
-        .await;
-    says(
-        exits(&mut deployment, 1, 1, "tenure rehearse cache").await,
-        "db-2 has a lower memory limit",
-    );
     deployment
         .paste(
-            [2],
-            "redis-cli -h 10.0.0.2 CONFIG SET maxmemory 0 maxmemory-policy noeviction; tenure status --wait",
+            [1],
+            "tenure service set cache outage=0s; tenure status --wait",
         )
         .await;
-
     deployment
         .paste([1], "tenure primary cache > ~/before")
         .await;
