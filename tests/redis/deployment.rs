@@ -59,14 +59,18 @@ impl Conforms for Redis {
     ];
 
     async fn truth(&self) -> Truth {
-        let info = link::Info::of(self.address(), "replication")
-            .await
-            .expect("it answers");
-        let acks =
-            link::ask::<(String, u64)>(self.address(), &["CONFIG", "GET", "min-replicas-to-write"]);
+        // `link::ask` gives up after 250 ms, and Redis may be syncing a file for longer.
+        let questions: [&[&str]; 2] = [
+            &["INFO", "replication"],
+            &["CONFIG", "GET", "min-replicas-to-write"],
+        ];
+        let answers = ask_all(self.port(), &questions).await.expect("it answers");
+        let (info, (_, acks)): (String, (String, u64)) =
+            redis::from_redis_value(Value::Array(answers)).expect("a text and a setting");
+        let info = link::Info(info);
         let is_primary = info.get("role") == "master";
         Truth {
-            takes_writes: is_primary && acks.await.expect("it answers").1 <= 1,
+            takes_writes: is_primary && acks <= 1,
             receives: !is_primary && info.get("master_port") != "1",
             replicas: info.get("connected_slaves").parse().expect("a number"),
             offset: info
@@ -120,7 +124,9 @@ pub async fn ask(port: u16, words: &[&str]) -> RedisResult<Value> {
 /// Sends several commands in one pipeline. The answers include errors.
 pub async fn ask_all(port: u16, commands: &[&[&str]]) -> RedisResult<Vec<Value>> {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}"))?;
-    let config = redis::AsyncConnectionConfig::new().set_response_timeout(None);
+    let config = redis::AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(Duration::from_secs(60)))
+        .set_response_timeout(None);
     let connecting = client.get_multiplexed_async_connection_with_config(&config);
     let mut connection = connecting.await?;
     let mut pipe = redis::pipe();

@@ -53,7 +53,7 @@ pub async fn ask<T: FromRedisValue>(address: SocketAddr, words: &[&str]) -> Redi
 
 /// The reply to `INFO`.
 #[derive(Debug)]
-pub struct Info(String);
+pub struct Info(pub String);
 
 impl Info {
     /// Asks for one section.
