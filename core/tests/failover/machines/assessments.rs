@@ -2,12 +2,13 @@
 
 use super::controller::{idle, member, position, serving};
 use super::scene::{Scene, exited, following, strict, with};
-use crate::failover::world::Setup;
+use crate::failover::world::{Setup, service};
+use crate::fixture::set_primary;
 use tenure_core::{
-    Cause, DesiredRole, FenceProof, Health, InstanceStatus, LossPolicy, Millis, Presence, ServerId,
-    Severity,
+    Cause, DesiredRole, FenceProof, Health, InstanceStatus, LossPolicy, Millis, Policy, Presence,
+    PrimaryPolicy, ProgramLease, ServerId, Severity,
     controller::{Blocker, ControllerInput},
-    decision::Activity,
+    decision::{Activity, Evidence},
 };
 
 /// Checks that a failover becomes due after exactly `span` milliseconds.
@@ -290,4 +291,105 @@ fn an_empty_first_primary_would_wipe_the_others_and_needs_a_word() {
         Some(Blocker::FirstIsEmpty { .. })
     ));
     assert_eq!(scene.ask(start_on_n1(true)), None);
+}
+
+/// Promise 2: the end of the lease does not stop such an instance.
+#[test]
+fn a_primary_that_only_its_agent_can_stop_must_be_missed_by_one_replica_and_seen_by_none() {
+    for (of_n2, of_n3, fails) in [
+        (None, None, false),
+        (Some(false), Some(true), false),
+        (Some(false), None, true),
+    ] {
+        let mut scene = Scene::steady(&strict());
+        let mut primary = serving(1);
+        primary.report.facts.needs_agent = true;
+        scene.says(1, primary);
+        scene.statuses.remove(&1);
+        scene.statuses.get_mut(&2).unwrap().sees_primary = of_n2;
+        scene.statuses.get_mut(&3).unwrap().sees_primary = of_n3;
+        scene.run(1_020);
+        if fails {
+            scene.answer(0);
+            assert!(matches!(
+                scene.account().evidence[..],
+                [Evidence::Silent { .. }, Evidence::DoesNotAnswer { .. }, ..]
+            ));
+        } else {
+            assert!(matches!(scene.after(0), Err(Blocker::NotStopped { .. })));
+        }
+    }
+}
+
+/// Promise 7: if all nodes fall silent at about the same time, the fault is on the way to the servers.
+#[test]
+fn a_replica_that_has_been_silent_for_half_a_lease_is_no_witness() {
+    let mut scene = Scene::steady(&strict());
+    scene.statuses.remove(&1);
+    scene.run(520);
+    scene.bench.pass(480);
+    let cause = Cause::NodeLost;
+    assert_eq!(scene.after(19), Ok(Activity::FailoverDue { cause }));
+    assert!(matches!(scene.after(20), Err(Blocker::NoOtherAgent { .. })));
+}
+
+#[test]
+fn a_primary_that_has_ended_for_good_has_exited_although_its_agent_is_silent() {
+    let mut scene = Scene::steady(&strict());
+    scene.pause();
+    let mut last = exited();
+    last.report.facts.ended = true;
+    scene.says(1, last);
+    scene.statuses.remove(&1);
+    scene.run(1_480);
+    scene.resume();
+    scene.run(20);
+    scene.answer(0);
+    assert_eq!(scene.account().fence, FenceProof::Exited);
+}
+
+#[test]
+fn a_short_stall_of_the_leader_is_no_part_of_a_silence() {
+    let mut scene = Scene::steady(&strict());
+    scene.statuses.remove(&1);
+    scene.bench.now = scene.bench.now.after(Millis(400));
+    scene.bench.quorum();
+    is_due_after(&mut scene, 1_012, Cause::NodeLost);
+}
+
+/// Promise 7: a successor would get its grants just as late.
+#[test]
+fn an_idle_primary_stays_while_all_grants_take_more_than_half_a_lease_and_a_heartbeat() {
+    for (round_trip, stays) in [(600, false), (620, true)] {
+        let mut scene = Scene::steady(&strict());
+        scene.says(1, idle());
+        for _ in 0..3 {
+            scene.bench.pass(round_trip - 20);
+            scene.run(20);
+        }
+        let decision = scene.after(200);
+        assert_eq!(
+            matches!(decision, Err(Blocker::Idle { .. })),
+            stays,
+            "{decision:?}"
+        );
+    }
+}
+
+#[test]
+fn a_receipt_quotes_a_program_that_has_failed() {
+    let mut setup = strict().unassigned();
+    setup.services[0].1 = Policy::Primary(PrimaryPolicy::stateless());
+    for program in [None, Some(ProgramLease::Released)] {
+        let mut scene = Scene::elected(&setup);
+        scene.bench.commit(set_primary(service().as_str(), 1, 0));
+        scene.run(1_200);
+        scene.settle();
+        let mut last = exited();
+        last.report.facts.program = program;
+        scene.says(1, last);
+        scene.answer(0);
+        let is_quoted = matches!(scene.account().evidence[0], Evidence::ProgramFailed { .. });
+        assert_eq!(is_quoted, program.is_some());
+    }
 }

@@ -3,11 +3,11 @@
 use super::controller::{Bench, beat, granted, member, position, serving};
 use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::{Setup, policy, service};
-use crate::fixture::{add_node, add_service};
+use crate::fixture::{add_node, add_service, set_lifecycle};
 use tenure_core::controller::ControllerInput;
 use tenure_core::{
-    Command, Completeness, Heartbeat, InstanceStatus, LossPolicy, Millis, Policy, ServerId,
-    ServiceKind, ServiceName, Surveyed,
+    Command, Completeness, Heartbeat, InstanceStatus, Lifecycle, LossPolicy, Millis, NodeId,
+    Policy, ServerId, ServiceKind, ServiceName, Surveyed, decision::Activity,
 };
 
 /// Commits the commands in large batches, because the bench checks the whole state after each entry.
@@ -88,4 +88,44 @@ fn a_change_among_many_instances_needs_no_tick_and_loss_counts_from_the_last_pos
         scene.account().completeness,
         Completeness::Bounded { lacks: 70 }
     );
+}
+
+/// With 400 nodes, only every third tick is a sweep.
+#[test]
+fn a_silent_primary_does_not_wait_for_a_sweep() {
+    for ticks in 0..3 {
+        let mut scene = Scene::steady(&strict());
+        commit_all(
+            &mut scene.bench,
+            (4..=400).map(|at| add_node(&format!("n{at}"))),
+        );
+        scene.run(20 * ticks);
+        scene.statuses.remove(&1);
+        scene.run(1_000);
+        scene.bench.pass(20);
+        assert!(matches!(scene.after(0), Ok(Activity::Surveying { .. })));
+    }
+}
+
+/// A drain shows whether the leader has evaluated the service, because it then begins a switchover.
+#[test]
+fn only_an_unchanged_instance_among_many_waits_for_the_sweep() {
+    let mut fewer_permits = serving(1);
+    fewer_permits.permits.pop();
+    for (node, status, waits) in [
+        (1, serving(1), true),
+        (2, following(), true),
+        (1, fewer_permits, false),
+    ] {
+        let mut scene = Scene::steady(&strict());
+        let expected = scene.bench.state.state.nodes()[&NodeId(1)].modified;
+        scene
+            .bench
+            .commit(set_lifecycle(1, expected, Lifecycle::Draining));
+        scene.bench.beat(node, crowded(100, status));
+        assert_eq!(
+            matches!(scene.after(0), Ok(Activity::Switchover { .. })),
+            !waits
+        );
+    }
 }

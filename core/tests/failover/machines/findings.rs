@@ -1,0 +1,136 @@
+//! What the leader tells the operator about nodes, proxies and its own decisions.
+
+use super::controller::{beat, serving};
+use super::scene::{Scene, exited, following, strict};
+use crate::failover::world::{Setup, service};
+use crate::fixture::{id, note};
+use tenure_core::{
+    Command, Fault, FaultKind, InstanceRole, LossPolicy, Millis, NodeId, PinKind, Problem,
+    ProxyStatus, Severity,
+    controller::{ControllerInput, ControllerOutput, Hearing},
+    decision::Notice,
+};
+
+#[test]
+fn a_lost_node_is_announced_after_a_quarter_of_its_time_away_unless_it_is_pinned() {
+    let is_announced = |scene: &Scene, lost, silent| {
+        let hearing = Hearing {
+            node: NodeId(2),
+            silent: Millis(silent),
+            known: true,
+            lost,
+            doubled: None,
+            has_lost_service: false,
+        };
+        hearing
+            .findings(&scene.bench.state.state)
+            .any(|it| matches!(it.what, Problem::AwayLong(_)))
+    };
+    let (mut setup, hour) = (strict(), 3_600_000);
+    assert!(!is_announced(&Scene::elected(&setup), true, hour));
+    setup.automation.away_max = Millis(4 * hour);
+    let mut scene = Scene::elected(&setup);
+    assert!(is_announced(&scene, true, hour));
+    assert!(!is_announced(&scene, true, hour - 1));
+    assert!(!is_announced(&scene, false, hour));
+    scene.bench.commit(Command::SetPin {
+        node: id(2),
+        expected: None,
+        kind: PinKind::Down,
+        until: None,
+        reason: note("repairs"),
+    });
+    assert!(!is_announced(&scene, true, hour));
+}
+
+#[test]
+fn the_faults_that_an_agent_finds_in_itself_and_its_proxy_are_passed_on() {
+    let mut scene = Scene::steady(&strict());
+    // A proxy gets this long to notice that its primary works.
+    scene.run(3_000);
+    let mut bench = scene.bench;
+    let (mut heartbeat, why) = (
+        beat(7, 1_000, (5, u64::MAX), following()),
+        note("no space left"),
+    );
+    heartbeat.self_tests.faults.push(Fault {
+        kind: FaultKind::Agent,
+        why: why.clone(),
+    });
+    heartbeat.self_tests.proxies.push(ProxyStatus {
+        service: service(),
+        role: InstanceRole::Primary,
+        listen: note("n2:6380"),
+        confirmed: None,
+        error: Some(note("the port is in use")),
+        unreachable: Vec::new(),
+    });
+    bench.beat(2, heartbeat);
+    let (now, wall, state) = (bench.now, bench.wall, &bench.state.state);
+    let of_nodes = bench
+        .controller
+        .node_findings(now, wall, state, &[])
+        .unwrap();
+    assert_eq!(of_nodes[0].what, Problem::AgentFails { why });
+    let health = bench
+        .controller
+        .health(now, wall, state, &service())
+        .unwrap();
+    let proxy = health
+        .findings
+        .iter()
+        .find(|it| matches!(it.what, Problem::ProxyFails { .. }));
+    assert_eq!(proxy.map(|it| it.severity), Some(Severity::Critical));
+}
+
+#[test]
+fn a_lasting_blocker_is_logged_once() {
+    let mut scene = Scene::steady(&strict());
+    scene.pause();
+    scene.says(1, exited());
+    scene.run(480);
+    scene.bench.now = scene.bench.now.after(Millis(20));
+    let at_retry = scene.bench.tell(ControllerInput::Tick);
+    assert!(
+        !at_retry
+            .iter()
+            .any(|it| matches!(it, ControllerOutput::Note(Notice::Blocked { .. })))
+    );
+}
+
+#[test]
+fn a_deposed_leader_answers_no_request_that_nobody_has_made() {
+    assert_eq!(
+        Scene::steady(&strict()).bench.tell(ControllerInput::Follow),
+        []
+    );
+}
+
+/// During a storm, a failover must be lossless under every policy. Without n3, nothing proves that.
+#[test]
+fn a_forecast_counts_the_loss_itself_towards_a_storm_but_no_node_that_said_goodbye() {
+    for (budget, ended, has_successor) in [(2, false, true), (1, false, false), (1, true, true)] {
+        let mut setup = Setup::new(1, LossPolicy::Available);
+        setup.zones.fill("a");
+        setup.automation.storm_budget = budget;
+        let mut scene = Scene::steady(&setup);
+        let mut last = exited();
+        last.report.facts.ended = ended;
+        scene.says(3, last);
+        scene.statuses = [(1, serving(1)), (2, following())].into();
+        scene.run(1_100);
+        let bench = &scene.bench;
+        let forecast = bench.controller.service_forecast(
+            bench.now,
+            bench.wall,
+            &bench.state.state,
+            &service(),
+        );
+        let successor = forecast.unwrap().successor;
+        assert_eq!(
+            successor.is_ok(),
+            has_successor,
+            "{budget} {ended}: {successor:?}"
+        );
+    }
+}
