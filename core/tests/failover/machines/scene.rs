@@ -77,7 +77,8 @@ impl Scene {
 
     /// Sends a heartbeat that confirms every grant so far. Returns the node's directive.
     pub fn says(&mut self, node: u64, status: InstanceStatus) -> Directive {
-        self.says_with(node, status, (5, u64::MAX / 2 + self.sequence + 1))
+        let heard = (self.bench.term, u64::MAX / 2 + self.sequence + 1);
+        self.says_with(node, status, heard)
     }
 
     /// Sends a heartbeat that confirms the grants up to `heard`: a term and a number.

@@ -1,12 +1,13 @@
 //! Which instance takes over, when it may serve, and what the receipt says.
 
-use super::controller::{idle, member, serving};
+use super::controller::{beat, idle, member, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{id, join, note, report, set_primary};
 use tenure_core::decision::ProofGap;
 use tenure_core::{
-    Command, DesiredRole, Health, LossPolicy, Millis, Phase, Presence,
+    Command, DesiredRole, Health, Incarnation, LossPolicy, Member, Millis, Phase, Presence,
+    ServerId,
     controller::{Blocker, ControllerInput, OperatorRequest},
 };
 
@@ -237,4 +238,48 @@ fn a_switchover_needs_a_quorum_and_passes_over_an_unlinked_replica() {
     ));
     assert_eq!(scene.ask(to(None)), None);
     assert!(scene.says(3, following()).survey.is_some());
+}
+
+/// The agent forgets what it saw when its machine reboots, and so does a leader when it is replaced.
+#[test]
+fn that_a_primary_wrote_alone_outlasts_its_reboot_and_the_leader() {
+    for wrote_alone in [false, true] {
+        let mut scene = Scene::steady(&strict());
+        scene.settle();
+        scene.pause();
+        let mut last_word = exited();
+        last_word.report.facts.wrote_alone = wrote_alone;
+        scene.says(1, last_word);
+        scene.run(100);
+        scene.settle();
+
+        scene.statuses.remove(&1);
+        scene.bench.commit(join(1, 1));
+        let member = Member {
+            incarnation: Incarnation(2),
+            ..member(1)
+        };
+        scene.bench.tell(ControllerInput::Heartbeat {
+            via: ServerId(1),
+            member,
+            beat: beat(8, 1, (0, 0), exited()),
+        });
+        scene.run(100);
+        scene.settle();
+
+        scene.bench.term += 1;
+        scene.bench.lead();
+        scene.resume();
+        scene.run(12_000);
+        scene.answer(0);
+        let is_blocked = matches!(
+            scene.after(0),
+            Err(Blocker::NotProven {
+                gap: ProofGap::PrimaryWroteAlone,
+                ..
+            })
+        );
+        assert_eq!(is_blocked, wrote_alone, "{:?}", scene.after(0));
+        assert_eq!(scene.bench.promotions().is_empty(), wrote_alone);
+    }
 }
