@@ -4,6 +4,7 @@
 use std::fs;
 use std::net::TcpStream;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use tenure_client::{Client, Credentials};
@@ -492,6 +493,16 @@ async fn a_saved_backup_ends_the_warning() {
     server.until("status", "older than the rotation").await;
     server.run(&format!("backup {}", server.path("after").display()));
     goes_away(&server, "[backup-overdue]").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_began_before_a_rotation_does_not_count_as_after_it() {
+    let server = Machine::new().found().await;
+    server.run("access ca rotate");
+    let slow_download = Duration::from_secs(600);
+    let confirmed = server.admin().admin().confirm_backup(slow_download).await;
+    confirmed.expect("the server notes it");
+    server.until("status", "older than the rotation").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

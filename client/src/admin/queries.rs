@@ -183,11 +183,14 @@ impl Admin {
 
     /// Tells the cluster that a current backup is safely stored. Without this, the status goes on asking for one.
     ///
+    /// `age` is the time since the call of [`Admin::backup`] began. The backup may lack any later change, such as a new CA.
+    ///
     /// # Errors
     /// As for [`Admin::status`]. A retry is safe.
-    pub async fn confirm_backup(&self) -> Result<(), Error> {
+    pub async fn confirm_backup(&self, age: Duration) -> Result<(), Error> {
         let plan = read_plan(&self.shared, Consistency::Linearizable);
-        call::ask(&self.shared, &plan, v1::ConfirmBackupRequest {}).await?;
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        call::ask(&self.shared, &plan, v1::ConfirmBackupRequest { age_ms }).await?;
         Ok(())
     }
 

@@ -3082,7 +3082,11 @@ pub struct BackupRequest {
     pub passphrase: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ConfirmBackupRequest {}
+pub struct ConfirmBackupRequest {
+    /// How long ago the caller asked for the backup. Whatever has changed since then may be missing from it.
+    #[prost(uint64, tag = "1")]
+    pub age_ms: u64,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmBackupResponse {}
 /// The next bytes of the file.

@@ -4,6 +4,7 @@ use super::{backup, parse, read::Reads, refusal};
 use crate::consensus::{Consensus, Peer};
 use crate::control::Control;
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
+use std::time::Duration;
 use tenure_core::{Endpoint, ServerId, State, Topology, topology};
 use tenure_proto::{NotOnWire, v1};
 use tonic::{Request, Response, Status};
@@ -225,9 +226,10 @@ impl v1::admin_server::Admin for Service {
 
     async fn confirm_backup(
         &self,
-        _: Request<v1::ConfirmBackupRequest>,
+        request: Request<v1::ConfirmBackupRequest>,
     ) -> Result<Response<v1::ConfirmBackupResponse>, Status> {
-        self.consensus.own_settings().note_backup();
+        let age = Duration::from_millis(request.into_inner().age_ms);
+        self.consensus.own_settings().note_backup(age);
         Ok(Response::new(v1::ConfirmBackupResponse {}))
     }
 

@@ -229,6 +229,7 @@ impl Writer {
         }
         // The numbers grow even if the clock has gone back. Otherwise the newest backups would be deleted first.
         let number = now.0.max(named.map_or(0, |it| it.saturating_add(1)));
+        let began = Instant::now();
         self.write(
             self.schedule
                 .dir
@@ -237,7 +238,7 @@ impl Writer {
         .await?;
         standing.latest = Some(Instant::now());
         *saved_cas = cas;
-        self.consensus.own_settings().note_backup();
+        self.consensus.own_settings().note_backup(began.elapsed());
         known.truncate(known.len().saturating_sub(self.schedule.keep.get() - 1));
         work::blocking(move || known.into_iter().try_for_each(|it| fs::remove_file(it.1))).await?
     }

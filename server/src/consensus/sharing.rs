@@ -39,8 +39,11 @@ impl OwnSettings {
         *self.tables.lock() = Some(tables);
     }
 
-    pub(crate) fn note_backup(&self) {
-        *self.backed_up.lock() = Some(Instant::now());
+    /// Notes a backup that began `age` ago. If its end counted, it would pass for one from after a rotation of the CA that
+    /// happened while it was being written.
+    pub(crate) fn note_backup(&self, age: Duration) {
+        let mut latest = self.backed_up.lock();
+        *latest = Instant::now().checked_sub(age).max(*latest);
     }
 
     pub(super) fn set_disk(&self, disk: Option<DiskUsage>) {
