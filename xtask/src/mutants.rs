@@ -28,6 +28,7 @@ pub const RULES: &[&str] = &[
     "agent/observation.rs",
     "apply/failover.rs",
     "assignment.rs",
+    "controller/cluster/detour.rs",
     "controller/cluster/hearing.rs",
     "controller/cluster/leader_lease.rs",
     "controller/cluster/members.rs",

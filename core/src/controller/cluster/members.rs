@@ -1,5 +1,6 @@
 //! What the leader knows about each member. This is the leader's own view, and is never replicated.
 
+use super::detour::Detour;
 use super::fit::{self, Renewals};
 use crate::controller::Context;
 use crate::{
@@ -7,6 +8,7 @@ use crate::{
     ServiceName,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 /// If a heartbeat has at most this many instances, the leader evaluates all their services at once.
 const STEPPED_MAX: usize = 8;
@@ -16,10 +18,9 @@ const STEPPED_MAX: usize = 8;
 pub(in crate::controller) struct MemberState {
     pub member: Member,
     pub beat: Heartbeat,
-    /// The server through which grants go: the first that relayed the heartbeat, unless that one is `avoided`.
+    /// The server through which grants go: the first that relayed the heartbeat, unless `detour` avoids it.
     pub via: ServerId,
-    /// A server through which a grant has not arrived, and since when the leader prefers another one.
-    pub avoided: Option<(ServerId, Moment)>,
+    pub detour: Detour,
     pub heard_at: Moment,
     /// The latest heartbeat that came after half a lease or more without a heartbeat, or without a confirmed grant.
     pub returned_at: Option<Moment>,
@@ -179,14 +180,14 @@ impl Members {
         if succeeded == Some(now) {
             renewals.interrupt();
         }
+        let earlier = known.as_deref_mut().map(|it| mem::take(&mut it.detour));
+        let mut detour = earlier.unwrap_or_default();
+        detour.expire(now);
         let next = MemberState {
             member,
             beat,
             via,
-            avoided: known
-                .as_ref()
-                .and_then(|it| it.avoided)
-                .filter(|(_, since)| now.since(*since) < super::AVOIDED_FOR),
+            detour,
             heard_at: now,
             returned_at: known.as_ref().and_then(|it| it.returned_at),
             hears_at,
@@ -209,13 +210,11 @@ impl Members {
     }
 
     /// Takes a copy of the latest heartbeat that another server has relayed. True if grants go that way from now on.
-    ///
-    /// A member may reach a server that does not reach it. If that server always relayed first, no grant would arrive.
     pub fn reroute(&mut self, member: Member, via: ServerId, beat: (u64, u64)) -> bool {
         let is_better = |it: &&mut MemberState| {
             (it.beat.session, it.beat.sequence) == beat
-                && it.via != via
-                && it.avoided.is_some_and(|(server, _)| server == it.via)
+                && it.detour.avoids(it.via)
+                && !it.detour.avoids(via)
         };
         let known = self.member_mut(member).filter(is_better);
         known.map(|it| it.via = via).is_some()

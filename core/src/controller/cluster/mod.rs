@@ -1,6 +1,7 @@
 //! What the leader knows about the cluster: its own lease, the members, and recent losses. Services and
 //! copies only read this.
 
+mod detour;
 mod dismissal;
 mod eligibility;
 mod fit;
@@ -22,9 +23,6 @@ use members::Members;
 use old_agents::OldAgents;
 use std::collections::{BTreeMap, BTreeSet};
 use witnesses::Witnesses;
-
-/// How long the leader sends a member's grants through a second server too, after one grant was lost.
-const AVOIDED_FOR: Millis = Millis(10_000);
 
 #[derive(Debug, Clone)]
 pub(super) struct Cluster {
@@ -110,11 +108,7 @@ impl Cluster {
                 // Heartbeats with news follow each other faster than a grant travels. Their distance says nothing,
                 // though: a member that gets no grants keeps the interval of its last one.
                 Some((_, via)) if without_grants >= round_trip => {
-                    // A grant that has just taken another way may still arrive.
-                    known
-                        .avoided
-                        .take_if(|(_, since)| ctx.now.since(*since) >= round_trip);
-                    known.avoided.get_or_insert((via, ctx.now));
+                    known.detour.note_loss(ctx.now, via, round_trip);
                 }
                 Some(_) => {}
             }

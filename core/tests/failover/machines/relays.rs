@@ -118,6 +118,17 @@ fn the_second_way_gets_as_much_time_as_the_first() {
 }
 
 #[test]
+fn every_way_gets_its_turn_though_the_servers_always_relay_in_the_same_order() {
+    let mut relays = Relays::of(Scene::steady(&strict()));
+    let mut second_way = || {
+        relays.beat_after(50);
+        (2..=5).find(|server| relays.is_answered_via(*server))
+    };
+    let tried = [(); 6].map(|()| second_way());
+    assert_eq!(tried, [Some(2), Some(3), Some(4), Some(5), None, Some(2)]);
+}
+
+#[test]
 fn a_second_way_that_works_is_kept_for_ten_seconds() {
     let mut relays = Relays::rerouted();
     for (span, is_used) in [(9_999, true), (1, false)] {

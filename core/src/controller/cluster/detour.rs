@@ -1,0 +1,44 @@
+//! Finds a server through which grants reach a member. A member may reach a server that does not reach it, and if that
+//! server always relayed its heartbeats first, no grant would arrive.
+
+use crate::{Millis, Moment, ServerId};
+use std::collections::BTreeSet;
+
+/// How long the leader sends a member's grants through a second server too, after one grant was lost.
+const AVOIDED_FOR: Millis = Millis(10_000);
+
+/// The servers through which a member's grants have lately not arrived.
+#[derive(Debug, Clone, Default)]
+pub(in crate::controller) struct Detour {
+    /// If only the latest were avoided, the leader could alternate between two servers and never try a third.
+    avoided: BTreeSet<ServerId>,
+    /// When the latest server was added.
+    since: Option<Moment>,
+}
+
+impl Detour {
+    pub fn avoids(&self, server: ServerId) -> bool {
+        self.avoided.contains(&server)
+    }
+
+    /// Trusts all servers again once no grant has been lost for [`AVOIDED_FOR`].
+    pub fn expire(&mut self, now: Moment) {
+        if self.since.is_some_and(|it| now.since(it) >= AVOIDED_FOR) {
+            *self = Self::default();
+        }
+    }
+
+    /// Notes that the member has not confirmed the latest grant, which went through `via`.
+    pub fn note_loss(&mut self, now: Moment, via: ServerId, round_trip: Millis) {
+        // A grant that has just taken another way may still arrive.
+        if self.since.is_some_and(|it| now.since(it) < round_trip) {
+            return;
+        }
+        // No other server was left to try, so the search begins again.
+        if self.avoids(via) {
+            self.avoided.clear();
+        }
+        self.avoided.insert(via);
+        self.since = Some(now);
+    }
+}
