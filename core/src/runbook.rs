@@ -264,6 +264,7 @@ impl Blocker {
             Self::RollCall { .. } => Code::RollCall,
             Self::NoQuorum | Self::NotLeading => Code::NoQuorum,
             Self::TooFewLeft { .. } => Code::TooFewReplicas,
+            Self::PledgeNeeded { .. } => Code::AgentError,
             Self::SuccessorFails { .. } => Code::SuccessorUnhealthy,
             Self::LoginsDiffer { .. } => Code::LoginsDiffer,
             Self::LessMemory { .. } => Code::MemoryLimitsDiffer,

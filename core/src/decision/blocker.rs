@@ -40,6 +40,8 @@ pub enum Blocker {
     LessMemory { node: NodeName, primary: NodeName },
     /// Without `node`, only `left` replicas would follow the primary. It needs `need` to confirm a write.
     TooFewLeft { node: NodeName, left: u32, need: u32 },
+    /// No grant reaches `primary`, so it would lose its role without the pledges of `node`.
+    PledgeNeeded { node: NodeName, primary: NodeName },
     /// The agent of `node` has heard of a later epoch than the log has. So the log lacks decisions.
     LaterEpoch { node: NodeName, heard: Epoch, own: Epoch },
     /// The agent of `node` has heard of later entries than the log has.
@@ -155,6 +157,7 @@ impl Blocker {
             Self::WritesFail { .. } => BlockerKind::WritesFail,
             Self::WritesUnknown { .. } => BlockerKind::WritesUnknown,
             Self::TooFewLeft { .. }
+            | Self::PledgeNeeded { .. }
             | Self::LessMemory { .. }
             | Self::SuccessorFails { .. }
             | Self::LoginsDiffer { .. } => BlockerKind::WritesWouldStop,

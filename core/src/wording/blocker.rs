@@ -105,6 +105,10 @@ impl Blocker {
                 "Without {node}, the primary would have {}, but each write must reach {need}.",
                 counted(left, "replica")
             ),
+            Self::PledgeNeeded { node, primary } => format!(
+                "Without {node}, the primary would stop taking writes. The servers' answers do not reach the agent on \
+                 {primary}, so it depends on the support of all its replicas."
+            ),
             Self::LaterEpoch { node, heard, own } => format!(
                 "Tenure's servers have lost part of their state: {node} has seen epoch {heard} of this service, but \
                  the servers know only epoch {own}. A promotion could overwrite newer data."
@@ -316,6 +320,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
         }
         Blocker::LessMemory { .. } => "Give both the same maxmemory.".to_owned(),
         Blocker::TooFewLeft { .. } => "Bring a replica back, or add one.".to_owned(),
+        Blocker::PledgeNeeded { primary, .. } => format!("Run `tenure check` on {primary}."),
         Blocker::LaterEpoch { .. } | Blocker::SetBack { .. } => {
             "This usually ends by itself within seconds. Only if it lasts for a minute, \
              stop all of Tenure's servers, and run `tenure restore` on the one with the latest state."

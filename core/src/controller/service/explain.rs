@@ -227,10 +227,7 @@ impl ServiceState {
     pub fn forecast(&self, view: &View<'_>, lost: NodeId) -> Option<Forecast> {
         let decision = match view.primary_node()? == lost {
             true => self.successor(view),
-            false => Err(self
-                .has_spare(view, lost, lost)
-                .err()
-                .filter(|_| view.is_linked(lost))?),
+            false => Err(self.blocker_without_replica(view, lost)?),
         };
         let (lease, automation) = (view.primary_lease(), view.ctx.automation());
         let (_, heartbeat) = view.intervals();
@@ -246,6 +243,18 @@ impl ServiceState {
             decision,
             facts: facts(view, &self.observed),
         })
+    }
+
+    /// Why the primary would take no writes after the loss of a replica. None if it would go on.
+    fn blocker_without_replica(&self, view: &View<'_>, lost: NodeId) -> Option<Blocker> {
+        let primary = view.primary_node()?;
+        let is_pledger = view.assignment.acknowledgers().any(|it| it == lost);
+        if is_pledger && !view.hears_grants(primary) {
+            let (node, primary) = (view.ctx.name_of(lost), view.ctx.name_of(primary));
+            return Some(Blocker::PledgeNeeded { node, primary });
+        }
+        let too_few = self.has_spare(view, lost, lost).err();
+        too_few.filter(|_| view.is_linked(lost))
     }
 
     pub fn service_forecast(&self, view: &View<'_>) -> ServiceForecast {

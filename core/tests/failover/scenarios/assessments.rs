@@ -161,6 +161,18 @@ fn grants_take_another_way_to_a_node_that_does_not_hear_the_leader() {
 }
 
 #[test]
+fn no_replica_may_stop_while_the_primary_lives_on_its_pledge() {
+    let mut world = world(323);
+    assert_eq!(world.may_stop(2), Some(true));
+    (1..=3).for_each(|server| world.net.cut(Place::Server(server), Place::Node(1)));
+    world.run(Millis(3_000));
+    assert_eq!((world.epoch(), world.works(0)), (1, Some(true)));
+    assert_eq!(world.may_stop(2), Some(false));
+    world.heal();
+    world.run_until(Millis(1_000), |it| it.may_stop(2) == Some(true));
+}
+
+#[test]
 fn each_destructive_act_stands_in_the_history_once() {
     let mut world = world(322);
     // A restarted agent first reports no act, and then the same act again.
