@@ -1,5 +1,8 @@
 //! Outages that end without an operator, or with one order.
 
+use std::fs::DirEntry;
+
+use mysql_async::Row;
 use tenure_core::store::StoreRequest;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
@@ -126,4 +129,49 @@ pub async fn a_replica_that_looks_healthy_is_rebuilt_on_an_order(dialect: Dialec
         .await;
     drop(driver);
     deployment.stop().await;
+}
+
+/// A server whose records name a relay log that it cannot open refuses to replicate. That happens after a change of the
+/// host name, and after a crash of MySQL just after its promotion, which has deleted the files but not yet the records.
+pub async fn a_replica_that_cannot_open_its_relay_log_gets_a_new_one(dialect: Dialect) {
+    let mut deployment = Deployment::of_store(dialect).await;
+    let load = deployment.busy().await;
+    let data = deployment.data_of(2);
+    deployment.kill(2);
+    let files = std::fs::read_dir(deployment.stores[&2].files.data()).expect("a directory");
+    let is_relay_log = |it: &DirEntry| it.file_name().to_string_lossy().contains("relay-bin.0");
+    for file in files.flatten().filter(is_relay_log) {
+        std::fs::remove_file(file.path()).expect("removed");
+    }
+    load.acknowledged(50).await;
+    deployment.start_store(2);
+    deployment.whole().await;
+    assert_eq!(deployment.data_of(2), data, "it needed no copy");
+
+    // A reset of the replication would also end a delay.
+    let (delay, applies) = match dialect {
+        Dialect::MariaDb => ("CHANGE MASTER TO MASTER_DELAY = 1", "Slave_SQL_Running"),
+        Dialect::MySql => (
+            "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 1",
+            "Replica_SQL_Running",
+        ),
+    };
+    deployment.stop_agent(3).await;
+    let statements = ["STOP REPLICA", delay, "FLUSH LOCAL ENGINE LOGS"];
+    deployment.tell(3, &statements).await;
+    deployment.kill(3);
+    let config = deployment.stores[&3].files.config();
+    let text = std::fs::read_to_string(&config).expect("a file");
+    let renamed = text.replacen("[mysqld]", "[mysqld]\nrelay-log = renamed", 1);
+    std::fs::write(config, renamed).expect("written");
+    deployment.start_store(3);
+    deployment.start_agent(3).await;
+    let delay_once_applying = async || {
+        let status = link::ask::<Row>(deployment.address(3), OPERATOR, "SHOW REPLICA STATUS");
+        let status = status.await.ok()?.pop()?;
+        (status.get::<String, _>(applies)? == "Yes").then(|| status.get::<u64, _>("SQL_Delay"))
+    };
+    let delay = deployment.until("db-3 applies", delay_once_applying).await;
+    assert_eq!(delay, Some(1));
+    deployment.finish(load).await;
 }

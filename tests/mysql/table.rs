@@ -34,6 +34,7 @@ macro_rules! table {
                 returns::an_old_primary_with_transactions_of_its_own_saves_them_and_is_in_sync_again,
                 interrupted::a_log_that_was_cut_halfway_gets_its_position_back,
                 recoveries::half_a_transaction_does_not_hold_up_a_promotion,
+                recoveries::a_replica_that_cannot_open_its_relay_log_gets_a_new_one,
                 recoveries::a_restart_of_all_servers_needs_no_operator,
                 recoveries::a_replica_that_looks_healthy_is_rebuilt_on_an_order,
                 switching::a_long_transaction_in_the_way_is_ended,

@@ -894,6 +894,17 @@ pub(crate) fn attach(
     ])
 }
 
+/// Replaces the relay log of a stopped replica, and the records that point into it. Run [`attach`] next. The reset also
+/// ends a delay, so this sets it again.
+pub(crate) fn renew_relay_log(dialect: Dialect, delay_s: u64) -> Change {
+    change(match dialect {
+        Dialect::MariaDb => format!("RESET SLAVE; CHANGE MASTER TO MASTER_DELAY = {delay_s}"),
+        Dialect::MySql => {
+            format!("RESET REPLICA; CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {delay_s}")
+        }
+    })
+}
+
 /// Sets MariaDB's `gtid_slave_pos`, unless it is right. That rewrites a table, which delays a failover by about 10 ms.
 fn follow_from(present: &str, done: &Gtids) -> String {
     if Gtids::read(Dialect::MariaDb, present).as_ref() == Some(done) {

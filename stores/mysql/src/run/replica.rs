@@ -17,6 +17,9 @@ use crate::sql::{self};
 /// A statement at a replica counts as blocked after this time. Clients of a replica have no writes to lose.
 pub(super) const REPLICA_HELD_UP_AFTER: Duration = Duration::from_millis(400);
 
+/// The errors of a server that could not open its relay log at its start. It does not replicate until it is reset.
+const UNUSABLE_RELAY_LOG: [u16; 3] = [1201, 1871, 1872];
+
 impl Mysql {
     /// Notes that the instance is a replica, which fences no predecessor.
     pub(super) fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
@@ -49,9 +52,23 @@ impl Mysql {
             &self.settings.replication_password,
             self.settings.tls.as_ref(),
         );
-        self.connections
-            .send_despite_locks(&change, REPLICA_HELD_UP_AFTER, false, access)
-            .await?;
+        let mut send = async |change| {
+            self.connections
+                .send_despite_locks(change, REPLICA_HELD_UP_AFTER, false, access)
+                .await
+        };
+        let renewal = sql::renew_relay_log(own.dialect, own.replica().map_or(0, |it| it.delay_s));
+        match send(&change).await {
+            // No status shows this reliably. The reset costs nothing more, because naming the primary discards the relay
+            // log of a stopped replica anyway.
+            Err(ConnectionError::Server { code, .. })
+                if UNUSABLE_RELAY_LOG.contains(&code) && !applies =>
+            {
+                send(&renewal).await?;
+                send(&change).await?;
+            }
+            done => done?,
+        }
         if let Some(Ok(theirs)) = &facts.primary {
             self.note_source(own, primary, &theirs.status);
             self.earlier.attached_at = Some(Instant::now());
