@@ -166,10 +166,14 @@ impl Overview<'_> {
             .services()
             .keys()
             .filter(|it| state.is_kept_by_agents(it));
-        let primaries = automatic.filter_map(|name| Some(state.assignment(name)?.primary?.node));
+        let primary_of = |name: &ServiceName| Some(state.assignment(name)?.primary?.node);
+        let primaries = automatic.filter_map(primary_of);
         let (admin, mut all) = (self.ops.client().admin(), BTreeMap::new());
         for node in primaries.collect::<BTreeSet<_>>() {
-            for forecast in admin.what_if_lost(&NodeRef::Id(node)).await?.1 {
+            // The node may also be a replica of other services, whose forecasts are about another loss.
+            let is_its_own = |it: &Forecast| primary_of(&it.service) == Some(node);
+            let (_, forecasts) = admin.what_if_lost(&NodeRef::Id(node)).await?;
+            for forecast in forecasts.into_iter().filter(is_its_own) {
                 all.insert(forecast.service.clone(), forecast);
             }
         }
