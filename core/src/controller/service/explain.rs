@@ -249,7 +249,7 @@ impl ServiceState {
     fn blocker_without_replica(&self, view: &View<'_>, lost: NodeId) -> Option<Blocker> {
         let primary = view.primary_node()?;
         let is_pledger = view.assignment.acknowledgers().any(|it| it == lost);
-        if is_pledger && !view.hears_grants(primary) {
+        if is_pledger && view.may_depend_on_pledges(primary) {
             let (node, primary) = (view.ctx.name_of(lost), view.ctx.name_of(primary));
             return Some(Blocker::PledgeNeeded { node, primary });
         }

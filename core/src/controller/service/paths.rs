@@ -2,7 +2,7 @@
 //! proxies to its replicas.
 
 use super::View;
-use crate::{ControlLoss, Fault, FaultKind, Millis, NodeId, Note, Problem};
+use crate::{Fault, FaultKind, Millis, NodeId, Note, Problem};
 
 /// A test may have failed while the other end was down. Its agent has repeated it after this time.
 const RETESTED_WITHIN: Millis = Millis(4_000);
@@ -49,9 +49,7 @@ pub(super) fn problems(view: &View<'_>) -> Vec<Problem> {
             address: it.endpoint.clone(),
         }));
     }
-    let needs_pledges =
-        view.ctx.automation().control_loss == ControlLoss::Pledge && !view.policy.needs_quorum;
-    if let Some(primary) = view.primary_node().filter(|_| needs_pledges) {
+    if let Some(primary) = view.primary_node().filter(|_| view.allows_pledges()) {
         let members = view.assignment.acknowledgers();
         problems.extend(members.filter_map(|it| of_pledges(view, primary, it)));
     }

@@ -5,9 +5,9 @@ use crate::controller::{
     cluster::{Cluster, MemberState},
 };
 use crate::{
-    Assignment, Epoch, Instance, InstanceFacts, InstanceRole, InstanceStatus, Member, Millis,
-    Moment, NodeId, NodeName, Policy, Position, Presence, PrimaryPolicy, ServiceName, Surveyed,
-    limits::CONSIDERED_MAX,
+    Assignment, ControlLoss, Epoch, Instance, InstanceFacts, InstanceRole, InstanceStatus, Member,
+    Millis, Moment, NodeId, NodeName, Policy, Position, Presence, PrimaryPolicy, ServiceName,
+    Surveyed, limits::CONSIDERED_MAX,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -180,6 +180,21 @@ impl<'a> View<'a> {
     pub fn hears_grants(&self, node: NodeId) -> bool {
         let hears = |it: &MemberState| self.now.since(it.hears_at) < it.unfitted_lease(self.ctx);
         self.heard(node).is_none_or(hears)
+    }
+
+    /// Whether the primary may ask its replicas for pledges when it gets no grants.
+    pub fn allows_pledges(&self) -> bool {
+        self.ctx.automation().control_loss == ControlLoss::Pledge && !self.policy.needs_quorum
+    }
+
+    /// Whether a primary may be asking for pledges now. Its agent begins when half of the granted lease is left.
+    pub fn may_depend_on_pledges(&self, primary: NodeId) -> bool {
+        let lacks_grants = |it: &MemberState| {
+            // `hears_at` begins at the first heartbeat to this leader, which confirms none of its grants.
+            it.beat.heard.0 != self.cluster.term
+                || self.now.since(it.hears_at) >= it.half_lease(self.ctx)
+        };
+        self.allows_pledges() && self.heard(primary).is_some_and(lacks_grants)
     }
 
     pub fn is_running(&self, node: NodeId) -> bool {

@@ -165,7 +165,19 @@ fn no_replica_may_stop_while_the_primary_lives_on_its_pledge() {
     let mut world = world(323);
     assert_eq!(world.may_stop(2), Some(true));
     (1..=3).for_each(|server| world.net.cut(Place::Server(server), Place::Node(1)));
+    world.run(Millis(700));
+    assert_eq!(
+        world.may_stop(2),
+        Some(false),
+        "it asks before its lease ends"
+    );
     world.run(Millis(3_000));
+    world.kill_server(world.leader().expect("a leader"));
+    let allows = world.comes(Millis(3_000), |it| it.may_stop(2) == Some(true));
+    assert!(
+        !allows,
+        "a new leader must not assume that its grants arrive"
+    );
     assert_eq!((world.epoch(), world.works(0)), (1, Some(true)));
     assert_eq!(world.may_stop(2), Some(false));
     world.heal();
