@@ -4,12 +4,14 @@
 use std::fs;
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{StreamExt, stream};
 use tenure_client::{Client, Credentials};
 use tenure_core::access::{AccessRecord, AccessRole, Principal};
-use tenure_core::{Command, Era, Health, Incarnation, Member, Record, Report, Revision};
+use tenure_core::{
+    Command, Era, Health, Incarnation, Member, Millis, Record, Report, Revision, Timestamp,
+};
 use tenure_identity::{CredentialsFile, PrivateKey, Signer, Succession};
 use tenure_proto::v1;
 use tenure_server::Backup;
@@ -498,9 +500,11 @@ async fn a_saved_backup_ends_the_warning() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_began_before_a_rotation_does_not_count_as_after_it() {
     let server = Machine::new().found().await;
+    let minute_ago = SystemTime::now() - Duration::from_secs(60);
+    let began = minute_ago.duration_since(UNIX_EPOCH).expect("after 1970");
     server.run("access ca rotate");
-    let slow_download = Duration::from_secs(600);
-    let confirmed = server.admin().admin().confirm_backup(slow_download).await;
+    let began = Timestamp(Millis::from(began).0);
+    let confirmed = server.admin().admin().confirm_backup(began).await;
     confirmed.expect("the server notes it");
     server.until("status", "older than the rotation").await;
 }

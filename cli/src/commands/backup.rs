@@ -9,7 +9,6 @@ use crate::{
 use clap::Args;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 use tenure_client::ops::topology;
 use tenure_core::{
     Era, NodeName, Note, State, Timestamp,
@@ -147,15 +146,14 @@ pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, 
         }
         let mut new = NewBackup::create(&args.file).map_err(CommandError::local)?;
         let admin = context.ops().await?.client().admin();
-        let began = Instant::now();
         admin
             .backup(passphrase.as_deref(), |bytes| {
                 new.write(bytes).map_err(CommandError::local)
             })
             .await?;
         let label = new.finish(drop).map_err(CommandError::local)?;
-        if !label.may_be_stale
-            && let Err(why) = admin.confirm_backup(began.elapsed()).await
+        if let Some(current_at) = label.current_at.filter(|_| !label.may_be_stale)
+            && let Err(why) = admin.confirm_backup(current_at).await
         {
             output::remark(&format!(
                 "The backup is saved, but `tenure status` may go on asking for one, because no server has learned of it: {why}"

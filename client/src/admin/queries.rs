@@ -13,7 +13,9 @@ use crate::{
     servers::Server,
 };
 use std::{sync::Arc, time::Duration};
-use tenure_core::{Finding, HistoryEntry, LogIndex, NodeRef, Revision, ServerId, Topology};
+use tenure_core::{
+    Finding, HistoryEntry, LogIndex, NodeRef, Revision, ServerId, Timestamp, Topology,
+};
 use tenure_proto::v1;
 
 /// For a health report, the leader waits for servers that do not answer, and for those that lag.
@@ -183,14 +185,16 @@ impl Admin {
 
     /// Tells the cluster that a current backup is safely stored. Without this, the status goes on asking for one.
     ///
-    /// `age` is the time since the call of [`Admin::backup`] began. The backup may lack any later change, such as a new CA.
+    /// `current_at` is the time in the backup's label. The backup may lack any later change, such as a new CA.
     ///
     /// # Errors
     /// As for [`Admin::status`]. A retry is safe.
-    pub async fn confirm_backup(&self, age: Duration) -> Result<(), Error> {
+    pub async fn confirm_backup(&self, current_at: Timestamp) -> Result<(), Error> {
         let plan = read_plan(&self.shared, Consistency::Linearizable);
-        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        call::ask(&self.shared, &plan, v1::ConfirmBackupRequest { age_ms }).await?;
+        let request = v1::ConfirmBackupRequest {
+            current_at_ms: current_at.0,
+        };
+        call::ask(&self.shared, &plan, request).await?;
         Ok(())
     }
 

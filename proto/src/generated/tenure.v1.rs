@@ -3083,9 +3083,9 @@ pub struct BackupRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmBackupRequest {
-    /// How long ago the caller asked for the backup. Whatever has changed since then may be missing from it.
+    /// The backup has every change from before this time, as its label says. In milliseconds since 1970.
     #[prost(uint64, tag = "1")]
-    pub age_ms: u64,
+    pub current_at_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmBackupResponse {}

@@ -228,7 +228,8 @@ impl v1::admin_server::Admin for Service {
         &self,
         request: Request<v1::ConfirmBackupRequest>,
     ) -> Result<Response<v1::ConfirmBackupResponse>, Status> {
-        let age = Duration::from_millis(request.into_inner().age_ms);
+        let current_at = request.into_inner().current_at_ms;
+        let age = Duration::from_millis(crate::clock::wall().0.saturating_sub(current_at));
         self.consensus.own_settings().note_backup(age);
         Ok(Response::new(v1::ConfirmBackupResponse {}))
     }

@@ -86,17 +86,21 @@ pub(crate) async fn run(consensus: Consensus) {
             continue;
         }
         let ids = Vec::from_iter(consensus.group().servers.iter().map(|it| it.peer.id));
-        let answers = join_all(ids.iter().map(|id| consensus.links().settings(id.0))).await;
-        let answers = Answers::from_iter(
-            ids.into_iter()
-                .zip(answers)
-                .filter_map(|(id, it)| Some((id, it?))),
-        );
+        let ask = async |id: ServerId| {
+            let answer = consensus.links().settings(id.0).await?;
+            // The age is turned into a time at once. A slow answer of another server would make the backup look newer.
+            let age = answer.backup_age_ms;
+            let backed_up = age.map(|it| Timestamp(clock::wall().0.saturating_sub(it)));
+            Some(((id, answer), backed_up))
+        };
+        let answered = join_all(ids.into_iter().map(ask)).await;
+        let (answers, backups): (Answers, Vec<_>) = answered.into_iter().flatten().unzip();
+        let backed_up = backups.into_iter().flatten().max();
         consensus.note_disks(&known_disks(&answers));
         if consensus.log_shortage().is_some() {
             continue;
         }
-        let due = |state: &State| share(state, &answers).or_else(|| note_backup(state, &answers));
+        let due = |state: &State| share(state, &answers).or_else(|| note_backup(state, backed_up?));
         if let Some(command) = consensus.reader().read_aside(due)
             && let Err(error) = own::commit(&consensus, command).await
         {
@@ -176,10 +180,8 @@ fn admitted(state: &State) -> usize {
         .count()
 }
 
-fn note_backup(state: &State, answers: &Answers) -> Option<Command> {
-    let age = answers.values().filter_map(|it| it.backup_age_ms).min()?;
+fn note_backup(state: &State, at: Timestamp) -> Option<Command> {
     let (now, slack) = (clock::wall().0, BACKUP_NOTED_WITHIN.0);
-    let at = Timestamp(now.saturating_sub(age));
     // The first backup after a rotation ends a warning, so it must be noted at once.
     let rotated = state.ca_rotated_at(at).map_or(0, |it| it.0);
     let plausible = at.0.saturating_sub(slack).max(rotated)..now.saturating_add(slack);
