@@ -31,7 +31,7 @@ pub struct Simulate {
     #[arg(long)]
     seed: Option<u64>,
     /// Try every sequence of this many faults in small worlds instead, and count the states. 2
-    /// takes seconds, 3 some minutes.
+    /// takes seconds, 3 about a quarter of an hour.
     #[arg(long, value_name = "FAULTS")]
     exhaustive: Option<u64>,
     /// How many faults a run has.
