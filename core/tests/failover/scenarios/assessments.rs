@@ -4,9 +4,9 @@
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
-    Command, Completeness, Endpoint, Epoch, Health, Lifecycle, LossPolicy, Millis, NodeId, NodeRef,
-    Note, Outcome, Policy, PrimaryPolicy, RejectCode, ServiceKind, Unfit, Unmanaged,
-    controller::Blocker,
+    Command, Completeness, ControlLoss, Endpoint, Epoch, Health, Lifecycle, LossPolicy, Millis,
+    NodeId, NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, ServiceKind, Unfit,
+    Unmanaged, controller::Blocker,
 };
 
 #[track_caller]
@@ -182,6 +182,21 @@ fn no_replica_may_stop_while_the_primary_lives_on_its_pledge() {
     assert_eq!(world.may_stop(2), Some(false));
     world.heal();
     world.run_until(Millis(1_000), |it| it.may_stop(2) == Some(true));
+}
+
+#[test]
+fn a_primary_that_may_not_ask_for_pledges_is_not_said_to_need_them() {
+    for (control_loss, needs_them) in [(ControlLoss::Pledge, true), (ControlLoss::Fence, false)] {
+        let mut setup = Setup::new(323, LossPolicy::Never);
+        setup.automation.control_loss = control_loss;
+        let mut world = begun(&setup);
+        (1..=3).for_each(|server| world.net.cut(Place::Server(server), Place::Node(1)));
+        world.run(Millis(700));
+        let forecasts = world.what_if_lost(2);
+        let mut decisions = forecasts.iter().map(|it| &it.decision);
+        let says_so = decisions.any(|it| matches!(it, Err(Blocker::PledgeNeeded { .. })));
+        assert_eq!(says_so, needs_them, "{forecasts:?}");
+    }
 }
 
 #[test]
