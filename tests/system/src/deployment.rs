@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tenure_client::store::PresenceSender;
 use tenure_core::store::{Aspect, FenceKind, Goal, Observation, Observed, Proof};
 use tenure_core::{Endpoint, Epoch, Moment, NodeId, Note, Position, Presence, Rejoin};
-use tenure_world::store::{Flavor, Process, Store, compare};
+use tenure_world::store::{Flavor, KnownToFollow, Process, Store, compare};
 
 use crate::hosts::{Apart, NODES, host, node_at};
 use crate::kernel;
@@ -252,7 +252,10 @@ impl Deployment {
         if goal.relies_on_data(aspect) && store.shown != store.run {
             return Err("another process than was shown".to_owned());
         }
-        self.stores[node].is_told_to_follow = matches!(goal, Goal::Replica { .. });
+        self.stores[node].known_to_follow = match goal {
+            Goal::Replica { .. } => KnownToFollow::Yes,
+            Goal::Primary(_) | Goal::Idle => KnownToFollow::No,
+        };
         Ok(())
     }
 

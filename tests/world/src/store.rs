@@ -64,6 +64,16 @@ enum Recovery {
     Until(usize),
 }
 
+/// Whether the present agent knows whom this run follows. Only then can it see the store catch up, because it needs a
+/// primary to compare it with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KnownToFollow {
+    No,
+    /// The store follows, but the answer of a slow driver is still on its way. It is lost if the agent ends.
+    Soon,
+    Yes,
+}
+
 #[derive(Debug, Clone)]
 pub struct Store {
     pub flavor: Flavor,
@@ -81,9 +91,7 @@ pub struct Store {
     /// The latest run that an agent has seen complete in its role. Unlike the proof of an orderly restart, that outlasts
     /// the agent's process.
     seen_in_role: u64,
-    /// Whether the latest role that the present agent has given this run is that of a replica. Otherwise the agent has no primary
-    /// to compare it with, and cannot see it catch up.
-    pub is_told_to_follow: bool,
+    pub known_to_follow: KnownToFollow,
     /// How far each write moves the offset.
     pub bytes_per_write: u64,
     /// The replica has no login with which it could attach. A link or a copy that it has goes on.
@@ -175,7 +183,7 @@ impl Store {
             continues: None,
             seen_complete: 0,
             seen_in_role: 0,
-            is_told_to_follow: false,
+            known_to_follow: KnownToFollow::No,
             bytes_per_write: 1,
             lacks_login: false,
             overwritten: Vec::new(),
@@ -402,7 +410,8 @@ impl Store {
     /// Notes what an agent can know after this observation.
     fn note_evidence(&mut self, seen: &Observation) {
         // The position of a replica that fails to apply its writes does not show that it has caught up.
-        let follows = self.linked && !self.is_broken && (self.is_told_to_follow || self.run == 1);
+        let is_known = self.known_to_follow == KnownToFollow::Yes || self.run == 1;
+        let follows = self.linked && !self.is_broken && is_known;
         let has_role = self.recovery == Recovery::Complete && (follows || self.is_open());
         if has_role {
             self.seen_in_role = self.run;
@@ -474,7 +483,7 @@ impl Store {
             self.wipe();
         }
         (self.received_in, self.recovery) = (None, Recovery::Due);
-        self.is_told_to_follow = false;
+        self.known_to_follow = KnownToFollow::No;
         (self.writable, self.fenced, self.permits) = (false, false, None);
         self.follows = None;
         self.unlink();
@@ -491,7 +500,7 @@ impl Store {
 
     /// A new agent does not know what its predecessor has observed.
     pub fn forget_observations(&mut self) {
-        self.is_told_to_follow = false;
+        self.known_to_follow = KnownToFollow::No;
         if self.continues.is_none() {
             self.seen_complete = self.seen_complete.min(self.seen_in_role);
         }
@@ -588,7 +597,7 @@ impl Store {
     fn discard(&mut self, epoch: Epoch) {
         if self.received_in.take() == Some(epoch) {
             self.run += 1;
-            (self.recovery, self.is_told_to_follow) = (Recovery::Due, false);
+            (self.recovery, self.known_to_follow) = (Recovery::Due, KnownToFollow::No);
         }
         self.wipe();
     }

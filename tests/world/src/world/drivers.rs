@@ -3,7 +3,7 @@
 
 use super::{Event, World, checks::Fence};
 use crate::model::{At, Model, OneStep, refused};
-use crate::store::Process;
+use crate::store::{KnownToFollow, Process};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -210,7 +210,10 @@ impl<M: Model> Driver<M> {
                 }
                 Next::Reached(proof) => {
                     world.check_same_process(order);
-                    world.store_at(at).is_told_to_follow = matches!(goal, Goal::Replica { .. });
+                    let known = &mut world.store_at(at).known_to_follow;
+                    if matches!(goal, Goal::Replica { .. }) && *known == KnownToFollow::No {
+                        *known = KnownToFollow::Soon;
+                    }
                     self.model.fulfilled(at, &order.request, Some(&facts));
                     return Progress::Ended(Ok(proof));
                 }
@@ -328,6 +331,11 @@ impl<M: Model> Driver<M> {
 impl<M: Model> AnyDriver for Driver<M> {
     fn begin(&mut self, world: &mut World, order: &Order) -> Progress {
         self.instance(order.at).running = None;
+        // The agent ignores the answer to a request that it has replaced.
+        let known = &mut world.store_at(order.at).known_to_follow;
+        if *known == KnownToFollow::Soon {
+            *known = KnownToFollow::No;
+        }
         let shown = world.store_at(order.at).shown;
         if order.only_run.is_some_and(|run| run != shown) {
             return Progress::Ended(Err(refused("restarted since the request was made")));
@@ -343,7 +351,9 @@ impl<M: Model> AnyDriver for Driver<M> {
                 Progress::Ended(noted.map(|()| Proof::at(Position::Unknown)))
             }
             StoreRequest::Reach { goal, aspect } => {
-                world.store_at(order.at).is_told_to_follow &= matches!(goal, Goal::Replica { .. });
+                if !matches!(goal, Goal::Replica { .. }) {
+                    world.store_at(order.at).known_to_follow = KnownToFollow::No;
+                }
                 self.follow_lifecycle(world, order.at);
                 self.instance(order.at).running = Some(Running {
                     attempt: Attempt::new(*aspect),
@@ -584,6 +594,10 @@ impl World {
 
     pub(super) fn conclude(&mut self, order: &Order, outcome: &Result<Proof, RequestError>) {
         if self.is_current(order) {
+            let known = &mut self.store_at(order.at).known_to_follow;
+            if *known == KnownToFollow::Soon {
+                *known = KnownToFollow::Yes;
+            }
             let reporter = self.node_mut(order.at.node).reporter(order.at.service);
             reporter.conclude(outcome);
             let conclusion = Conclusion {
