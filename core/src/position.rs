@@ -214,9 +214,8 @@ impl Position {
 
     /// Whether this position has followed one of the histories of `other` beyond the offset of `other`.
     pub(crate) fn goes_beyond(&self, other: &Self) -> bool {
-        let is_shared = |history| other.shares().any(|(it, _)| it == history);
         self.shares()
-            .any(|(history, until)| is_shared(history) && Some(until) > other.offset())
+            .any(|(history, until)| other.names(history) && Some(until) > other.offset())
     }
 
     /// Each history of this position, with the offset up to which the data follow it.
@@ -261,7 +260,14 @@ impl Position {
     }
 
     /// This position, with the ancestors that an earlier position of the same primary has named. Redis names only one.
-    pub(crate) fn continuing(&self, earlier: &Self) -> Self {
+    ///
+    /// If there are too many, the oldest for which `is_in_use` is false is dropped. A primary that is cut off begins a
+    /// history whenever it resumes, and its replicas would otherwise soon have none in common with it.
+    pub(crate) fn continuing(
+        &self,
+        earlier: &Self,
+        is_in_use: impl Fn(&HistoryId) -> bool,
+    ) -> Self {
         let Self::Known {
             history,
             offset,
@@ -275,11 +281,23 @@ impl Position {
         let mut histories = histories.chain(earlier.ancestry().iter().map(|it| &it.history));
         let known = histories.position(|it| it == oldest);
         let older = earlier.ancestry().iter().skip(known.unwrap_or(usize::MAX));
-        Self::descended(
-            history.clone(),
-            *offset,
-            iter::chain(ancestry, older).cloned(),
-        )
+        let mut older: Vec<Ancestor> = older.cloned().collect();
+        while ancestry.len().saturating_add(older.len()) > ANCESTRY_MAX
+            && let Some(at) = older.iter().rposition(|it| !is_in_use(&it.history))
+        {
+            let dropped = older.remove(at);
+            // The data follow an older history no further than they follow the dropped one.
+            if let Some(next) = older.get_mut(at) {
+                next.until = next.until.min(dropped.until);
+            }
+        }
+        let ancestry = iter::chain(ancestry.iter().cloned(), older);
+        Self::descended(history.clone(), *offset, ancestry)
+    }
+
+    /// Whether this is the position's own history, or one of its ancestors.
+    pub(crate) fn names(&self, history: &HistoryId) -> bool {
+        self.shares().any(|(it, _)| it == history)
     }
 }
 
@@ -364,7 +382,24 @@ pub(crate) mod tests {
             ("f:9 e:8", "e:7 d:6 c:5 b:4 a:3", "f:9 e:8 d:6 c:5 b:4"),
         ];
         for (own, earlier, expected) in rows {
-            let continued = position(own).continuing(&position(earlier));
+            let continued = position(own).continuing(&position(earlier), |_| false);
+            assert_eq!(continued, position(expected));
+        }
+    }
+
+    #[test]
+    fn a_long_ancestry_keeps_the_histories_that_replicas_name() {
+        let full = "e:7 d:6 c:5 b:4 a:3";
+        let rows = [
+            (full, "a:2", "f:9 e:8 d:6 c:5 a:3"),
+            (full, "x:2 a:2", "f:9 e:8 d:6 c:5 a:3"),
+            (full, "b:4 a:3", "f:9 e:8 d:6 b:4 a:3"),
+            (full, "d:6 c:5 b:4 a:3", "f:9 e:8 d:6 c:5 b:4"),
+            ("e:7 d:6 c:5 b:2 a:3", "a:3", "f:9 e:8 d:6 c:5 a:2"),
+        ];
+        for (earlier, replica, expected) in rows {
+            let is_in_use = |it: &HistoryId| position(replica).names(it);
+            let continued = position("f:9 e:8").continuing(&position(earlier), is_in_use);
             assert_eq!(continued, position(expected));
         }
     }

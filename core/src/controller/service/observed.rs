@@ -2,8 +2,8 @@
 
 use super::{View, cut_off::CutOff, lag::Lags, leases::OutstandingLeases};
 use crate::{
-    Cause, Epoch, InstanceRole, InstanceStatus, Member, Moment, NodeId, Phase, Position, Presence,
-    PrimaryState,
+    Cause, Epoch, HistoryId, InstanceRole, InstanceStatus, Member, Moment, NodeId, Phase, Position,
+    Presence, PrimaryState,
 };
 use std::collections::{BTreeMap, VecDeque};
 
@@ -132,7 +132,7 @@ impl Observed {
         }
         self.last = Some(LastPosition {
             epoch,
-            position: position.continuing(&earlier),
+            position: position.continuing(&earlier, |it| is_named_by_a_replica(view, it)),
             // The agent of a primary that does not answer repeats the last position too.
             is_outdated: is_outdated && !is_read,
         });
@@ -221,6 +221,12 @@ impl Observed {
             .as_ref()
             .filter(|it| it.epoch == view.assignment.epoch)
     }
+}
+
+/// Whether another instance names this history. The log also knows that of an instance which is silent now.
+fn is_named_by_a_replica(view: &View<'_>, history: &HistoryId) -> bool {
+    let mut replicas = view.others().filter_map(|node| view.instance(node));
+    replicas.any(|it| it.report.position.names(history))
 }
 
 /// Promise 7: whether the leader's grants are late at every instance. That is no fault of the primary, and a successor

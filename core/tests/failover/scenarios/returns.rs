@@ -1,8 +1,8 @@
 //! Agents, processes and machines that return.
 
-use super::{done, seamless, world};
+use super::{begun, done, seamless, world};
 use crate::failover::{
-    store::Process,
+    store::{Flavor, Process},
     world::{Place, Setup, World, policy},
 };
 use crate::fixture::node_name;
@@ -328,4 +328,27 @@ fn pledges_are_asked_for_once_a_heartbeat() {
     world.heal();
     world.run_until(Millis(5_000), World::is_whole);
     done(world);
+}
+
+/// Each attempt to replace a primary that is cut off ends with a new replication ID, while the replicas stay in the first.
+#[test]
+fn replicas_stay_comparable_however_often_their_primary_has_resumed() {
+    let policy = PrimaryPolicy {
+        replicas: 3,
+        ..policy(LossPolicy::Never)
+    };
+    let mut world = begun(&Setup {
+        flavor: Flavor::Redis,
+        ..Setup::of(90, 4, policy)
+    });
+    world.cut_from_nodes(1);
+    world.freeze_store(4);
+    for _ in 0..2 * tenure_core::limits::ANCESTRY_MAX {
+        let history = world.store(1).history;
+        world.run_until(Millis(10_000), |world| world.store(1).history != history);
+    }
+    assert_eq!(world.epoch(), 1);
+    world.thaw_store(4);
+    world.run_until(Millis(10_000), |world| world.moved_to(2));
+    assert_eq!(world.lost(), Vec::<u64>::new());
 }
