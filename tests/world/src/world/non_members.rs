@@ -163,7 +163,10 @@ impl World {
     /// Checks that a leader answers no non-member, and records the session of each grant.
     pub(super) fn check_granted(&mut self, leader: u64, grant: &Grant) {
         let (member, session) = (grant.member, grant.session);
-        if is_strange(session) {
+        // After a restore, every process of a node is asked to leave its earlier leader. The restored log cannot tell which
+        // is the real one, and that one must not be left out.
+        let asks_for_promise = grant.directives.is_empty() && self.state_of(leader).awaits_agents();
+        if is_strange(session) && !asks_for_promise {
             let what = format!("s{leader} answers a second agent of n{}", member.node.0);
             self.broken(&what);
         }
