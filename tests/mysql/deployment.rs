@@ -15,7 +15,7 @@ use testkit::wait::Wait;
 
 use crate::stores::conformance::{Conforms, Truth};
 use crate::stores::deployment::Kind;
-pub use crate::stores::deployment::{ALL, Plan, rounds};
+pub use crate::stores::deployment::{ALL, Plan, rounds, rounds_of_copies};
 
 pub type Deployment = crate::stores::deployment::Deployment<Mariadb>;
 pub type Load = crate::stores::load::Load<Mariadb>;

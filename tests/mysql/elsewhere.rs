@@ -6,7 +6,7 @@ use std::path::Path;
 use tenure_core::Lifecycle;
 use testkit::mariadb::config::AGENT;
 
-use super::deployment::{Deployment, Plan, eventually, rounds};
+use super::deployment::{Deployment, Plan, eventually, rounds_of_copies};
 
 /// The primary, whose process the agents cannot find locally, and the replica that needs a copy.
 const PRIMARY: u64 = 1;
@@ -84,7 +84,7 @@ async fn an_operator_program_fetches_the_backup_from_another_machine() {
     let load = deployment.busy().await;
     let backup = deployment.backup_there();
     let stream = deployment.program("backup", &format!("{backup}backup --stream=xbstream\n"));
-    for _ in 0..rounds(1) {
+    for _ in 0..rounds_of_copies() {
         deployment.told_how(String::new()).await;
         deployment.whole().await;
         let data = deployment.data_of(LATE);
@@ -117,7 +117,7 @@ async fn an_operator_program_does_the_whole_copy() {
         &format!("{}{copying}", deployment.backup_there()),
     );
     deployment.told_how(format!("reclone = {copies}\n")).await;
-    for _ in 0..rounds(1) {
+    for _ in 0..rounds_of_copies() {
         deployment.whole().await;
         let data = deployment.data_of(LATE);
         deployment.comes_too_late().await;

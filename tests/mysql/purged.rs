@@ -7,7 +7,7 @@ use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
-use super::deployment::{Deployment, rounds};
+use super::deployment::{Deployment, rounds_of_copies};
 
 /// The text before an estimate.
 const ABOUT: &str = " of about ";
@@ -51,7 +51,7 @@ impl Deployment {
 async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
     let mut deployment = Deployment::with_production_timing().await;
     let load = deployment.busy().await;
-    for _ in 0..rounds(1) {
+    for _ in 0..rounds_of_copies() {
         let (primary, epoch) = deployment.primary().await;
         let late = primary % 3 + 1;
         let data = deployment.data_of(late);

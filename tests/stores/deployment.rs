@@ -50,6 +50,12 @@ pub fn rounds(by_default: u64) -> u64 {
     testkit::seeded::number("TENURE_STORE_ROUNDS").unwrap_or(by_default)
 }
 
+/// The rounds of a test in which one replica needs a copy for the same reason each time. Its agent would refuse more of
+/// them within one epoch.
+pub fn rounds_of_copies() -> u64 {
+    rounds(1).min(tenure_core::store::Intent::TIMES_MAX as u64)
+}
+
 /// The agents' log lines about the shapes of their stores' observations.
 static SHAPES: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
