@@ -87,10 +87,11 @@ pub(crate) async fn run(consensus: Consensus) {
         }
         let ids = Vec::from_iter(consensus.group().servers.iter().map(|it| it.peer.id));
         let ask = async |id: ServerId| {
+            // The age counts back from the question, because a slow answer would make the backup look newer than a rotation.
+            let asked = clock::wall();
             let answer = consensus.links().settings(id.0).await?;
-            // The age is turned into a time at once. A slow answer of another server would make the backup look newer.
             let age = answer.backup_age_ms;
-            let backed_up = age.map(|it| Timestamp(clock::wall().0.saturating_sub(it)));
+            let backed_up = age.map(|it| Timestamp(asked.0.saturating_sub(it)));
             Some(((id, answer), backed_up))
         };
         let answered = join_all(ids.into_iter().map(ask)).await;
