@@ -153,7 +153,7 @@ impl Writer {
             every: Millis(every.as_millis() as u64),
             error: None,
         };
-        let mut saved_cas = self.trusted_cas();
+        let mut saved_cas = self.held_cas();
         loop {
             self.consensus.meters().set_backups(Some(standing.clone()));
             sleep((every / 4).min(LOOK_EVERY)).await;
@@ -190,11 +190,16 @@ impl Writer {
         format!("{cluster}-{id}-{:08x}-", directory as u32)
     }
 
-    fn trusted_cas(&self) -> Vec<Fingerprint> {
-        self.consensus.reader().read(|state| {
+    /// The trusted CAs whose keys this server has. A follower gets a key only some time after it has learned of its CA, and a
+    /// backup from in between would lack it.
+    fn held_cas(&self) -> Vec<Fingerprint> {
+        let mut cas: Vec<Fingerprint> = self.consensus.reader().read(|state| {
             let trusted = state.access().cas.iter().filter(|it| it.trusted);
             trusted.map(|it| it.key).collect()
-        })
+        });
+        let access = self.consensus.access();
+        cas.retain(|ca| access.is_some_and(|it| it.keyring.holds(*ca).is_some()));
+        cas
     }
 
     /// A backup is also due when the CAs are no longer `saved_cas`, because no agent would trust a server that is restored
@@ -218,7 +223,7 @@ impl Writer {
                 saved_cas.clear();
             }
         }
-        let cas = self.trusted_cas();
+        let cas = self.held_cas();
         if named.is_some()
             && cas == *saved_cas
             && standing
