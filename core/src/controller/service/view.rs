@@ -193,8 +193,13 @@ impl<'a> View<'a> {
             // `hears_at` begins at the first heartbeat to this leader, which confirms none of its grants.
             it.beat.heard.0 != self.cluster.term
                 || self.now.since(it.hears_at) >= it.half_lease(self.ctx)
+                || it.gets_grants_late(self.ctx)
         };
-        self.allows_pledges() && self.heard(primary).is_some_and(lacks_grants)
+        self.allows_pledges()
+            && match self.heard(primary) {
+                Some(known) => lacks_grants(known),
+                None => !self.reaching_primary().is_empty(),
+            }
     }
 
     pub fn is_running(&self, node: NodeId) -> bool {

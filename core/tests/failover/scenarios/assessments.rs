@@ -185,6 +185,19 @@ fn no_replica_may_stop_while_the_primary_lives_on_its_pledge() {
 }
 
 #[test]
+fn a_primary_that_no_server_hears_is_said_to_need_its_pledges() {
+    let mut world = world(324);
+    world.cut_from_servers(1);
+    world.run(Millis(3_000));
+    assert_eq!((world.epoch(), world.works(0)), (1, Some(true)));
+    let forecast = world.what_if_lost(2).remove(0).decision;
+    assert!(
+        matches!(forecast, Err(Blocker::PledgeNeeded { .. })),
+        "{forecast:?}"
+    );
+}
+
+#[test]
 fn a_primary_that_may_not_ask_for_pledges_is_not_said_to_need_them() {
     for (control_loss, needs_them) in [(ControlLoss::Pledge, true), (ControlLoss::Fence, false)] {
         let mut setup = Setup::new(323, LossPolicy::Never);
