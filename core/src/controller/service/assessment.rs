@@ -396,7 +396,6 @@ pub(super) fn lacks_after_restart(
 fn has_served(view: &View<'_>) -> bool {
     match view.ctx.state.receipt(view.name, view.assignment.epoch) {
         Some(receipt) => receipt.account.timeline.contains_key(&Phase::Confirmed),
-        None if view.has_lost_receipt() => true,
         None if view.assignment.epoch == Epoch(1) => !view.is_only_named(),
         // An operator has named it by hand. Only a primary that serves brings replicas into sync.
         None => {

@@ -98,10 +98,6 @@ impl ServiceState {
         Self {
             observed: Observed::inherit(view),
             unconfirmed: Unconfirmed::inherit(view),
-            stage: match roll_call::is_due(view) {
-                true => Stage::RollCall(RollCall::default()),
-                false => Stage::Steady,
-            },
             ..Self::default()
         }
     }
