@@ -393,3 +393,23 @@ fn a_receipt_quotes_a_program_that_has_failed() {
         assert_eq!(is_quoted, program.is_some());
     }
 }
+
+/// Each heartbeat confirms a new grant, but the lease of that grant has almost run out by then.
+#[test]
+fn a_primary_whose_grants_come_late_is_said_to_need_its_pledges() {
+    for (round_trip, needs_them) in [(600, false), (620, true)] {
+        let mut scene = Scene::steady(&strict());
+        scene.bench.pass(round_trip - 20);
+        scene.run(20);
+        let bench = &scene.bench;
+        let lost = tenure_core::NodeId(2);
+        let forecasts =
+            bench
+                .controller
+                .what_if_lost(bench.now, bench.wall, &bench.state.state, lost);
+        let forecasts = forecasts.expect("a leader");
+        let mut decisions = forecasts.iter().map(|it| &it.decision);
+        let says_so = decisions.any(|it| matches!(it, Err(Blocker::PledgeNeeded { .. })));
+        assert_eq!(says_so, needs_them, "{forecasts:?}");
+    }
+}

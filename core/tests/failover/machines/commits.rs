@@ -1,10 +1,11 @@
 //! What the leader does between the proposal of a promotion and the successor's first writes.
 
-use super::controller::{granted, is_primary, serving};
+use super::controller::{granted, idle, is_primary, serving};
 use super::scene::{Scene, exited, strict};
-use crate::failover::world::service;
+use crate::failover::world::{Setup, service};
 use tenure_core::{
-    Cause, Command, InstanceStatus, Millis, Outcome, Policy, Reject, RejectCode,
+    Cause, Command, DesiredRole, InstanceStatus, LossPolicy, Millis, Outcome, Policy, Presence,
+    Reject, RejectCode,
     controller::{Blocker, ControllerInput, ControllerOutput},
     decision::{Activity, Notice},
 };
@@ -123,4 +124,33 @@ fn the_anti_flap_window_shrinks_without_the_wall_clock() {
         left.0
     };
     assert_eq!(left_after(2_000) - left_after(1_000), 1_000);
+}
+
+/// The primary stays the same here, so only the epoch shows that the promotion was committed.
+#[test]
+fn a_restarted_primary_gets_its_new_epoch_soon_although_the_outcome_is_lost() {
+    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    scene.pause();
+    let restarted = InstanceStatus {
+        data_intact: false,
+        presence: Presence::Exited,
+        ..idle()
+    };
+    scene.says(1, restarted.clone());
+    let (_, command) = latest_promotion(&scene);
+    scene.bench.commit(command);
+    scene.run(500);
+    assert!(matches!(
+        scene.says(1, restarted).wanted,
+        DesiredRole::Primary { .. }
+    ));
+}
+
+/// The promotion may still be committed, so the leader must not decide anew.
+#[test]
+fn a_promotion_without_an_outcome_is_awaited_for_longer_than_a_retry() {
+    let mut scene = proposed();
+    scene.run(600);
+    scene.answer(0);
+    assert_eq!(scene.bench.promotions(), [2]);
 }

@@ -6,6 +6,7 @@ use crate::failover::world::service;
 use crate::fixture;
 use tenure_core::{
     Command, Era, Heartbeat, MembershipRecord, Millis, Policy, Revision, ServiceKind,
+    recovery::LeaderContact,
 };
 
 /// A leader of peers, so no service needs a roll call.
@@ -15,7 +16,7 @@ fn of_peers() -> Bench {
     Scene::steady(&setup).bench
 }
 
-fn enter_next_era(bench: &mut Bench) {
+pub fn enter_next_era(bench: &mut Bench) {
     bench.commit(Command::BeginEra {
         succeeds: Era(0),
         above: Era(0),
@@ -65,4 +66,56 @@ fn the_primary_of_a_service_that_the_log_has_lost_is_reported_and_keeps_its_pace
             .hearing(bench.now, bench.wall, &bench.state.state);
         assert_eq!(heard.unwrap()[0].has_lost_service, is_lost);
     }
+}
+
+/// The first leader of a restored log, which waits for the agents.
+fn awaiting_agents() -> Bench {
+    let mut bench = of_peers();
+    let backup = bench.state.state.clone();
+    bench.state.restore(backup);
+    bench.term = Era(1).floor() + 1;
+    bench.lead();
+    bench.quorum();
+    bench.proposed.clear();
+    bench
+}
+
+#[test]
+fn a_take_over_without_an_outcome_is_proposed_again_after_half_a_second() {
+    let mut bench = awaiting_agents();
+    let mut marks = [Default::default(); 3];
+    let mut proposed_at = Vec::new();
+    for sequence in 100..160 {
+        bench.pass(20);
+        for (node, mark) in (1..).zip(&mut marks) {
+            let heartbeat = Heartbeat {
+                high_water_mark: *mark,
+                contact: LeaderContact::Lost,
+                ..beat(7, sequence, (0, 0), idle())
+            };
+            if let Some(grant) = bench.beat(node, heartbeat) {
+                *mark = grant.high_water_mark;
+            }
+        }
+        let take_overs = bench
+            .proposed
+            .drain(..)
+            .filter(|(_, it)| matches!(it, Command::TakeOver { .. }));
+        proposed_at.extend(take_overs.map(|_| bench.now));
+    }
+    let pauses: Vec<_> = proposed_at
+        .windows(2)
+        .map(|it| it[1].since(it[0]))
+        .collect();
+    assert_eq!(pauses, [Millis(500); 2]);
+}
+
+/// The leader evaluates a service when a heartbeat names it, or at its next tick. Neither has happened here.
+#[test]
+fn no_instance_is_directed_before_the_roll_call_has_begun() {
+    let mut bench = Scene::steady(&strict()).bench;
+    enter_next_era(&mut bench);
+    let mut heartbeat = beat(7, 100, (0, 0), idle());
+    heartbeat.statuses.clear();
+    assert_eq!(bench.answer(1, heartbeat).directives, []);
 }

@@ -43,6 +43,17 @@ fn a_lost_node_is_announced_after_a_quarter_of_its_time_away_unless_it_is_pinned
     assert!(!is_announced(&scene, true, hour));
 }
 
+fn failing_proxy() -> ProxyStatus {
+    ProxyStatus {
+        service: service(),
+        role: InstanceRole::Primary,
+        listen: note("n2:6380"),
+        confirmed: None,
+        error: Some(note("the port is in use")),
+        unreachable: Vec::new(),
+    }
+}
+
 #[test]
 fn the_faults_that_an_agent_finds_in_itself_and_its_proxy_are_passed_on() {
     let mut scene = Scene::steady(&strict());
@@ -57,14 +68,7 @@ fn the_faults_that_an_agent_finds_in_itself_and_its_proxy_are_passed_on() {
         kind: FaultKind::Agent,
         why: why.clone(),
     });
-    heartbeat.self_tests.proxies.push(ProxyStatus {
-        service: service(),
-        role: InstanceRole::Primary,
-        listen: note("n2:6380"),
-        confirmed: None,
-        error: Some(note("the port is in use")),
-        unreachable: Vec::new(),
-    });
+    heartbeat.self_tests.proxies.push(failing_proxy());
     bench.beat(2, heartbeat);
     let (now, wall, state) = (bench.now, bench.wall, &bench.state.state);
     let of_nodes = bench
@@ -133,4 +137,26 @@ fn a_forecast_counts_the_loss_itself_towards_a_storm_but_no_node_that_said_goodb
             "{budget} {ended}: {successor:?}"
         );
     }
+}
+
+/// The primary is the cause then, and an operator should not look for one at the proxy.
+#[test]
+fn a_proxy_is_not_blamed_while_the_writes_of_its_primary_fail() {
+    let mut scene = Scene::steady(&strict());
+    scene.statuses.get_mut(&1).unwrap().writes = tenure_core::Writes::Failing;
+    scene.run(3_100);
+    let mut bench = scene.bench;
+    let mut heartbeat = beat(7, 1_000, (5, u64::MAX), following());
+    heartbeat.self_tests.proxies.push(failing_proxy());
+    bench.beat(2, heartbeat);
+    let health = bench
+        .controller
+        .health(bench.now, bench.wall, &bench.state.state, &service());
+    let findings = health.unwrap().findings;
+    assert!(
+        !findings
+            .iter()
+            .any(|it| matches!(it.what, Problem::ProxyFails { .. })),
+        "{findings:?}"
+    );
 }

@@ -1,11 +1,11 @@
 //! Which nodes the leader expects to hear, and when another agent may take a node over.
 
 use super::controller::{Bench, beat, idle, member, serving};
-use super::scene::following;
+use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::service;
 use crate::fixture::{self, add_node, join, report};
 use tenure_core::{
-    Command, Millis, Report, ServerId,
+    Command, Millis, Policy, Report, ServerId, ServiceKind,
     controller::{ControllerInput, Hearing},
 };
 
@@ -71,4 +71,48 @@ fn late_heartbeats_of_an_earlier_session_never_get_a_directive() {
         let grant = bench.answer(1, beat(7, sequence, (5, 1), idle()));
         assert!(grant.directives.is_empty(), "{grant:?}");
     }
+}
+
+#[test]
+fn a_removed_node_is_no_longer_listed() {
+    let mut bench = Bench::new();
+    bench.commit(add_node("n4"));
+    bench.commit(join(4, 0));
+    let mut without_instances = beat(7, 1, (0, 0), idle());
+    without_instances.statuses.clear();
+    bench.beat(4, without_instances);
+    assert_eq!(hearing_after(&bench, 0).len(), 1);
+    let expected = bench.state.state.nodes()[&tenure_core::NodeId(4)].modified;
+    bench.commit(fixture::remove_node(4, expected));
+    assert_eq!(hearing_after(&bench, 0), []);
+}
+
+/// The operator would be warned of a silence that is intended.
+#[test]
+fn a_node_whose_instances_have_all_left_is_no_longer_listed() {
+    let mut setup = strict().unassigned();
+    setup.services[0].1 = Policy::default_for(ServiceKind::Peers);
+    let mut bench = Scene::elected(&setup).bench;
+    bench.beat(3, beat(7, 1, (0, 0), following()));
+    assert_eq!(hearing_after(&bench, 0).len(), 1);
+    let mut last = exited().report;
+    (last.facts.ended, last.facts.resigned) = (true, true);
+    bench.commit(report(service().as_str(), member(3), None, last));
+    assert_eq!(hearing_after(&bench, 0), []);
+}
+
+/// An operator may report a role for a node that has never had an agent.
+#[test]
+fn the_first_agent_of_a_node_may_join_whatever_was_reported_for_it() {
+    let mut bench = Bench::new();
+    bench.commit(add_node("n4"));
+    bench.commit(fixture::add_instance(service().as_str(), 4, 100));
+    let never_joined = fixture::member(4, 0);
+    bench.commit(report(
+        service().as_str(),
+        never_joined,
+        None,
+        following().report,
+    ));
+    assert!(admits(&mut bench, &join(4, 0)));
 }

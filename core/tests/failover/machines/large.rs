@@ -129,3 +129,25 @@ fn only_an_unchanged_instance_among_many_waits_for_the_sweep() {
         );
     }
 }
+
+/// Otherwise the failover would begin before the leader knew of the storm, and could lose writes.
+#[test]
+fn a_storm_is_noticed_without_a_sweep() {
+    for ticks in 0..3 {
+        let mut setup = Setup::of(1, 4, policy(LossPolicy::Available));
+        setup.zones = vec!["a"; 4];
+        setup.automation.storm_budget = 1;
+        let mut scene = Scene::steady(&setup);
+        commit_all(
+            &mut scene.bench,
+            (5..=400).map(|at| add_node(&format!("n{at}"))),
+        );
+        scene.statuses.insert(4, super::controller::idle());
+        scene.run(20 + 20 * ticks);
+        scene.statuses.retain(|node, _| *node <= 2);
+        scene.run(1_020);
+        scene.says(1, exited());
+        scene.answer(0);
+        assert_eq!(scene.bench.promotions(), [0_u64; 0], "{ticks}");
+    }
+}

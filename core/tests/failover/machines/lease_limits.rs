@@ -3,7 +3,11 @@
 use super::controller::{beat, serving};
 use super::scene::{Scene, following, strict};
 use crate::failover::world::service;
-use tenure_core::{Command, Millis, Moment, controller::ControllerInput, decision::Activity};
+use tenure_core::{
+    Command, Millis, Moment,
+    controller::{Blocker, ControllerInput},
+    decision::Activity,
+};
 
 fn limited() -> Scene {
     let mut scene = Scene::elected(&strict());
@@ -41,5 +45,25 @@ fn a_new_leader_trusts_the_limit_only_within_a_second_of_its_predecessor() {
             trusts,
             "{gap}: {decision:?}"
         );
+    }
+}
+
+/// The inherited leases have run out here, so only the silence decides.
+#[test]
+fn a_new_leader_waits_only_half_a_lease_for_a_primary_that_its_replicas_miss() {
+    for (of_n2, of_n3, wait) in [
+        (Some(false), None, 506),
+        (Some(false), Some(true), 1_012),
+        (None, None, 1_012),
+    ] {
+        let mut scene = Scene::elected(&strict());
+        let since = Moment(scene.bench.now.0 - 900_000);
+        scene.bench.tell(ControllerInput::LeaderlessSince(since));
+        scene.statuses.remove(&1);
+        scene.statuses.get_mut(&2).unwrap().sees_primary = of_n2;
+        scene.statuses.get_mut(&3).unwrap().sees_primary = of_n3;
+        scene.run(wait - 1);
+        let waits = |span| matches!(scene.after(span), Err(Blocker::LeaseMayRun { .. }));
+        assert_eq!((waits(0), waits(1)), (true, false), "{of_n2:?}, {of_n3:?}");
     }
 }

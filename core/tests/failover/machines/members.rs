@@ -2,10 +2,13 @@
 //! slightly behind the primary's latest report.
 
 use super::controller::{Bench, beat, idle, position, serving};
+use super::scene::{Scene, exited, strict};
 use crate::failover::world::service;
 use std::collections::BTreeSet;
 use tenure_core::{
-    Command, Epoch, InstanceRole, InstanceStatus, NodeId, Outcome, controller::ControllerInput,
+    Command, Epoch, Health, HistoryId, InstanceRole, InstanceStatus, NodeId, Outcome, Policy,
+    Position, Presence, PrimaryPolicy, RebuildAnswer,
+    controller::{ControllerInput, OperatorRequest},
 };
 
 fn nodes(of: &[u64]) -> BTreeSet<NodeId> {
@@ -230,4 +233,178 @@ fn a_restarted_replica_must_reach_a_later_position() {
     assert_eq!(of.stated(), None);
     of.replica(3, 100);
     assert_eq!(of.stated(), Some((nodes(&[1, 2, 3]), nodes(&[]))));
+}
+
+/// The replica would never reach a position in a history that it does not name.
+#[test]
+fn a_new_history_of_the_primary_sets_a_new_goal() {
+    let mut of = Reckoning::new(&[1, 2], &[3]);
+    of.replica(2, 100);
+    for _ in 0..2 {
+        of.primary(100, &[2, 3]);
+        of.replica(3, 50);
+    }
+    assert_eq!(of.stated(), None);
+    let later = Position::at(HistoryId::new("h2").unwrap(), 10);
+    for (node, mut status) in [(1, serving(1)), (3, following(0))] {
+        status.report.position = later.clone();
+        of.says(node, status);
+    }
+    assert_eq!(of.stated(), Some((nodes(&[1, 2, 3]), nodes(&[]))));
+}
+
+#[test]
+fn a_replica_that_did_not_link_may_try_again_at_once_after_a_rebuild() {
+    let mut scene = Scene::steady(&strict());
+    let is_member = |scene: &Scene| {
+        scene
+            .bench
+            .state
+            .assignment()
+            .acknowledgers()
+            .any(|it| it.0 == 3)
+    };
+    scene.says(3, idle());
+    scene.set_members(&[1, 2], &[3]);
+    scene.statuses.get_mut(&1).unwrap().permits = vec![NodeId(2)];
+    for span in [5_200, 100] {
+        scene.run(span);
+        scene.settle();
+    }
+    assert!(!is_member(&scene));
+
+    let request = OperatorRequest::Rebuild {
+        service: service(),
+        from: NodeId(1).into(),
+        replica: NodeId(3).into(),
+    };
+    assert_eq!(scene.ask(request), None);
+    let order = scene.says(3, idle()).rebuild.expect("an order");
+    let rebuild = Some(RebuildAnswer {
+        order,
+        refusal: None,
+    });
+    scene.says(3, InstanceStatus { rebuild, ..idle() });
+    scene.run(20);
+    scene.settle();
+    assert!(is_member(&scene));
+}
+
+/// The agent repeats an old position then, and the primary may have acknowledged more since.
+#[test]
+fn the_position_of_a_primary_that_cannot_be_read_is_no_target() {
+    for (presence, health) in [
+        (Presence::Unknown, Health::Healthy),
+        (Presence::Running, Health::Failing),
+    ] {
+        let mut of = Reckoning::new(&[1, 2], &[3]);
+        for _ in 0..3 {
+            of.says(1, super::scene::with(serving(1), presence, health));
+            of.replica(2, 100);
+            of.replica(3, 100);
+        }
+        assert_eq!(of.stated(), None, "{presence:?}, {health:?}");
+    }
+}
+
+/// The number of the leader's latest grant, which it has sent to n2.
+fn latest_grant(of: &mut Reckoning) -> u64 {
+    of.sequence += 1;
+    let heartbeat = beat(7, of.sequence, (5, of.heard), following(100));
+    of.bench.answer(2, heartbeat).number
+}
+
+/// The latest grant from before the change names the earlier members.
+#[test]
+fn a_position_is_a_target_only_after_the_first_grant_that_names_the_new_members() {
+    let mut of = Reckoning::new(&[1, 2, 3], &[]);
+    of.primary(100, &[2, 3]);
+    of.replica(2, 100);
+    of.replica(3, 100);
+    of.heard = latest_grant(&mut of);
+    of.bench.commit(Command::SetMembers {
+        service: service(),
+        epoch: Epoch(1),
+        expected: of.bench.state.assignment().modified,
+        in_sync: nodes(&[1, 2]),
+        syncing: nodes(&[3]),
+    });
+    for expected in [None, Some((nodes(&[1, 2, 3]), nodes(&[])))] {
+        of.primary(100, &[2, 3]);
+        of.replica(3, 100);
+        assert_eq!(of.stated(), expected);
+        of.heard += 1;
+    }
+}
+
+/// The latest grant from before the detach may still have let the replica acknowledge.
+#[test]
+fn a_lost_replica_is_removed_only_after_the_first_grant_that_detaches_it() {
+    let mut of = Reckoning::new(&[1, 2, 3], &[]);
+    of.primary(100, &[2, 3]);
+    for _ in 0..49 {
+        of.bench.pass(100);
+        of.replica(2, 100);
+        of.primary(100, &[2, 3]);
+    }
+    of.heard = latest_grant(&mut of);
+    of.bench.pass(100);
+    for expected in [None, Some((nodes(&[1, 2]), nodes(&[])))] {
+        of.primary(100, &[2]);
+        assert_eq!(of.stated(), expected);
+        of.heard += 1;
+    }
+}
+
+/// Should the primary die, only the word of an in-sync standby can prove that it has stopped.
+#[test]
+fn standbys_that_have_left_are_dropped_at_once_except_for_the_last_witness() {
+    let standard = PrimaryPolicy::stateless();
+    for (policy, left, in_sync) in [
+        (standard, &[3][..], &[1, 2][..]),
+        (standard, &[2, 3], &[1, 2]),
+        (
+            PrimaryPolicy {
+                needs_quorum: true,
+                ..standard
+            },
+            &[2, 3],
+            &[1],
+        ),
+        (
+            PrimaryPolicy {
+                replicas: 0,
+                ..standard
+            },
+            &[2, 3],
+            &[1],
+        ),
+    ] {
+        let mut setup = strict().unassigned();
+        setup.services[0].1 = Policy::Primary(policy);
+        let mut scene = Scene::elected(&setup);
+        scene
+            .bench
+            .commit(crate::fixture::set_primary(service().as_str(), 1, 0));
+        scene.set_members(&[1, 2, 3], &[]);
+        let mut last = exited().report;
+        (last.facts.ended, last.facts.resigned) = (true, true);
+        for &node in left {
+            let member = super::controller::member(node);
+            scene.bench.commit(crate::fixture::report(
+                service().as_str(),
+                member,
+                None,
+                last.clone(),
+            ));
+            scene.statuses.remove(&node);
+        }
+        scene.run(20);
+        scene.settle();
+        assert_eq!(
+            scene.bench.state.assignment().in_sync,
+            nodes(in_sync),
+            "{policy:?}, {left:?}"
+        );
+    }
 }

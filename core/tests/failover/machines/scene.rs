@@ -6,7 +6,7 @@ use crate::promotions::nodes;
 use std::collections::BTreeMap;
 use tenure_core::{
     Account, Command, Directive, Epoch, Health, InstanceRole, InstanceStatus, LossPolicy, Millis,
-    Note, Presence, Scope, Surveyed, Timestamp,
+    NodeId, Note, Presence, PrimaryState, Scope, Surveyed, Timestamp,
     controller::{Blocker, ControllerInput, ControllerOutput, OperatorRequest},
     decision::Activity,
 };
@@ -68,7 +68,7 @@ impl Scene {
     pub fn set_members(&mut self, in_sync: &[u64], syncing: &[u64]) {
         self.bench.commit(Command::SetMembers {
             service: service(),
-            epoch: Epoch(1),
+            epoch: self.bench.state.assignment().epoch,
             expected: self.bench.state.assignment().modified,
             in_sync: nodes(in_sync),
             syncing: nodes(syncing),
@@ -115,6 +115,31 @@ impl Scene {
                     pledged: Millis(pledged),
                 });
             self.says(node, status);
+        }
+    }
+
+    /// Takes a switchover from n1 up to the proposal of its promotion.
+    pub fn switch_over_to(&mut self, to: u64) {
+        let request = OperatorRequest::Switchover {
+            service: service(),
+            to: Some(NodeId(to).into()),
+            reason: Note::default(),
+        };
+        assert_eq!(self.ask(request), None);
+        self.answer(0);
+        for primary_state in [
+            PrimaryState::Quiesced(Epoch(1)),
+            PrimaryState::Idle(Epoch(1)),
+        ] {
+            self.run(20);
+            self.says(
+                1,
+                InstanceStatus {
+                    primary_state,
+                    ..serving(1)
+                },
+            );
+            self.answer(0);
         }
     }
 

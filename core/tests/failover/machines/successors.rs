@@ -283,3 +283,59 @@ fn that_a_primary_wrote_alone_outlasts_its_reboot_and_the_leader() {
         assert_eq!(scene.bench.promotions().is_empty(), wrote_alone);
     }
 }
+
+/// An older store often cannot follow a newer one.
+#[test]
+fn the_oldest_release_takes_over_and_its_patch_level_does_not_count() {
+    for (versions, successor) in [
+        (["8.10.0", "8.4.3-log"], 3),
+        (["10.1.0", "9.6.0"], 3),
+        (["8.4.3", "8.4.2"], 2),
+    ] {
+        let mut scene = Scene::steady(&strict());
+        for (node, version) in (2..).zip(versions) {
+            let mut status = super::scene::following();
+            status.report.facts.version = Some(crate::fixture::note(version));
+            scene.says(node, status);
+        }
+        scene.says(1, exited());
+        scene.answer(0);
+        assert_eq!(scene.bench.promotions(), [successor], "{versions:?}");
+    }
+}
+
+/// Whether n2 is promoted once the survey's time is over, although n3 is healthy and has not answered.
+fn goes_on_without_n3(setup: &Setup, in_sync: &[u64], syncing: &[u64]) -> bool {
+    let mut scene = Scene::steady(setup);
+    scene.set_members(in_sync, syncing);
+    scene.says(1, exited());
+    let n3 = scene.statuses.remove(&3).expect("it has reported");
+    scene.answer(0);
+    scene.statuses.insert(3, n3);
+    scene.run(1_000);
+    scene.bench.promotions() == [2]
+}
+
+#[test]
+fn a_late_answer_is_awaited_only_from_a_replica_in_sync_and_only_if_writes_would_be_lost() {
+    let available = Setup::new(1, LossPolicy::Available);
+    assert!(!goes_on_without_n3(&available, &[1, 2, 3], &[]));
+    assert!(goes_on_without_n3(&available, &[1, 2], &[3]));
+    let mut two_acks = policy(LossPolicy::Never);
+    two_acks.write_acks = 2;
+    assert!(goes_on_without_n3(
+        &Setup::of(1, 3, two_acks),
+        &[1, 2, 3],
+        &[]
+    ));
+}
+
+#[test]
+fn the_time_of_a_loss_is_bounded_by_the_position_of_the_successor() {
+    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    scene.statuses.get_mut(&3).unwrap().report.position = super::controller::position(10);
+    scene.says(1, exited());
+    scene.answer(0);
+    let mut evidence = scene.account().evidence.iter();
+    assert!(evidence.any(|it| matches!(it, tenure_core::decision::Evidence::Covered { .. })));
+}

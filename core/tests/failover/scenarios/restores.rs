@@ -224,7 +224,11 @@ fn a_missing_answer_is_a_blocker_under_every_policy() {
             panic!("{}", world.describe())
         };
         assert_eq!(missing, [crate::fixture::node_name("n2")]);
-        world.failover(None, false, true);
+        let ask = world.failover(None, false, true);
+        let moved = world
+            .answer(ask, Millis(10_000))
+            .expect("it is vouched for");
+        assert_eq!(moved.epoch, Epoch(Era(1).floor()));
         world.run_until(Millis(10_000), |it| it.moved_to(Era(1).floor()));
         done(world);
     }
