@@ -57,8 +57,8 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
 /// The replica receives and acknowledges, but applies nothing.
 pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
-    let load = deployment.busy().await;
     for _ in 0..rounds(1) {
+        let load = deployment.busy().await;
         let (primary, epoch) = deployment.primary().await;
         let (late, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
         let lock = Session::open(deployment.address(late), KEEPER).await;
@@ -84,9 +84,12 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
         drop(lock);
         deployment.start_store(primary);
         deployment.whole().await;
+        load.acknowledged(200).await;
+        deployment.nothing_lost(load).await;
+        // With a backlog from this round, the other replica of the next one could be further behind than the late one.
+        deployment.all_alike().await;
     }
-    load.acknowledged(200).await;
-    deployment.finish(load).await;
+    deployment.stop().await;
 }
 
 pub async fn a_delayed_replica_follows_each_primary_and_acknowledges_nothing(dialect: Dialect) {
