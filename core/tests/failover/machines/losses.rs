@@ -34,11 +34,16 @@ fn loss_after(reports: &[(Health, Position)]) -> Option<u64> {
     }
     scene.says(1, exited());
     scene.answer(0);
-    match scene.account().completeness {
-        Completeness::Bounded { lacks } => Some(lacks),
-        Completeness::Unknown => None,
-        ref other => panic!("without n3 there is no proof, but the receipt says {other:?}"),
+    let completeness = &scene.account().completeness;
+    if let Completeness::Bounded { lacks } = completeness {
+        return Some(*lacks);
     }
+    assert_eq!(
+        *completeness,
+        Completeness::Unknown,
+        "without n3 there is no proof"
+    );
+    None
 }
 
 /// The agent of a primary that does not answer repeats a position, which may be from before the promotion.

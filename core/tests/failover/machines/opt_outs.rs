@@ -111,17 +111,15 @@ fn a_restarted_primary_with_all_its_data_comes_before_an_interim_primary() {
 
 /// The members of the proposed promotion.
 fn members(scene: &Scene) -> BTreeSet<NodeId> {
-    let promotions = scene
-        .bench
-        .proposed
-        .iter()
-        .filter_map(|(_, command)| match command {
-            Command::Promote {
-                in_sync, syncing, ..
-            } => Some(in_sync | syncing),
-            _ => None,
-        });
-    promotions.last().expect("a promotion")
+    for (_, command) in &scene.bench.proposed {
+        if let Command::Promote {
+            in_sync, syncing, ..
+        } = command
+        {
+            return in_sync | syncing;
+        }
+    }
+    panic!("no promotion is proposed: {:?}", scene.after(0));
 }
 
 #[test]

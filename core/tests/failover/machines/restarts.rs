@@ -28,15 +28,7 @@ fn restarted(offset: u64, before_restart: Position) -> InstanceStatus {
 /// Whether the leader tells `node` to be primary after this report, while no other instance may take over.
 fn may_resume(mut scene: Scene, node: u64, mut status: InstanceStatus) -> bool {
     scene.pause();
-    status.primary_state = PrimaryState::Idle(
-        scene
-            .bench
-            .state
-            .state
-            .assignment(&service())
-            .unwrap()
-            .epoch,
-    );
+    status.primary_state = PrimaryState::Idle(scene.bench.state.assignment().epoch);
     matches!(scene.says(node, status).wanted, DesiredRole::Primary { .. })
 }
 
