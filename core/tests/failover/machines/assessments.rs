@@ -413,3 +413,77 @@ fn a_primary_whose_grants_come_late_is_said_to_need_its_pledges() {
         assert_eq!(says_so, needs_them, "{forecasts:?}");
     }
 }
+
+#[test]
+fn a_first_primary_waits_for_the_replicas_that_somebody_has_attached_to_it() {
+    let unmanaged = |attached, follows| tenure_core::Unmanaged {
+        has_data: true,
+        attached,
+        follows,
+        recorded_epoch: None,
+    };
+    let blocker = |found, of_n3: InstanceStatus, accept_loss| {
+        let mut scene = Scene::elected(&strict().unassigned());
+        let mut first = super::controller::unused();
+        first.report.facts.unmanaged = Some(found);
+        scene.says(1, first);
+        scene.says(2, super::controller::unused());
+        scene.says(3, of_n3);
+        scene.ask(start_on_n1(accept_loss))
+    };
+    let healthy = super::controller::unused;
+    let failing = || with(healthy(), Presence::Running, Health::Failing);
+    assert_eq!(blocker(unmanaged(2, false), healthy(), false), None);
+    assert_eq!(blocker(unmanaged(1, false), failing(), false), None);
+    assert!(matches!(
+        blocker(unmanaged(2, false), failing(), false),
+        Some(Blocker::FirstHasNonMembers {
+            attached: 2,
+            heard: 1,
+            ..
+        })
+    ));
+    assert!(matches!(
+        blocker(unmanaged(0, true), healthy(), false),
+        Some(Blocker::FirstFollows { .. })
+    ));
+    assert_eq!(blocker(unmanaged(0, true), healthy(), true), None);
+}
+
+/// Promise 1: such a primary may have no agent, and take writes without a lease.
+#[test]
+fn the_primary_of_a_leaving_service_is_replaced_only_by_an_operator_who_vouches_for_its_end() {
+    for fenced in [false, true] {
+        let mut scene = Scene::steady(&strict());
+        scene.bench.commit(tenure_core::Command::SetPause {
+            expected: None,
+            scope: tenure_core::Scope::Service(service()),
+            until: None,
+            reason: crate::fixture::note(tenure_core::Pause::LEAVING),
+        });
+        let refusal = scene.ask(tenure_core::controller::OperatorRequest::Failover {
+            service: service(),
+            to: None,
+            accept_loss: false,
+            fenced,
+            reason: tenure_core::Note::default(),
+        });
+        assert_eq!(refusal.is_none(), fenced, "{refusal:?}");
+    }
+}
+
+#[test]
+fn a_new_leader_believes_the_log_that_a_primary_has_ended() {
+    let mut scene = Scene::elected(&strict());
+    scene.statuses.remove(&1);
+    let mut last = exited().report;
+    last.facts.ended = true;
+    scene.bench.commit(crate::fixture::report(
+        service().as_str(),
+        member(1),
+        None,
+        last,
+    ));
+    let cause = Cause::Exited;
+    assert_eq!(scene.after(0), Ok(Activity::FailoverDue { cause }));
+}
