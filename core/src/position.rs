@@ -295,8 +295,14 @@ impl Position {
         Self::descended(history.clone(), *offset, ancestry)
     }
 
+    /// The newest of this position's histories that `other` names too.
+    pub(crate) fn newest_shared(&self, other: &Self) -> Option<&HistoryId> {
+        let mut histories = self.shares().map(|(history, _)| history);
+        histories.find(|it| other.names(it))
+    }
+
     /// Whether this is the position's own history, or one of its ancestors.
-    pub(crate) fn names(&self, history: &HistoryId) -> bool {
+    fn names(&self, history: &HistoryId) -> bool {
         self.shares().any(|(it, _)| it == history)
     }
 }
@@ -393,13 +399,14 @@ pub(crate) mod tests {
         let rows = [
             (full, "a:2", "f:9 e:8 d:6 c:5 a:3"),
             (full, "x:2 a:2", "f:9 e:8 d:6 c:5 a:3"),
-            (full, "b:4 a:3", "f:9 e:8 d:6 b:4 a:3"),
+            (full, "b:4 a:3", "f:9 e:8 d:6 c:5 b:4"),
             (full, "d:6 c:5 b:4 a:3", "f:9 e:8 d:6 c:5 b:4"),
             ("e:7 d:6 c:5 b:2 a:3", "a:3", "f:9 e:8 d:6 c:5 a:2"),
         ];
         for (earlier, replica, expected) in rows {
-            let is_in_use = |it: &HistoryId| position(replica).names(it);
-            let continued = position("f:9 e:8").continuing(&position(earlier), is_in_use);
+            let (earlier, replica) = (position(earlier), position(replica));
+            let is_in_use = |it: &HistoryId| replica.newest_shared(&earlier) == Some(it);
+            let continued = position("f:9 e:8").continuing(&earlier, is_in_use);
             assert_eq!(continued, position(expected));
         }
     }

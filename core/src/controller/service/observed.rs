@@ -132,7 +132,7 @@ impl Observed {
         }
         self.last = Some(LastPosition {
             epoch,
-            position: position.continuing(&earlier, |it| is_named_by_a_replica(view, it)),
+            position: position.continuing(&earlier, |it| links_a_replica(view, &earlier, it)),
             // The agent of a primary that does not answer repeats the last position too.
             is_outdated: is_outdated && !is_read,
         });
@@ -223,10 +223,11 @@ impl Observed {
     }
 }
 
-/// Whether another instance names this history. The log also knows that of an instance which is silent now.
-fn is_named_by_a_replica(view: &View<'_>, history: &HistoryId) -> bool {
+/// Whether this is the newest history that another instance has in common with the primary. The log also knows the
+/// position of an instance which is silent now.
+fn links_a_replica(view: &View<'_>, primary: &Position, history: &HistoryId) -> bool {
     let mut replicas = view.others().filter_map(|node| view.instance(node));
-    replicas.any(|it| it.report.position.names(history))
+    replicas.any(|it| it.report.position.newest_shared(primary) == Some(history))
 }
 
 /// Promise 7: whether the leader's grants are late at every instance. That is no fault of the primary, and a successor
