@@ -23,6 +23,8 @@ pub(crate) struct Candidate {
     pub(crate) zone: Option<Zone>,
     pub(crate) preference: u32,
     pub(crate) load: u32,
+    /// Whether its agent is about to stop.
+    pub(crate) leaves: bool,
     /// Whether it is further behind than the policy `max_lag` allows.
     pub(crate) lags: bool,
     /// The major and the minor version of its store.
@@ -40,11 +42,28 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// The order among candidates that are equally complete: one that keeps up, then preference, the oldest release and
-    /// load. One that lags would first have to apply its backlog, and an older store often cannot follow a newer one.
-    pub(crate) fn rank(&self) -> (bool, Reverse<u32>, (u32, u32), u32) {
-        (self.lags, Reverse(self.preference), self.release, self.load)
+    pub(crate) fn rank(&self) -> Rank {
+        Rank {
+            leaves: self.leaves,
+            lags: self.lags,
+            preference: Reverse(self.preference),
+            release: self.release,
+            load: self.load,
+        }
     }
+}
+
+/// The order among candidates that are equally complete. The fields are compared in this order, and the least rank wins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    /// It would have to hand the role on at once.
+    leaves: bool,
+    /// It would first have to apply its backlog.
+    lags: bool,
+    preference: Reverse<u32>,
+    /// An older store often cannot follow a newer one.
+    release: (u32, u32),
+    load: u32,
 }
 
 /// The input of a decision.
@@ -82,7 +101,7 @@ pub(crate) struct FailoverDecision {
 }
 
 /// Chooses the new primary, or says why no instance may take over. Data come first, then pins and policy,
-/// then zone, [`Candidate::rank`] and name.
+/// then zone, [`Rank`] and name.
 pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
     let answers = answers::ranked(input);
     let may_take_over = |answer: &&Answer<'_>| {

@@ -171,11 +171,10 @@ pub(super) fn for_switchover(
     for it in wanted.filter_map(|node| candidate(view, node, None, initiator)) {
         let in_sync = view.assignment.in_sync.contains(&it.node);
         // A node that leaves must hand the role on at once. Two such nodes would pass it back and forth.
-        let is_leaving = view.heard(it.node).is_some_and(|known| known.beat.leaving);
         let unfit = it
             .unfit
             .clone()
-            .or(is_leaving.then_some(PassedOver::Leaving))
+            .or(it.leaves.then_some(PassedOver::Leaving))
             .or((!in_sync).then_some(PassedOver::NotInSync));
         match unfit.or((!view.is_linked(it.node)).then_some(PassedOver::NotLinked)) {
             Some(why) if named.is_some() => return Err(Blocker::Unfit { node: it.name, why }),
@@ -216,6 +215,7 @@ fn candidate(
         preference: instance.preference,
         release: version.map(|it| release(it.as_str())).unwrap_or_default(),
         load: facts.and_then(|it| it.load).unwrap_or(0),
+        leaves: view.heard(node).is_some_and(|known| known.beat.leaving),
         lags: facts.is_some_and(|it| it.lags),
         position: view
             .position(reported.unwrap_or(&Position::Unknown))

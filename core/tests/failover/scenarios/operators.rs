@@ -81,6 +81,25 @@ fn a_node_that_leaves_hands_over_first() {
 
 #[test]
 fn a_node_that_leaves_gets_no_role_from_another_that_leaves() {
+    let mut world = while_n2_leaves();
+    world.tell_agent(1, AgentInput::Leave);
+    world.run_until(Millis(500), |world| world.epoch() > 1);
+    assert_eq!((world.primary(), world.epoch()), (3, 2));
+    done(world);
+}
+
+#[test]
+fn a_failover_prefers_a_node_that_stays() {
+    let mut world = while_n2_leaves();
+    world.writing = false;
+    world.run(Millis(100));
+    world.kill_store(1);
+    world.run_until(Millis(500), |world| world.epoch() > 1);
+    assert_eq!((world.primary(), world.epoch()), (3, 2));
+    done(world);
+}
+
+fn while_n2_leaves() -> World {
     let mut setup = Setup::new(19, LossPolicy::Never);
     // Both nodes would prefer each other to n3.
     setup.services[0].2[2].1 = 1;
@@ -93,10 +112,7 @@ fn a_node_that_leaves_gets_no_role_from_another_that_leaves() {
     let mut world = begun(&setup.with("alone", Policy::Primary(alone), &[2]));
     world.tell_agent(2, AgentInput::Leave);
     world.run(Millis(200));
-    world.tell_agent(1, AgentInput::Leave);
-    world.run_until(Millis(500), |world| world.epoch() > 1);
-    assert_eq!((world.primary(), world.epoch()), (3, 2));
-    done(world);
+    world
 }
 
 #[test]

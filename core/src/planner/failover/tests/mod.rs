@@ -32,6 +32,7 @@ fn candidate(node: u64) -> Candidate {
         zone: None,
         preference: 100,
         load: 0,
+        leaves: false,
         lags: false,
         release: (0, 0),
         position: at("h", 100),
