@@ -29,6 +29,11 @@ impl Display for Activity {
                 failover(f, *cause, &waiting)
             }
             Self::Committing { cause } => failover(f, *cause, "recording the new primary"),
+            Self::SwitchoverDue { cause } => write!(
+                f,
+                "A switchover is about to begin, because {}.",
+                cause.clause()
+            ),
             Self::Switchover { cause, to, step } => {
                 write!(
                     f,

@@ -76,10 +76,9 @@ impl ServiceState {
         let is_watched = view.primary().is_some() || view.ctx.state.is_kept_by_agents(view.name);
         let (what, severity) = match writes {
             Writes::Confirmed => {
-                return self
-                    .weaknesses(view)
-                    .map(|it| of(it, Severity::Warning))
-                    .collect();
+                let problems = self.coming_switchover(view).into_iter();
+                let problems = problems.chain(self.weaknesses(view));
+                return problems.map(|it| of(it, Severity::Warning)).collect();
             }
             // Nothing checks a program that is stopping, and it may take an hour.
             _ if self.is_winding_down() => return Vec::from_iter(doing(Severity::Unknown)),
@@ -93,7 +92,9 @@ impl ServiceState {
                 if view.policy.stateless && view.is_confirmed() && !self.is_changing() =>
             {
                 let mut found = vec![of(Problem::ServingUnknown { node, why }, Severity::Unknown)];
-                found.extend(self.weaknesses(view).map(|it| of(it, Severity::Warning)));
+                let problems = self.coming_switchover(view).into_iter();
+                let problems = problems.chain(self.weaknesses(view));
+                found.extend(problems.map(|it| of(it, Severity::Warning)));
                 return found;
             }
             Writes::Unknown if is_watched => {
@@ -111,6 +112,18 @@ impl ServiceState {
             );
         }
         found
+    }
+
+    /// The switchover that will soon hold the writes back. Without this finding, `may-stop` would let its successor go.
+    fn coming_switchover(&self, view: &View<'_>) -> Option<Problem> {
+        let activity = match &self.stage {
+            Stage::Switchover(_) => self.activity(view)?,
+            Stage::Steady if start::can_hand_over(view) => Activity::SwitchoverDue {
+                cause: Cause::Drain,
+            },
+            Stage::Steady | Stage::RollCall(_) | Stage::Failover(_) => return None,
+        };
+        Some(Problem::Moving(activity))
     }
 
     fn is_winding_down(&self) -> bool {
@@ -248,13 +261,16 @@ impl ServiceState {
     /// Why the primary would take no writes after the loss of a replica. None if it would go on.
     fn blocker_without_replica(&self, view: &View<'_>, lost: NodeId) -> Option<Blocker> {
         let primary = view.primary_node()?;
-        let is_pledger = view.assignment.acknowledgers().any(|it| it == lost);
-        if is_pledger && view.may_depend_on_pledges(primary) {
+        let is_member = view.assignment.acknowledgers().any(|it| it == lost);
+        if is_member && view.may_depend_on_pledges(primary) {
             let (node, primary) = (view.ctx.name_of(lost), view.ctx.name_of(primary));
             return Some(Blocker::PledgeNeeded { node, primary });
         }
+        // A replica goes on confirming writes when its agent no longer sees it. Only failing writes rule that out.
+        let (writes, _) = serving::writes(view, primary);
+        let may_confirm = view.is_linked(lost) || (is_member && writes != Writes::Failing);
         let too_few = self.has_spare(view, lost, lost).err();
-        too_few.filter(|_| view.is_linked(lost))
+        too_few.filter(|_| may_confirm)
     }
 
     pub fn service_forecast(&self, view: &View<'_>) -> ServiceForecast {

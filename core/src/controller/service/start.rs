@@ -199,6 +199,14 @@ pub(super) fn must_hand_over(view: &View<'_>) -> bool {
     draining || view.primary().is_some_and(|known| known.beat.leaving)
 }
 
+/// Whether the primary must hand its role over, and an attempt to do so would begin a switchover now.
+pub(super) fn can_hand_over(view: &View<'_>) -> bool {
+    must_hand_over(view)
+        && restraint::not_leaving(view).is_ok()
+        && restraint::log_is_current(view).is_ok()
+        && candidates::for_switchover(view, None, Initiator::Operator).is_ok()
+}
+
 /// Moves the primary away from a node that must hand its role over.
 fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Blocker> {
     // A blocker would delay the hand-over, during which the service takes no writes.

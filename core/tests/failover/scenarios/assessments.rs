@@ -6,7 +6,7 @@ use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
     Command, Completeness, ControlLoss, Endpoint, Epoch, Health, Lifecycle, LossPolicy, Millis,
     NodeId, NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, ServiceKind, Unfit,
-    Unmanaged, controller::Blocker,
+    Unmanaged, agent::AgentInput, controller::Blocker,
 };
 
 #[track_caller]
@@ -182,6 +182,61 @@ fn no_replica_may_stop_while_the_primary_lives_on_its_pledge() {
     assert_eq!(world.may_stop(2), Some(false));
     world.heal();
     world.run_until(Millis(1_000), |it| it.may_stop(2) == Some(true));
+}
+
+#[test]
+fn a_replica_that_its_agent_does_not_see_may_be_the_one_that_confirms_the_writes() {
+    for hide in [World::kill_agent, World::bar_agent] {
+        let mut world = world(325);
+        world.net.cut_both(Place::Node(1), Place::Node(2));
+        hide(&mut world, 3);
+        world.run(Millis(3_000));
+        assert_eq!(world.works(0), Some(true));
+        assert_eq!(world.may_stop(3), Some(false));
+        let decision = world.what_if_lost(3).pop().map(|it| it.decision);
+        assert!(
+            matches!(decision, Some(Err(Blocker::TooFewLeft { left: 0, .. }))),
+            "{decision:?}"
+        );
+
+        // Once the writes fail, the loss of that replica changes nothing.
+        world.power_off(3);
+        comes_to_say(&mut world, "CRITICAL writes_fail");
+        assert_eq!(world.what_if_lost(3), []);
+    }
+}
+
+#[test]
+fn no_replica_may_stop_while_a_successor_approaches() {
+    let mut world = world(326);
+    world.store_mut(3).lag = Millis(400);
+    world.run(Millis(1_000));
+    assert_eq!(world.may_stop(3), Some(true));
+    world.switchover(Some(3));
+    world.run(Millis(1));
+    assert_eq!((world.epoch(), world.works(0)), (1, Some(true)));
+    assert_eq!([2, 3].map(|it| world.may_stop(it)), [Some(false); 2]);
+}
+
+#[test]
+fn no_replica_may_stop_while_the_agent_of_the_primary_waits_to_hand_over() {
+    let mut policy = policy(LossPolicy::Available);
+    policy.write_acks = 0;
+    let mut world = begun(&Setup::of(327, 3, policy));
+    (2..=3).for_each(|node| world.net.cut_both(Place::Node(1), Place::Node(node)));
+    world.run(Millis(600));
+    world.tell_agent(1, AgentInput::Leave);
+    world.run_until(Millis(500), |it| {
+        matches!(it.blocked(), Some(Blocker::NoCandidate { .. }))
+    });
+    assert!(!world.health().contains(&"WARNING moving".to_owned()));
+    // The hand-over has found no successor, and the leader pauses before it tries again.
+    world.heal();
+    let is_linked = |it: &World| it.store(2).linked && it.store(3).linked;
+    world.run_until(Millis(300), is_linked);
+    world.run(Millis(20));
+    assert_eq!((world.epoch(), world.works(0)), (1, Some(true)));
+    assert_eq!([2, 3].map(|it| world.may_stop(it)), [Some(false); 2]);
 }
 
 #[test]
