@@ -437,12 +437,11 @@ impl Store {
             || is_child(other, self)
     }
 
-    /// Whether nobody can know that this Redis has its data from that primary. Redis names only its latest two histories.
+    /// Whether nobody can know that this Redis has its data from that primary. Redis names only its latest two histories,
+    /// and after a restart only the latest.
     pub fn has_untold_origin(&self, primary: &Self) -> bool {
-        self.flavor == Flavor::Redis
-            && self
-                .parent
-                .is_some_and(|(history, _)| primary.untold_histories.contains(&history))
+        let oldest = self.parent.map_or(self.history, |(history, _)| history);
+        self.flavor == Flavor::Redis && primary.untold_histories.contains(&oldest)
     }
 
     /// Whether the store has attached to the primary of this epoch.

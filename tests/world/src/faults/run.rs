@@ -132,7 +132,7 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
 fn comes_to_rest(world: &mut World) {
     let within = heals_within(world);
     let whole = world.comes(within, World::is_whole)
-        || (world.overrule_later_restore() && world.comes(within, World::is_whole));
+        || (world.overrule_other_restore() && world.comes(within, World::is_whole));
     let strict = world.is_strict();
     if !whole {
         let any = world.loss() == LossPolicy::Available;

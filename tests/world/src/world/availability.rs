@@ -36,7 +36,9 @@ impl World {
         }
         let within = copy.serves_within();
         let has_ended = |it: &World| it.works(0) != Some(false) || it.excuse().is_some();
-        if !copy.comes(within, has_ended) {
+        let ends = copy.comes(within, has_ended)
+            || (copy.overrule_other_restore() && copy.comes(within, has_ended));
+        if !ends {
             let (blocked, picture) = (copy.blocked(), copy.picture());
             self.broken(&format!(
                 "it could serve, but does not within {within}: {blocked:?}\n{picture}"

@@ -54,6 +54,8 @@ pub struct Checks {
     promotions: BTreeMap<(usize, u64), Vec<Moment>>,
     /// An operator accepted that something may be lost.
     pub loss_allowed: bool,
+    /// The services that allow loss, and whose receipts a restore may have erased.
+    pub(super) receipts_erased: BTreeSet<usize>,
     /// A clock has jumped, so checks that depend on clocks are off.
     pub clocks_broken: bool,
 }
@@ -213,7 +215,8 @@ impl World {
     fn was_proven(&self, service: usize, from: Epoch, to: Epoch) -> bool {
         let since = self.state.receipts(&self.services[service]);
         let mut since = since.filter(|it| it.epoch > from && it.epoch <= to);
-        since.all(|it| it.account.completeness.is_lossless())
+        !self.checks.receipts_erased.contains(&service)
+            && since.all(|it| it.account.completeness.is_lossless())
     }
 
     /// Promise 3: the acknowledged writes that the first service's primary lacks.

@@ -43,7 +43,11 @@ impl World {
             .apply(&mut state, ServerId(1), at(1), at(2))
             .expect("restored");
         // The receipts that admitted a loss are gone.
-        self.checks.loss_allowed |= !self.is_strict();
+        for (index, service) in self.services.iter().enumerate() {
+            if !self.is_strict_of(service) {
+                self.checks.receipts_erased.insert(index);
+            }
+        }
         self.count("restored");
         self.note(&format!("RESTORED from entry {}", state.applied()));
         let term = state.era().floor();
@@ -63,24 +67,27 @@ impl World {
         }
     }
 
-    /// If agents follow a later restore than this one, an admin decides for these servers, as the finding says. Returns
-    /// whether there was such a finding.
-    pub fn overrule_later_restore(&mut self) -> bool {
+    /// If agents follow another restore, an admin decides for these servers, as the finding says. Returns whether that was
+    /// needed. It must not be needed against a restore of the same era that most agents ignore.
+    pub fn overrule_other_restore(&mut self) -> bool {
         let era = self.state.era();
         let findings = self.leader().and_then(|leader| {
             let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
             controller.node_findings(now, self.wall(), &self.state, &[])
         });
-        let later = findings.into_iter().flatten().filter_map(|it| {
+        let others = findings.into_iter().flatten().filter_map(|it| {
             let Problem::FollowsOtherRestore(other) = it.what else {
                 return None;
             };
-            (other > era).then_some(other)
+            Some(other)
         });
-        let after = later.max();
+        let others = Vec::from_iter(others);
+        let is_divided = 2 * others.len() >= self.node_ids().count();
+        let after = others.into_iter().max();
+        let after = after.filter(|other| *other > era || is_divided);
         if after.is_some() {
             self.must(Command::ConfirmRecovery { era, after });
-            self.count("later restore overruled");
+            self.count("other restore overruled");
         }
         after.is_some()
     }
