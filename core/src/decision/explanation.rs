@@ -23,7 +23,7 @@ pub enum Activity {
     AwaitingPledges { cause: Cause, pledges: Vec<Pledge> },
     /// A failover waits for the log.
     Committing { cause: Cause },
-    /// The primary must hand its role over, and the leader's next attempt would find a successor.
+    /// The primary must hand its role over, and the leader is about to try.
     SwitchoverDue { cause: Cause },
     /// A switchover is at this step.
     Switchover { cause: Cause, to: NodeName, step: SwitchoverStep },

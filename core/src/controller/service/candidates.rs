@@ -215,7 +215,7 @@ fn candidate(
         preference: instance.preference,
         release: version.map(|it| release(it.as_str())).unwrap_or_default(),
         load: facts.and_then(|it| it.load).unwrap_or(0),
-        leaves: view.heard(node).is_some_and(|known| known.beat.leaving),
+        leaves: view.is_leaving(node),
         lags: facts.is_some_and(|it| it.lags),
         position: view
             .position(reported.unwrap_or(&Position::Unknown))

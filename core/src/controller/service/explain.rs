@@ -76,7 +76,7 @@ impl ServiceState {
         let is_watched = view.primary().is_some() || view.ctx.state.is_kept_by_agents(view.name);
         let (what, severity) = match writes {
             Writes::Confirmed => {
-                let problems = self.coming_switchover(view).into_iter();
+                let problems = self.coming_change(view).into_iter();
                 let problems = problems.chain(self.weaknesses(view));
                 return problems.map(|it| of(it, Severity::Warning)).collect();
             }
@@ -92,7 +92,7 @@ impl ServiceState {
                 if view.policy.stateless && view.is_confirmed() && !self.is_changing() =>
             {
                 let mut found = vec![of(Problem::ServingUnknown { node, why }, Severity::Unknown)];
-                let problems = self.coming_switchover(view).into_iter();
+                let problems = self.coming_change(view).into_iter();
                 let problems = problems.chain(self.weaknesses(view));
                 found.extend(problems.map(|it| of(it, Severity::Warning)));
                 return found;
@@ -114,16 +114,23 @@ impl ServiceState {
         found
     }
 
-    /// The switchover that will soon hold the writes back. Without this finding, `may-stop` would let its successor go.
-    fn coming_switchover(&self, view: &View<'_>) -> Option<Problem> {
-        let activity = match &self.stage {
-            Stage::Switchover(_) => self.activity(view)?,
-            Stage::Steady if start::can_hand_over(view) => Activity::SwitchoverDue {
-                cause: Cause::Drain,
-            },
-            Stage::Steady | Stage::RollCall(_) | Stage::Failover(_) => return None,
+    /// The change of primary that will soon hold the writes back. Without this finding, `may-stop` would let the
+    /// successor go.
+    fn coming_change(&self, view: &View<'_>) -> Option<Problem> {
+        let due = Activity::SwitchoverDue {
+            cause: Cause::Drain,
         };
-        Some(Problem::Moving(activity))
+        let activity = self.activity(view);
+        let activity = activity.or_else(|| self.is_hand_over_due(view).then_some(due));
+        activity.map(Problem::Moving)
+    }
+
+    fn is_hand_over_due(&self, view: &View<'_>) -> bool {
+        // An agent stops within seconds, even if no successor is fit yet.
+        if view.primary_node().is_some_and(|it| view.is_leaving(it)) {
+            return view.others().next().is_some();
+        }
+        start::can_hand_over(view) && !self.would_pause_in_vain(view)
     }
 
     fn is_winding_down(&self) -> bool {
@@ -318,6 +325,11 @@ impl ServiceState {
                 candidate.answered = false;
                 candidate.unfit.get_or_insert(PassedOver::Silent);
             }
+            // An agent that is about to stop will be gone by then.
+            if candidate.leaves {
+                candidate.answered = false;
+                candidate.unfit.get_or_insert(PassedOver::Leaving);
+            }
             // The agent of an instance that does not answer repeats its last position.
             let answers = |it: &InstanceStatus| {
                 it.presence == Presence::Running && it.report.health != Health::Failing
@@ -360,6 +372,7 @@ impl ServiceState {
             *it != gone
                 && replicas::acknowledges(view, &self.observed, *it)
                 && view.hears_grants(*it)
+                && !view.is_leaving(*it)
                 && (lost == gone || paths::obstacle(view, *it, gone).is_none())
         };
         let left = count(view.others().filter(would_follow));

@@ -206,6 +206,11 @@ impl<'a> View<'a> {
         self.status(node).map(|status| status.presence) == Some(Presence::Running)
     }
 
+    /// Whether a node's agent has said that it is about to stop.
+    pub fn is_leaving(&self, node: NodeId) -> bool {
+        self.heard(node).is_some_and(|known| known.beat.leaving)
+    }
+
     pub fn is_linked(&self, node: NodeId) -> bool {
         self.status(node).is_some_and(|status| status.linked)
     }

@@ -219,6 +219,13 @@ fn no_replica_may_stop_while_a_successor_approaches() {
 }
 
 #[test]
+fn no_replica_may_stop_once_a_failover_is_ordered() {
+    let mut world = world(328);
+    world.failover(None, false, false);
+    assert_eq!([2, 3].map(|it| world.may_stop(it)), [Some(false); 2]);
+}
+
+#[test]
 fn no_replica_may_stop_while_the_agent_of_the_primary_waits_to_hand_over() {
     let mut policy = policy(LossPolicy::Available);
     policy.write_acks = 0;
@@ -229,7 +236,7 @@ fn no_replica_may_stop_while_the_agent_of_the_primary_waits_to_hand_over() {
     world.run_until(Millis(500), |it| {
         matches!(it.blocked(), Some(Blocker::NoCandidate { .. }))
     });
-    assert!(!world.health().contains(&"WARNING moving".to_owned()));
+    assert_eq!([2, 3].map(|it| world.may_stop(it)), [Some(false); 2]);
     // The hand-over has found no successor, and the leader pauses before it tries again.
     world.heal();
     let is_linked = |it: &World| it.store(2).linked && it.store(3).linked;

@@ -99,6 +99,12 @@ fn a_failover_prefers_a_node_that_stays() {
     done(world);
 }
 
+#[test]
+fn a_node_that_leaves_is_no_spare() {
+    let world = while_n2_leaves();
+    assert_eq!([1, 3].map(|it| world.may_stop(it)), [Some(false); 2]);
+}
+
 fn while_n2_leaves() -> World {
     let mut setup = Setup::new(19, LossPolicy::Never);
     // Both nodes would prefer each other to n3.
