@@ -213,10 +213,15 @@ impl World {
 
     /// Whether every change of primary from one epoch to another was proven to lose nothing.
     fn was_proven(&self, service: usize, from: Epoch, to: Epoch) -> bool {
-        let since = self.state.receipts(&self.services[service]);
+        let name = &self.services[service];
+        let is_of_this_era = |epoch: Epoch| {
+            epoch.0 >= self.state.era().floor() && self.state.receipt(name, epoch).is_some()
+        };
+        let has_all_receipts = !self.checks.receipts_erased.contains(&service)
+            || (is_of_this_era(from) && is_of_this_era(to));
+        let since = self.state.receipts(name);
         let mut since = since.filter(|it| it.epoch > from && it.epoch <= to);
-        !self.checks.receipts_erased.contains(&service)
-            && since.all(|it| it.account.completeness.is_lossless())
+        has_all_receipts && since.all(|it| it.account.completeness.is_lossless())
     }
 
     /// Promise 3: the acknowledged writes that the first service's primary lacks.
