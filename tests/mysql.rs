@@ -22,6 +22,7 @@ mod proxied;
 mod purged;
 mod reconnects;
 mod recoveries;
+mod releases;
 mod replicas;
 mod restraint;
 mod returns;

@@ -4,8 +4,8 @@
 use testkit::mariadb::dialect::Dialect;
 
 use super::{
-    adopt, alone, differences, hands, interrupted, operators, recoveries, replicas, restraint,
-    returns, secured, settings, setup, switching,
+    adopt, alone, differences, hands, interrupted, operators, recoveries, releases, replicas,
+    restraint, returns, secured, settings, setup, switching,
 };
 use crate::stores::rows;
 
@@ -33,6 +33,7 @@ macro_rules! table {
                 alone::two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them,
                 returns::an_old_primary_with_transactions_of_its_own_saves_them_and_is_in_sync_again,
                 interrupted::a_log_that_was_cut_halfway_gets_its_position_back,
+                releases::a_released_replica_survives_the_loss_of_its_connection,
                 recoveries::half_a_transaction_does_not_hold_up_a_promotion,
                 recoveries::a_replica_that_cannot_open_its_relay_log_gets_a_new_one,
                 recoveries::a_restart_of_all_servers_needs_no_operator,

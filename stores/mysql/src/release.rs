@@ -229,12 +229,13 @@ impl<'a> Release<'a> {
         )
         .await?;
         let own = self.status().await?;
-        let attach = sql::attach(
+        let attach = sql::attach_released(
             &own,
             primary,
             PLAIN_ACCOUNT,
             replication_password,
             tls.as_ref(),
+            self.notes.former,
         );
         self.change(
             endpoint,

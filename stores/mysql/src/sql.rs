@@ -827,7 +827,7 @@ pub(crate) fn set_ack_count(plugins: Plugins, count: u64) -> Change {
 ///
 /// When MariaDB stops receiving, it first tries to end its connection at the primary. A frozen primary
 /// delays that until the timeout: 5 s by default, and 1 s at least.
-fn acknowledge(dialect: Dialect, plugins: Plugins, is_member: bool) -> Change {
+fn acknowledge(dialect: Dialect, plugins: Plugins, is_on: bool) -> Change {
     let also = match dialect {
         Dialect::MariaDb => change("SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1"),
         Dialect::MySql => let_clients_in(),
@@ -835,7 +835,7 @@ fn acknowledge(dialect: Dialect, plugins: Plugins, is_member: bool) -> Change {
     in_order([
         set_as_source(plugins, "enabled = 0"),
         also,
-        set_acknowledging(plugins, is_member),
+        set_acknowledging(plugins, is_on),
     ])
 }
 
@@ -859,11 +859,42 @@ pub(crate) fn attach(
     secret: &Secret,
     tls: Option<&Tls>,
 ) -> Change {
+    in_order([
+        name_primary(own, primary, user, secret, tls),
+        acknowledge(own.dialect, own.semi.plugins, user != READER),
+        start_replication(own.dialect),
+    ])
+}
+
+/// As [`attach`], for a stopped replica that Tenure gives back. It acknowledges as it did before Tenure. That must be set
+/// before the start: once a running receiver of MySQL is told not to acknowledge, its next connection ends it for good.
+pub(crate) fn attach_released(
+    own: &Status,
+    primary: &Endpoint,
+    user: &str,
+    secret: &Secret,
+    tls: Option<&Tls>,
+    former: Former,
+) -> Change {
+    in_order([
+        name_primary(own, primary, user, secret, tls),
+        acknowledge(own.dialect, own.semi.plugins, former.acknowledges),
+        start_replication(own.dialect),
+    ])
+}
+
+fn name_primary(
+    own: &Status,
+    primary: &Endpoint,
+    user: &str,
+    secret: &Secret,
+    tls: Option<&Tls>,
+) -> Change {
     let (host, port) = host_and_port(primary);
     let host = quoted(&host);
     let password = literal(&secret.of_account(user).text());
     let secure = tls.map_or_else(String::new, |tls| replication_tls(tls, own.dialect));
-    let name_primary = match own.dialect {
+    change(match own.dialect {
         // MariaDB keeps the position from which it follows apart from its log.
         Dialect::MariaDb => format!(
             "SET GLOBAL gtid_strict_mode = 1, slave_net_timeout = 5; {}\
@@ -886,12 +917,7 @@ pub(crate) fn attach(
                  GET_SOURCE_PUBLIC_KEY = 1{secure}{by_gtid}"
             )
         }
-    };
-    in_order([
-        change(name_primary),
-        acknowledge(own.dialect, own.semi.plugins, user != READER),
-        start_replication(own.dialect),
-    ])
+    })
 }
 
 /// Replaces the relay log of a stopped replica, and the records that point into it. Run [`attach`] next. The reset also
