@@ -98,6 +98,14 @@ impl Revision {
     }
 }
 
+impl Incarnation {
+    /// The era in which a node got this incarnation.
+    #[must_use]
+    pub fn era(self) -> Era {
+        Era(self.0 / NUMBERS_PER_ERA)
+    }
+}
+
 /// How far a leader's log went. Each grant carries it, and an agent reports the furthest one that it has heard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HighWaterMark {

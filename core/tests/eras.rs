@@ -71,6 +71,25 @@ fn a_node_of_the_lost_log_returns_under_its_id_and_no_new_node_gets_that_id() {
     assert_eq!(world.must_reject(back("other")).code, RejectCode::NotFound);
 }
 
+#[test]
+fn a_node_that_joined_a_later_restore_returns_once_an_admin_has_chosen_this_log() {
+    let mut world = World::small();
+    restore(&mut world);
+    let member = member(2, Era(2).floor());
+    let back = || Command::ReturnNode {
+        member,
+        name: node_name("b"),
+    };
+    assert_eq!(world.must_reject(back()).code, RejectCode::NotFound);
+    world.must(Command::ConfirmRecovery {
+        era: Era(1),
+        after: Some(member.incarnation.era()),
+    });
+    world.must(back());
+    let known = world.state.find_node(&named("b"));
+    assert_eq!(known.map(|it| it.member()), Some(member));
+}
+
 /// Promise 1: the next restore continues at the ceiling of this era. A counter that had passed it would then fall.
 #[test]
 fn no_counter_reaches_the_numbers_of_the_next_era() {

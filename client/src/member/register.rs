@@ -62,6 +62,15 @@ pub enum RegistrationProblem {
         "the cluster was restored from a backup without this node, and adding the node back failed: {0}"
     )]
     Forgotten(Error),
+    /// This member has joined under a later restore than that of the servers. No leader may have signed anything for it
+    /// there, so these servers cannot move past that era on its word.
+    #[error(
+        "this node has joined the servers of another restore, and these servers cannot take it back. If this lasts, \
+         decide which servers should stay. To keep these, stop the others, and run \
+         `tenure cluster confirm-recovery --after-era {}`",
+        .0.0
+    )]
+    JoinedLaterRestore(Era),
     /// The watch of the records has failed.
     #[error("cannot watch the node's records: {0}")]
     Watch(Error),
@@ -313,8 +322,12 @@ impl Registrar {
     /// Tells a restored cluster of this member. Any other cluster only lags behind the join.
     async fn come_back(&self, revision: Revision) -> Option<RegistrationProblem> {
         let (member, name) = (self.member, self.name.clone());
-        if revision.era() == Era(0) || member.incarnation.0 >= revision.era().ceiling() {
+        if revision.era() == Era(0) {
             return None;
+        }
+        let joined_in = member.incarnation.era();
+        if joined_in > revision.era() {
+            return Some(RegistrationProblem::JoinedLaterRestore(joined_in));
         }
         let returned = self
             .client

@@ -131,6 +131,7 @@ impl NodeError {
             }
             RegistrationProblem::Command(..)
             | RegistrationProblem::Forgotten(_)
+            | RegistrationProblem::JoinedLaterRestore(_)
             | RegistrationProblem::Watch(_) => None,
         }
     }

@@ -83,8 +83,11 @@ impl World {
         });
         let others = Vec::from_iter(others);
         let is_divided = 2 * others.len() >= self.node_ids().count();
-        let after = others.into_iter().max();
-        let after = after.filter(|other| *other > era || is_divided);
+        let followed = others.into_iter().max();
+        let followed = followed.filter(|other| *other > era || is_divided);
+        // The agent of a node that has only joined a later restore gives the same advice in its log.
+        let joined = self.node_ids().map(|it| self.member(it).incarnation.era());
+        let after = followed.max(joined.filter(|other| *other > era).max());
         if after.is_some() {
             self.must(Command::ConfirmRecovery { era, after });
             self.count("other restore overruled");
