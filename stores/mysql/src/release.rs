@@ -15,6 +15,7 @@ use crate::facts::Notes;
 use crate::facts::accounts::REPLICA_PREFIX;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::{Row, rows};
+use crate::facts::semisync::Former;
 use crate::facts::status::Status;
 use crate::inspect::connections_to;
 use crate::settings::Settings;
@@ -169,9 +170,10 @@ impl<'a> Release<'a> {
     async fn restore_semi_sync(
         &mut self,
         own: &Status,
+        former: Former,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        let restore = sql::restore_semi_sync(own.semi.plugins, self.notes.former);
+        let restore = sql::restore_semi_sync(own.semi.plugins, former);
         self.change(
             &self.settings.endpoint,
             "restoring the former semi-synchronous settings",
@@ -189,7 +191,8 @@ impl<'a> Release<'a> {
             ..
         } = self.settings;
         let own = self.status().await?;
-        self.restore_semi_sync(&own, access).await?;
+        self.restore_semi_sync(&own, self.notes.former, access)
+            .await?;
         // A primary that was a replica once would follow its old primary again after a restart.
         if own.replica().is_some() {
             self.change(
@@ -229,13 +232,14 @@ impl<'a> Release<'a> {
         )
         .await?;
         let own = self.status().await?;
+        let former = self.notes.former.for_replica();
         let attach = sql::attach_released(
             &own,
             primary,
             PLAIN_ACCOUNT,
             replication_password,
             tls.as_ref(),
-            self.notes.former,
+            former,
         );
         self.change(
             endpoint,
@@ -259,7 +263,7 @@ impl<'a> Release<'a> {
             }
             sleep(LOOK_EVERY).await;
         }
-        self.restore_semi_sync(&own, access).await
+        self.restore_semi_sync(&own, former, access).await
     }
 
     /// Does nothing while a replica still uses an account of Tenure. A former connection may take a moment to end.

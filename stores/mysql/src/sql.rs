@@ -876,11 +876,20 @@ pub(crate) fn attach_released(
     tls: Option<&Tls>,
     former: Former,
 ) -> Change {
-    in_order([
-        name_primary(own, primary, user, secret, tls),
-        acknowledge(own.dialect, own.semi.plugins, former.acknowledges),
-        start_replication(own.dialect),
-    ])
+    let mut all = vec![name_primary(own, primary, user, secret, tls)];
+    // MySQL would give up after ten attempts, and no agent would start it again. MariaDB tries for more than a day.
+    if own.dialect == Dialect::MySql {
+        all.push(change(
+            "CHANGE REPLICATION SOURCE TO SOURCE_RETRY_COUNT = 864000",
+        ));
+    }
+    all.push(acknowledge(
+        own.dialect,
+        own.semi.plugins,
+        former.acknowledges,
+    ));
+    all.push(start_replication(own.dialect));
+    in_order(all)
 }
 
 fn name_primary(

@@ -71,6 +71,17 @@ pub(crate) struct Former {
     pub(crate) acknowledges: bool,
 }
 
+impl Former {
+    /// The settings for an instance that is given back as a replica. If it was a semi-synchronous primary and nothing
+    /// else, its applier would otherwise wait for replicas that it no longer has.
+    pub(crate) fn for_replica(self) -> Self {
+        Self {
+            enabled: self.enabled && self.acknowledges,
+            ..self
+        }
+    }
+}
+
 impl Default for Former {
     /// The defaults of both dialects.
     fn default() -> Self {
@@ -133,13 +144,18 @@ impl SemiSync {
         }
     }
 
-    /// The operator's settings. None without a plug-in.
-    pub(crate) fn former(&self) -> Option<Former> {
-        self.plugins.source.and(Some(Former {
+    /// The operator's settings. None without a plug-in. `epoch` is the latest that Tenure has written into the data.
+    ///
+    /// After a lost journal, the agent finds its own settings. A primary that got those back would wait for its released
+    /// replicas for 49 days.
+    pub(crate) fn former(&self, epoch: Option<u64>) -> Option<Former> {
+        let are_tenures = epoch.is_some() && self.timeout == SEMI_TIMEOUT;
+        let former = Former {
             enabled: self.enabled,
             timeout: self.timeout,
             acknowledges: self.acknowledges,
-        }))
+        };
+        (self.plugins.source.is_some() && !are_tenures).then_some(former)
     }
 
     /// Why a commit could succeed with fewer than `acks` replicas. None if it cannot.
@@ -193,6 +209,27 @@ mod tests {
         assert_eq!(none.plugins.missing().len(), 2);
         let not_waiting = sql::wait_for_replicas(Dialect::MySql, none.plugins, 0);
         assert!(not_waiting.text().ends_with("source_enabled = 0"));
+    }
+
+    #[test]
+    fn tenures_own_settings_are_not_taken_for_the_operators() {
+        let firm = SemiSync {
+            timeout: SEMI_TIMEOUT,
+            ..SemiSync::read(&Row::of(&[("rpl_semi_sync_master_enabled", "ON")]))
+        };
+        assert!(firm.former(None).is_some_and(|it| it.enabled));
+        assert_eq!(firm.former(Some(3)), None);
+    }
+
+    #[test]
+    fn a_former_primary_does_not_wait_for_replicas_as_a_replica() {
+        let of = |acknowledges| Former {
+            enabled: true,
+            acknowledges,
+            ..Former::default()
+        };
+        assert!(!of(false).for_replica().enabled);
+        assert_eq!(of(true).for_replica(), of(true));
     }
 
     #[test]

@@ -104,7 +104,8 @@ impl Mysql {
     async fn answered(&mut self, own: Status) -> Facts {
         self.supervisor.note_running();
         self.note_process(&own);
-        if let Some(former) = own.semi.former().filter(|_| !self.supervisor.managed) {
+        let former = own.semi.former(own.lineage.epoch());
+        if let Some(former) = former.filter(|_| !self.supervisor.managed) {
             self.journal.note(|notes| notes.former = former);
         }
         self.give_up_unused_backup(&own);
