@@ -306,6 +306,29 @@ fn the_client_library_needs_fewer_crates_than_that_of_etcd() {
     );
 }
 
+/// README says that `cargo test` reuses the build of `cargo run`.
+#[test]
+fn the_tests_change_no_feature_of_a_crate_that_the_program_needs() {
+    let features = |edges: &str| -> BTreeSet<String> {
+        let tree = Cargo::new(&[
+            "tree",
+            "--locked",
+            "--prefix=none",
+            "--format={p} {f}",
+            edges,
+        ]);
+        let tree = tree.output().expect("cargo lists the dependencies");
+        tree.lines().map(|it| it.replace(" (*)", "")).collect()
+    };
+    let for_programs = features("--edges=normal,build");
+    let for_tests = features("--edges=normal,build,dev");
+    let built_twice = Vec::from_iter(for_programs.difference(&for_tests));
+    assert!(
+        built_twice.is_empty(),
+        "only [dev-dependencies] turn on a feature of {built_twice:?}. Turn it on in tests/system/Cargo.toml as well"
+    );
+}
+
 #[test]
 fn third_party_crates_stay_with_their_owners() {
     let mut complaints = Vec::new();
