@@ -1,12 +1,13 @@
 //! Agents and servers, with the store in memory: how nodes join and leave, and what they do without servers.
 
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 
 use tenure_agent::Handle;
-use tenure_client::member::{NodeSpec, join};
+use tenure_client::member::{NodeSpec, Registrar, RegistrationProblem, join};
 use tenure_client::{Consistency, FailoverOptions, Options};
 use tenure_core::access::AccessRole;
-use tenure_core::{Cause, NodeName, Note};
+use tenure_core::{Cause, Era, NodeName, Note};
 use tenure_proto::v1::admin_client::AdminClient;
 use testkit::cluster::Access;
 use testkit::deployment::config::{self, AgentFile, CLUSTER};
@@ -239,24 +240,69 @@ async fn the_agent_sets_the_endpoint_of_its_instance() {
     deployment.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_a_changed_weight_joins_once() {
-    let deployment = Deployment::unattended(Plan::default()).await;
-    let mut spec = NodeSpec {
+fn extra_node() -> NodeSpec {
+    NodeSpec {
         cluster: CLUSTER.to_owned(),
         name: NodeName::new("extra").expect("a name"),
-        id: None,
+        former: None,
         zone: None,
         labels: None,
         weight: None,
-    };
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_a_changed_weight_joins_once() {
+    let deployment = Deployment::unattended(Plan::default()).await;
+    let mut spec = extra_node();
     let first = join(&deployment.client, &spec)
         .await
         .expect("it joins")
         .member;
-    (spec.id, spec.weight) = (Some(first.node), Some(7));
+    (spec.former, spec.weight) = (Some(first), Some(7));
     let second = timeout(BOUND, join(&deployment.client, &spec)).await;
     let second = second.expect("the update is accepted").expect("it joins");
     assert_eq!(second.member.incarnation, first.incarnation.next());
+    deployment.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_nodes_incarnation_grows_although_the_servers_have_lost_its_last_join() {
+    let deployment = Deployment::unattended(Plan::default()).await;
+    let (client, ops) = (&deployment.client, deployment.client.ops());
+    let mut spec = extra_node();
+    let mut lost = join(client, &spec).await.expect("it joins").member;
+    lost.incarnation.0 = Era(1).floor() + 5;
+    spec.former = Some(lost);
+
+    let ahead = join(client, &spec).await.expect("it goes on").member;
+    assert_eq!(ahead.incarnation, lost.incarnation.next());
+
+    let registrar = Registrar {
+        client: client.clone(),
+        member: ahead,
+        name: spec.name,
+        instances: Vec::new(),
+        session_states: None,
+        waits_for_placement: false,
+        is_ephemeral: false,
+    };
+    let (publish, mut problems) = tokio::sync::watch::channel(Vec::new());
+    let registering = tokio::spawn(registrar.run(move |found| {
+        publish.send_replace(found.to_vec());
+        match found {
+            [] => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        }
+    }));
+    let advice = [RegistrationProblem::JoinedLaterRestore(Era(1))];
+    let advised = timeout(BOUND, problems.wait_for(|it| *it == advice)).await;
+    drop(advised.expect("advice").expect("the registrar runs"));
+
+    ops.confirm_recovery(Some(Era(1))).await.expect("era 2");
+    let registered = timeout(BOUND, registering).await;
+    registered
+        .expect("the servers take it back")
+        .expect("no panic");
     deployment.stop().await;
 }

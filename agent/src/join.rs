@@ -8,7 +8,7 @@ use tenure_client::member::{
     self, InstanceSpec, JoinError, NodeSpec, Registrar, RegistrationProblem,
 };
 use tenure_client::{Client, Credentials, Error as ClientError, Options, SessionStates};
-use tenure_core::{Endpoint, Member, Millis, NodeId, access::Principal};
+use tenure_core::{Endpoint, Member, Millis, access::Principal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -68,11 +68,11 @@ pub(crate) fn client(
     Client::new(servers, options).map_err(Error::Refused)
 }
 
-fn node_spec(config: &AgentConfig, id: Option<NodeId>) -> NodeSpec {
+fn node_spec(config: &AgentConfig, former: Option<Member>) -> NodeSpec {
     NodeSpec {
         cluster: config.cluster.clone(),
         name: config.node.clone(),
-        id,
+        former,
         zone: config.zone.clone(),
         labels: config.labels.clone(),
         weight: config.weight,
@@ -85,7 +85,7 @@ pub(crate) fn update_node(
     client: Client,
     member: Member,
 ) -> impl Future<Output = ()> + use<> {
-    let spec = node_spec(config, Some(member.node));
+    let spec = node_spec(config, Some(member));
     async move {
         let _the_registrar_reports_it = member::update_node(&client, &spec).await;
     }
@@ -112,7 +112,7 @@ pub(crate) async fn identity(
             joined_now: false,
         });
     }
-    let spec = node_spec(config, known.as_ref().map(|known| known.id));
+    let spec = node_spec(config, known.as_ref().map(Identity::member));
     let joined = member::join(client, &spec).await;
     let joined = joined.map_err(|error| explain(config, error))?;
     let earlier = known.map_or(Millis(0), |known| known.lease);

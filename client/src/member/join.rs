@@ -28,8 +28,9 @@ pub struct NodeSpec {
     pub cluster: String,
     /// The name of the node.
     pub name: NodeName,
-    /// The id from an earlier join. With None, the node is found by its name, or added.
-    pub id: Option<NodeId>,
+    /// The result of the node's latest join, which restored servers may have lost. With None, the node is found by its
+    /// name, or added.
+    pub former: Option<Member>,
     /// The failure domain. None keeps the current one.
     pub zone: Option<Zone>,
     /// The labels. None keeps the current ones.
@@ -53,7 +54,7 @@ pub enum JoinError {
     /// The servers belong to another cluster. The value is its name.
     #[error("the servers belong to another cluster, {0:?}. Check the server addresses")]
     OtherCluster(String),
-    /// The node of [`NodeSpec::id`] is unknown, was removed, or has another name.
+    /// The node of [`NodeSpec::former`] is unknown, was removed, or has another name.
     #[error(
         "the saved node id {id} was removed, is unknown, or belongs to another node. Join again without it"
     )]
@@ -90,6 +91,9 @@ impl From<Error> for Failure {
 }
 
 /// Joins with a new incarnation. Retries without a limit while no server answers.
+///
+/// If restored servers have lost [`NodeSpec::former`], the incarnation can be higher than the one that they have
+/// recorded. A [`Registrar`](super::Registrar) then tells them of it.
 ///
 /// # Errors
 /// [`JoinError`]; a retry cannot help.
@@ -151,7 +155,7 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
     }
     let (nodes, automation, era) = read(client).await?;
     let is_lost = |id: &NodeId| *id < era.node_floor() && nodes.iter().all(|it| it.id != *id);
-    if let Some(node) = spec.id.filter(is_lost) {
+    if let Some(node) = spec.former.map(|it| it.node).filter(is_lost) {
         let (incarnation, name) = (Incarnation(0), spec.name.clone());
         let member = Member { node, incarnation };
         client
@@ -179,10 +183,20 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
     Ok(Joined {
         member: Member {
             node: id,
-            incarnation: era.incarnation_after(last),
+            incarnation: era.incarnation_after(last).max(lowest_after(spec.former)),
         },
         longest_lease: automation.longest_lease(),
     })
+}
+
+/// The lowest incarnation that may follow `former`, even if restored servers have lost that join.
+///
+/// The same incarnation again would hide the reboot, and a lower one would be refused for good after the restore of a
+/// newer backup. The node must not wait for servers of an earlier era, because only its heartbeats can move them on.
+fn lowest_after(former: Option<Member>) -> Incarnation {
+    // Servers that were never restored take no incarnation back.
+    let former = former.filter(|it| it.incarnation.era() > Era(0));
+    former.map_or(Incarnation(0), |it| it.incarnation.next())
 }
 
 /// Gives a node that has joined the zone, labels and weight of `spec`. Retries without a limit while no server answers.
@@ -232,7 +246,7 @@ async fn read(client: &Client) -> Result<(Vec<Arc<NodeRecord>>, Automation, Era)
 /// The cluster's record of the node, if there is one.
 fn find(spec: &NodeSpec, nodes: Vec<Arc<NodeRecord>>) -> Result<Option<Arc<NodeRecord>>, Failure> {
     let named = |node: &Arc<NodeRecord>| node.is_present() && node.name == spec.name;
-    let Some(id) = spec.id else {
+    let Some(Member { node: id, .. }) = spec.former else {
         return Ok(nodes.into_iter().find(named));
     };
     match nodes.into_iter().find(|node| node.id == id) {

@@ -322,12 +322,12 @@ impl Registrar {
     /// Tells a restored cluster of this member. Any other cluster only lags behind the join.
     async fn come_back(&self, revision: Revision) -> Option<RegistrationProblem> {
         let (member, name) = (self.member, self.name.clone());
-        if revision.era() == Era(0) {
-            return None;
-        }
         let joined_in = member.incarnation.era();
         if joined_in > revision.era() {
             return Some(RegistrationProblem::JoinedLaterRestore(joined_in));
+        }
+        if revision.era() == Era(0) {
+            return None;
         }
         let returned = self
             .client

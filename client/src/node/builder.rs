@@ -120,7 +120,7 @@ impl NodeBuilder {
             spec: NodeSpec {
                 cluster: String::new(),
                 name,
-                id: None,
+                former: None,
                 zone,
                 labels: self
                     .is_ephemeral

@@ -236,7 +236,7 @@ async fn join(client: &Client, options: &StorageNodeOptions) -> Result<Member, S
     let spec = NodeSpec {
         cluster: options.cluster.clone(),
         name: options.node.clone(),
-        id: None,
+        former: None,
         zone: options.zone.clone(),
         labels: None,
         weight: options.weight,

@@ -250,3 +250,24 @@ fn nodes_remember_their_primary_across_a_reboot() {
     assert_ne!(world.primary(), 1, "the empty store");
     assert_eq!(world.epoch(), Era(1).floor());
 }
+
+/// Only the nodes can tell the servers of the later era, so they must not wait for an incarnation of it.
+#[test]
+fn nodes_that_reboot_into_an_earlier_era_need_no_operator() {
+    let mut world = begun(&Setup::new(407, LossPolicy::Available));
+    let backup = world.state.clone();
+    for era in [Era(1), Era(2), Era(3)] {
+        (1..=3).for_each(|node| world.power_off(node));
+        world.restore(backup.clone());
+        world.run_until(Millis(3_000), |it| it.leader().is_some());
+        (1..=3).for_each(|node| world.power_on(node).expect("it joins"));
+        world.run_until(Millis(20_000), |it| it.state.era() == era && it.is_whole());
+        // Each node gets an incarnation of this era.
+        for node in 1..=3 {
+            world.power_off(node);
+            world.power_on(node).expect("it joins");
+        }
+        world.run(Millis(3_000));
+    }
+    assert_eq!(world.checks.broken, Vec::<String>::new());
+}

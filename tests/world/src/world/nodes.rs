@@ -4,7 +4,7 @@ use super::{Event, Place, World, servers::drifted};
 use crate::{model::At, store::Store};
 use std::{collections::BTreeMap, rc::Rc};
 use tenure_core::{
-    Command, Endpoint, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,
+    Command, Endpoint, Era, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,
     PledgeRequest, ServiceName,
     agent::{Agent, AgentInput, AgentOutput, PersistentState, Start},
     store::Reporter,
@@ -202,17 +202,33 @@ impl World {
     pub fn power_on(&mut self, node: u64) -> Option<()> {
         let leader = self.leader().filter(|leader| self.has_quorum(*leader))?;
         assert!(self.server(leader).up);
-        let outcome = self.commit(Command::JoinNode {
-            node: NodeRef::Id(NodeId(node)),
-            last: self.state.nodes()[&NodeId(node)].incarnation,
-        });
-        assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
-        self.node_mut(node).incarnation = self.state.nodes()[&NodeId(node)].incarnation.0;
+        let (former, new) = (self.member(node).incarnation, self.join(node));
+        if new <= former {
+            self.broken(&format!(
+                "the incarnation of n{node} went from {former} to {new}"
+            ));
+        }
+        self.node_mut(node).incarnation = new.0;
         for service in 0..self.services.len() {
             self.restart_store_of(node, service);
         }
         self.start_agent(node);
         Some(())
+    }
+
+    /// Gets a node's next incarnation, as the client's join does.
+    fn join(&mut self, node: u64) -> Incarnation {
+        let member = self.member(node);
+        let outcome = self.commit(Command::JoinNode {
+            node: NodeRef::Id(member.node),
+            last: self.state.nodes()[&member.node].incarnation,
+        });
+        assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+        let recorded = self.state.nodes()[&member.node].incarnation;
+        match member.incarnation.era() {
+            Era(0) => recorded,
+            Era(_) => recorded.max(member.incarnation.next()),
+        }
     }
 
     pub fn tell_agent(&mut self, id: u64, input: AgentInput) {
