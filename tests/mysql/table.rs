@@ -34,6 +34,8 @@ macro_rules! table {
                 returns::an_old_primary_with_transactions_of_its_own_saves_them_and_is_in_sync_again,
                 interrupted::a_log_that_was_cut_halfway_gets_its_position_back,
                 releases::a_released_replica_survives_the_loss_of_its_connection,
+                releases::a_replica_whose_release_was_interrupted_can_leave_after_the_other,
+                releases::released_replicas_acknowledge_if_their_primary_waits,
                 recoveries::half_a_transaction_does_not_hold_up_a_promotion,
                 recoveries::a_replica_that_cannot_open_its_relay_log_gets_a_new_one,
                 recoveries::a_restart_of_all_servers_needs_no_operator,

@@ -317,7 +317,11 @@ impl<S: Kind> Deployment<S> {
         let mut tools = self.stores[&node].launch(config).tools().expect("tools");
         let tools = tools.get_mut(&self.service).expect("the service");
         let released = tools.release(&WriteAccess::for_operator()).await;
-        released.expect("released");
+        let said = released.expect("released");
+        assert!(
+            !said.concat().contains("may be left"),
+            "node {node}: {said:?}"
+        );
     }
 
     /// Kills the agents of these nodes, and then starts them.

@@ -2,6 +2,9 @@
 //!
 //! The primary comes first, and makes one ordinary account for all replicas, because the agent never knew the password of
 //! the operator's own. The replicas still need the agent's account at the primary, so the last of them removes it there.
+//!
+//! A replica that is not connected may still have to leave. So each replica drops its own account at the primary as its
+//! last step, and a replica is the last one only if no other has an open account there.
 
 use std::time::Duration;
 
@@ -12,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::{Connections, On};
 use crate::facts::Notes;
-use crate::facts::accounts::REPLICA_PREFIX;
+use crate::facts::accounts::{READER, REPLICA_PREFIX, replica_user};
 use crate::facts::dialect::Dialect;
 use crate::facts::row::{Row, rows};
 use crate::facts::semisync::Former;
@@ -28,10 +31,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const PLAIN_ACCOUNT: &str = "replication-link";
 /// The agent's usual account. One with another name may have other uses.
 const OWN_ACCOUNT: &str = "tenure";
+const ADJUSTED: &str = "this instance did not get all its former semi-synchronous settings back, because commits could \
+    stall with the present roles and replicas. Check its rpl_semi_sync variables";
+const LOCKED: &str = "the account tenure is now locked here, because a read-only MySQL lets no account drop itself. To \
+    remove it, run `SET sql_log_bin = 0` and then `DROP USER`";
 
 /// The release of one instance.
 pub(crate) struct Release<'a> {
     settings: &'a Settings,
+    /// The account that this instance has at its primary as a replica.
+    account: String,
     notes: Notes,
     dialect: Dialect,
     connections: Connections,
@@ -46,7 +55,11 @@ pub(crate) enum FinalRole {
 }
 
 impl<'a> Release<'a> {
-    pub(crate) async fn open(settings: &'a Settings, notes: Notes) -> Result<Self, StoreError> {
+    pub(crate) async fn open(
+        settings: &'a Settings,
+        published: &Endpoint,
+        notes: Notes,
+    ) -> Result<Self, StoreError> {
         let mut connections = connections_to(settings, None);
         let conn = connections
             .connector
@@ -56,6 +69,7 @@ impl<'a> Release<'a> {
         let dialect = connections.watching.insert(conn).dialect;
         Ok(Self {
             settings,
+            account: replica_user(published),
             notes,
             dialect,
             connections,
@@ -68,6 +82,14 @@ impl<'a> Release<'a> {
             self.connections
                 .about("reading the replication status", why)
         })?
+    }
+
+    async fn status_of(&mut self, other: &Endpoint) -> Result<Status, StoreError> {
+        let status = self
+            .connections
+            .status(On::Other(other), self.dialect)
+            .await;
+        status.map_err(|why| why.about(other, "reading the replication status"))?
     }
 
     async fn read(&mut self, at: &Endpoint, query: &Query) -> Result<Vec<Row>, StoreError> {
@@ -140,18 +162,21 @@ impl<'a> Release<'a> {
     /// Returns sentences on what was done, and on what is left for the operator.
     pub(crate) async fn run(mut self, access: &WriteAccess) -> Result<Vec<String>, StoreError> {
         let here = &self.settings.endpoint;
+        let mut restored = self.notes.former;
+        let keeps_own_account = self.keeps_own_account(here).await?;
         let (said, cleaned) = match self.check().await? {
             FinalRole::Untouched => (
                 "Tenure had not changed this instance's role".to_owned(),
                 self.drop_accounts(here, access).await,
             ),
             FinalRole::Primary => {
-                self.as_primary(access).await?;
-                let said = "this instance stays the primary. Make sure that its own option files do not set read-only";
+                restored = self.as_primary(access).await?;
+                let said = "this instance stays the primary. Make sure that its own option files do not set read-only. \
+                    While any replica has yet to leave, Tenure's accounts stay here";
                 (said.to_owned(), self.clean_primary(here, access).await)
             }
             FinalRole::ReplicaOf(primary) => {
-                self.as_replica(&primary, access).await?;
+                restored = self.as_replica(&primary, access).await?;
                 let said = format!(
                     "this instance keeps replicating from {primary}, as the user {PLAIN_ACCOUNT}. Make sure that its own \
                      option files do not set skip-slave-start or skip-replica-start"
@@ -160,11 +185,16 @@ impl<'a> Release<'a> {
                 (said, self.drop_accounts(here, access).await.and(there))
             }
         };
+        let locked = (keeps_own_account && cleaned.is_ok()).then(|| LOCKED.to_owned());
         // The instance is released, so its agent must not take it back because of this.
         let left = cleaned.err().map(|why| {
-            format!("accounts named tenure* may be left, so drop them yourself ({why})")
+            format!("accounts named tenure* may be left, so drop them yourself after `SET sql_log_bin = 0` ({why})")
         });
-        Ok([said].into_iter().chain(left).collect())
+        let adjusted = (restored != self.notes.former).then(|| ADJUSTED.to_owned());
+        Ok([Some(said), adjusted, locked, left]
+            .into_iter()
+            .flatten()
+            .collect())
     }
 
     async fn restore_semi_sync(
@@ -173,7 +203,7 @@ impl<'a> Release<'a> {
         former: Former,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        let restore = sql::restore_semi_sync(own.semi.plugins, former);
+        let restore = sql::restore_semi_sync(own.dialect, own.semi.plugins, former);
         self.change(
             &self.settings.endpoint,
             "restoring the former semi-synchronous settings",
@@ -183,7 +213,8 @@ impl<'a> Release<'a> {
         .await
     }
 
-    async fn as_primary(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
+    /// Returns the semi-synchronous settings that the instance now has.
+    async fn as_primary(&mut self, access: &WriteAccess) -> Result<Former, StoreError> {
         let Settings {
             endpoint,
             replication_password,
@@ -191,8 +222,8 @@ impl<'a> Release<'a> {
             ..
         } = self.settings;
         let own = self.status().await?;
-        self.restore_semi_sync(&own, self.notes.former, access)
-            .await?;
+        let former = self.notes.former.for_primary(&own.semi);
+        self.restore_semi_sync(&own, former, access).await?;
         // A primary that was a replica once would follow its old primary again after a restart.
         if own.replica().is_some() {
             self.change(
@@ -210,20 +241,28 @@ impl<'a> Release<'a> {
             &create,
             access,
         )
-        .await
+        .await?;
+        Ok(former)
     }
 
+    /// Returns the semi-synchronous settings that the instance now has.
     async fn as_replica(
         &mut self,
         primary: &Endpoint,
         access: &WriteAccess,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Former, StoreError> {
         let Settings {
             endpoint,
             replication_password,
             tls,
             ..
         } = self.settings;
+        let former = self.notes.former;
+        let former = former.for_replica_of(&self.status_of(primary).await?.semi);
+        // A replica that does not acknowledge uses a shared account, so nothing else would show that it has yet to leave.
+        let open = sql::open_replica_account(&self.account, replication_password, tls.as_ref());
+        self.change(primary, "opening this replica's account", &open, access)
+            .await?;
         self.change(
             endpoint,
             "stopping replication",
@@ -232,7 +271,6 @@ impl<'a> Release<'a> {
         )
         .await?;
         let own = self.status().await?;
-        let former = self.notes.former.for_replica();
         let attach = sql::attach_released(
             &own,
             primary,
@@ -263,23 +301,46 @@ impl<'a> Release<'a> {
             }
             sleep(LOOK_EVERY).await;
         }
-        self.restore_semi_sync(&own, former, access).await
+        self.restore_semi_sync(&own, former, access).await?;
+        Ok(former)
     }
 
-    /// Does nothing while a replica still uses an account of Tenure. A former connection may take a moment to end.
+    /// Whether some replica has yet to leave. The accounts are read last, because a replica opens its account before it
+    /// disconnects.
+    async fn has_managed_replica(&mut self, primary: &Endpoint) -> Result<bool, StoreError> {
+        let is_ours = |it: &Row| it.text("user").starts_with(REPLICA_PREFIX);
+        let is_open = |it: &Row| it.text("user") != READER && !it.is_on("locked");
+        let attached = self.read(primary, &sql::attached_replicas()).await?;
+        let accounts = sql::accounts(self.dialect, OWN_ACCOUNT);
+        let accounts = self.read(primary, &accounts).await?;
+        // An idle primary can take seconds to notice that the connection of a dropped account has ended.
+        let is_used = |it: &Row| {
+            attached
+                .iter()
+                .any(|link| link.text("user") == it.text("user"))
+        };
+        Ok(accounts
+            .iter()
+            .any(|it| is_ours(it) && (is_open(it) || is_used(it))))
+    }
+
+    /// Drops this instance's account at the primary, and all else that Tenure has there once no replica needs it.
     async fn clean_primary(
         &mut self,
         primary: &Endpoint,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
+        let drop_own = sql::retire_accounts(&[(&self.account, "%")], &[]);
+        self.change(
+            primary,
+            "dropping this instance's account",
+            &drop_own,
+            access,
+        )
+        .await?;
+        // A former connection with the shared account may take a moment to end.
         let until = Instant::now() + Duration::from_secs(2);
-        let is_ours = |it: &Row| it.text("user").starts_with(REPLICA_PREFIX);
-        while self
-            .read(primary, &sql::attached_replicas())
-            .await?
-            .iter()
-            .any(is_ours)
-        {
+        while self.has_managed_replica(primary).await? {
             if Instant::now() >= until || *primary == self.settings.endpoint {
                 return Ok(());
             }
@@ -293,6 +354,13 @@ impl<'a> Release<'a> {
         )
         .await?;
         self.drop_accounts(primary, access).await
+    }
+
+    /// An account that drops itself has lost its right to write to a read-only MySQL by the time of the commit.
+    async fn keeps_own_account(&mut self, at: &Endpoint) -> Result<bool, StoreError> {
+        Ok(self.dialect == Dialect::MySql
+            && self.settings.login.username == OWN_ACCOUNT
+            && self.status_of(at).await?.read_only)
     }
 
     async fn drop_accounts(
@@ -320,10 +388,14 @@ impl<'a> Release<'a> {
             )
             .await?;
         }
+        let keeps_own = self.keeps_own_account(at).await?;
+        let (locked, dropped): (Vec<_>, Vec<_>) = accounts
+            .into_iter()
+            .partition(|(user, _)| keeps_own && *user == OWN_ACCOUNT);
         self.change(
             at,
             "dropping Tenure's accounts",
-            &sql::drop_accounts(&accounts),
+            &sql::retire_accounts(&dropped, &locked),
             access,
         )
         .await

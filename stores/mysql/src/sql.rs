@@ -839,13 +839,25 @@ fn acknowledge(dialect: Dialect, plugins: Plugins, is_on: bool) -> Change {
     ])
 }
 
-/// Restores the operator's settings when Tenure gives the instance back.
-pub(crate) fn restore_semi_sync(plugins: Plugins, former: Former) -> Change {
-    in_order([
+/// Restores the operator's settings when Tenure gives the instance back. The wait point stays, because a commit that is
+/// between the two points would wait at neither or at both.
+pub(crate) fn restore_semi_sync(dialect: Dialect, plugins: Plugins, former: Former) -> Change {
+    let replica = plugins.of_source().replica();
+    let waits_alone = u8::from(former.waits_alone);
+    let mut all = vec![
         set_as_source(plugins, format!("timeout = {}", former.timeout)),
-        set_as_source(plugins, format!("enabled = {}", u8::from(former.enabled))),
+        set_as_source(plugins, format!("wait_no_{replica} = {waits_alone}")),
         set_acknowledging(plugins, former.acknowledges),
-    ])
+    ];
+    if dialect == Dialect::MySql {
+        all.push(set_ack_count(plugins, former.count));
+    }
+    // A commit must never begin to wait by a mixture of Tenure's settings and the operator's.
+    match former.enabled {
+        true => all.push(set_as_source(plugins, "enabled = 1")),
+        false => all.insert(0, set_as_source(plugins, "enabled = 0")),
+    }
+    in_order(all)
 }
 
 // ----- Replication. These need `REPLICATION SLAVE ADMIN` / `REPLICATION_SLAVE_ADMIN`, and each `RESET` needs `RELOAD`. -----
@@ -1201,6 +1213,14 @@ pub(crate) fn create_replica_account(user: &str, secret: &Secret, tls: Option<&T
     in_order(changes.map(|how| change_account(user, &how, secret, tls)))
 }
 
+/// Makes sure that a replica's account exists and is unlocked, on this server alone. Needs `CREATE USER`.
+pub(crate) fn open_replica_account(user: &str, secret: &Secret, tls: Option<&Tls>) -> Change {
+    unlogged(in_order([
+        create_replica_account(user, secret, tls),
+        change_account(user, &AccountChange::Unlock, secret, tls),
+    ]))
+}
+
 /// Makes the account with which released replicas go on, also if an earlier release has left it. Needs `CREATE USER`.
 pub(crate) fn create_plain_account(user: &str, secret: &Secret, tls: Option<&Tls>) -> Change {
     in_order([
@@ -1209,19 +1229,24 @@ pub(crate) fn create_plain_account(user: &str, secret: &Secret, tls: Option<&Tls
     ])
 }
 
-/// Removes the agent's accounts at a release, each given by its user and host. Needs `CREATE USER`.
-pub(crate) fn drop_accounts(accounts: &[(&str, &str)]) -> Change {
-    let named = accounts
-        .iter()
-        .map(|(user, host)| format!("{}@{}", literal(user), literal(host)));
+/// Drops and locks the agent's accounts at a release, each given by its user and host. Needs `CREATE USER`.
+pub(crate) fn retire_accounts(dropped: &[(&str, &str)], locked: &[(&str, &str)]) -> Change {
+    let listed = |accounts: &[(&str, &str)]| {
+        let named = |(user, host): &(&str, &str)| format!("{}@{}", literal(user), literal(host));
+        Vec::from_iter(accounts.iter().map(named)).join(", ")
+    };
     // The session may lose its rights with its account, so it cannot turn its log on again.
-    in_order([
-        change(UNLOGGED),
-        change(format!(
-            "DROP USER IF EXISTS {}",
-            Vec::from_iter(named).join(", ")
-        )),
-    ])
+    let mut all = vec![change(UNLOGGED)];
+    if !dropped.is_empty() {
+        all.push(change(format!("DROP USER IF EXISTS {}", listed(dropped))));
+    }
+    if !locked.is_empty() {
+        all.push(change(format!(
+            "ALTER USER {} ACCOUNT LOCK",
+            listed(locked)
+        )));
+    }
+    in_order(all)
 }
 
 /// Removes the agent's schema at a release. Needs `DROP` on that schema.

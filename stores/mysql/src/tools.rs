@@ -89,7 +89,12 @@ impl OperatorTools for Tools {
 impl Tools {
     async fn releasing(&self) -> Result<Release<'_>, StoreError> {
         let (journal, _) = Journal::<Notes>::open(&self.instance);
-        Release::open(&self.settings, journal.notes().clone()).await
+        Release::open(
+            &self.settings,
+            &self.instance.endpoint,
+            journal.notes().clone(),
+        )
+        .await
     }
 
     /// None unless the server runs on this machine, in a unit of systemd.

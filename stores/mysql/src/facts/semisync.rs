@@ -65,18 +65,35 @@ impl Plugins {
 
 /// The semi-synchronous settings before the agent's first step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Former {
     pub(crate) enabled: bool,
     pub(crate) timeout: u64,
+    /// Whether commits wait even while too few replicas are attached.
+    pub(crate) waits_alone: bool,
+    /// How many replicas a commit waits for.
+    pub(crate) count: u64,
     pub(crate) acknowledges: bool,
 }
 
 impl Former {
-    /// The settings for an instance that is given back as a replica. If it was a semi-synchronous primary and nothing
-    /// else, its applier would otherwise wait for replicas that it no longer has.
-    pub(crate) fn for_replica(self) -> Self {
+    /// The settings for an instance that is given back as the primary. It may have fewer replicas than it had, and its
+    /// commits must not wait for those that are gone.
+    pub(crate) fn for_primary(self, own: &SemiSync) -> Self {
         Self {
-            enabled: self.enabled && self.acknowledges,
+            enabled: self.enabled && own.clients > 0,
+            count: self.count.min(own.clients).max(1),
+            ..self
+        }
+    }
+
+    /// The settings for an instance that is given back as a replica of `primary`, which has its own settings back already.
+    pub(crate) fn for_replica_of(self, primary: &SemiSync) -> Self {
+        Self {
+            // The applier would wait for replicas that this instance does not have.
+            enabled: self.enabled && !self.waits_alone,
+            // The primary's commits would stall until its timeout, which can be weeks.
+            acknowledges: self.acknowledges || primary.enabled,
             ..self
         }
     }
@@ -88,6 +105,8 @@ impl Default for Former {
         Self {
             enabled: false,
             timeout: 10_000,
+            waits_alone: true,
+            count: 1,
             acknowledges: false,
         }
     }
@@ -153,6 +172,8 @@ impl SemiSync {
         let former = Former {
             enabled: self.enabled,
             timeout: self.timeout,
+            waits_alone: self.alone,
+            count: self.count,
             acknowledges: self.acknowledges,
         };
         (self.plugins.source.is_some() && !are_tenures).then_some(former)
@@ -223,13 +244,33 @@ mod tests {
 
     #[test]
     fn a_former_primary_does_not_wait_for_replicas_as_a_replica() {
-        let of = |acknowledges| Former {
+        let of = |waits_alone| Former {
             enabled: true,
-            acknowledges,
+            acknowledges: true,
+            waits_alone,
             ..Former::default()
         };
-        assert!(!of(false).for_replica().enabled);
-        assert_eq!(of(true).for_replica(), of(true));
+        let primary = SemiSync::default();
+        assert!(!of(true).for_replica_of(&primary).enabled);
+        assert_eq!(of(false).for_replica_of(&primary), of(false));
+    }
+
+    #[test]
+    fn a_released_primary_waits_for_no_more_replicas_than_it_has() {
+        let former = Former {
+            enabled: true,
+            count: 2,
+            ..Former::default()
+        };
+        let with = |clients| {
+            former.for_primary(&SemiSync {
+                clients,
+                ..SemiSync::default()
+            })
+        };
+        assert_eq!(with(3), former);
+        assert_eq!(with(1), Former { count: 1, ..former });
+        assert!(!with(0).enabled);
     }
 
     #[test]
