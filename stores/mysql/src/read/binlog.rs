@@ -60,9 +60,8 @@ pub(crate) enum Kind {
     Begins(Gtids),
     /// Begins a transaction whose GTID the agent cannot read.
     BeginsUnnamed,
-    /// Belongs to the transaction that began last. `changes` is true if it changes more than the agent's own
-    /// tables.
-    Within { changes: bool },
+    /// Belongs to the transaction that began last.
+    Within,
     /// Belongs to the log itself, and to no transaction.
     Frame,
     /// Nothing after it can be read.
@@ -92,6 +91,10 @@ impl Event {
         self.bytes.get(HEADER..).unwrap_or_default()
     }
 
+    fn type_code(&self) -> u8 {
+        self.bytes.get(4).copied().unwrap_or(0)
+    }
+
     fn server(&self) -> u32 {
         number(&self.bytes, 5, 4)
             .and_then(|it| u32::try_from(it).ok())
@@ -100,8 +103,7 @@ impl Event {
 
     pub(crate) fn kind(&self, dialect: Dialect) -> Kind {
         let body = self.body();
-        let kind = self.bytes.get(4).copied().unwrap_or(0);
-        match (kind, dialect) {
+        match (self.type_code(), dialect) {
             (FORMAT, _) => Kind::Format,
             (ENCRYPTION, Dialect::MariaDb) => Kind::Encrypted,
             (ROTATE | STOP | CHECKPOINT | GTID_LIST | PREVIOUS_GTIDS, _) => Kind::Frame,
@@ -114,29 +116,35 @@ impl Event {
             (GTID_TAGGED, Dialect::MySql) => {
                 of_tagged(body).map_or(Kind::BeginsUnnamed, Kind::Begins)
             }
-            (PAYLOAD, Dialect::MySql) => Kind::Within {
-                changes: unpacked(body).is_none_or(|events| changes_data(&events)),
-            },
-            (TABLE_MAP, _) => Kind::Within {
-                changes: schema_of_table(body) != Some(SCHEMA.as_bytes()),
-            },
-            (QUERY, _) => Kind::Within {
-                changes: !is_frame(statement(body))
+            _ => Kind::Within,
+        }
+    }
+
+    /// Whether an event within a transaction changes more than the agent's own tables.
+    ///
+    /// This unpacks a compressed transaction, which is too slow to do for every event of a log.
+    pub(crate) fn changes_data(&self, dialect: Dialect) -> bool {
+        let body = self.body();
+        match (self.type_code(), dialect) {
+            (PAYLOAD, Dialect::MySql) => {
+                unpacked(body).is_none_or(|events| any_changes_data(&events))
+            }
+            (TABLE_MAP, _) => schema_of_table(body) != Some(SCHEMA.as_bytes()),
+            (QUERY, _) => {
+                !is_frame(statement(body))
                     && !is_own(statement(body))
                     && !self.empties_memory_table(dialect)
-                    && !changes_nothing(statement(body)),
-            },
+                    && !changes_nothing(statement(body))
+            }
             // An unknown event counts as a change. Otherwise transactions in a special form would stay in a
             // replica unseen. MariaDB's compressed statements are an example (165).
-            _ => Kind::Within {
-                changes: !COMPANIONS.contains(&kind),
-            },
+            (code, _) => !COMPANIONS.contains(&code),
         }
     }
 
     /// The GTIDs that MariaDB had logged before this log file began. None if this event does not list them.
     pub(crate) fn written_before(&self) -> Option<BinlogState> {
-        if self.bytes.get(4) != Some(&GTID_LIST) {
+        if self.type_code() != GTID_LIST {
             return None;
         }
         // The upper bits of the count are flags.
@@ -239,13 +247,13 @@ fn unpacked(mut body: &[u8]) -> Option<Vec<u8>> {
     (u64::try_from(length).ok()? < UNPACKED_BYTES_MAX).then_some(events)
 }
 
-fn changes_data(mut events: &[u8]) -> bool {
+fn any_changes_data(mut events: &[u8]) -> bool {
     while !events.is_empty() {
         let event = Event::read(&mut events)
             .ok()
             .flatten()
-            .filter(|it| it.bytes.get(4) != Some(&PAYLOAD));
-        if event.is_none_or(|it| it.kind(Dialect::MySql) != Kind::Within { changes: false }) {
+            .filter(|it| it.type_code() != PAYLOAD);
+        if event.is_none_or(|it| it.changes_data(Dialect::MySql)) {
             return true;
         }
     }
@@ -399,8 +407,9 @@ pub(crate) mod tests {
             (event(250, 1, b"not known yet"), true),
         ];
         for (at, (bytes, changes)) in table.into_iter().enumerate() {
-            let expected = Kind::Within { changes };
-            assert_eq!(kind(&bytes), expected, "{at}");
+            assert_eq!(kind(&bytes), Kind::Within, "{at}");
+            let event = Event { bytes };
+            assert_eq!(event.changes_data(Dialect::MariaDb), changes, "{at}");
         }
     }
 
@@ -414,14 +423,25 @@ pub(crate) mod tests {
         ] {
             let mut bytes = query("app", text);
             bytes[17] = flags;
-            assert_eq!(kind(&bytes), Kind::Within { changes }, "{text}");
+            let event = Event { bytes };
+            assert_eq!(event.changes_data(Dialect::MariaDb), changes, "{text}");
         }
         for (verb, changes) in [("TRUNCATE TABLE", false), ("DELETE FROM", true)] {
             let bytes = query("app", &format!("{verb} `app`.`m{EMPTIED_BY_MYSQL}"));
-            assert_eq!(
-                Event { bytes }.kind(Dialect::MySql),
-                Kind::Within { changes }
-            );
+            assert_eq!(Event { bytes }.changes_data(Dialect::MySql), changes);
+        }
+    }
+
+    #[test]
+    fn an_event_that_cannot_be_inside_a_compressed_transaction_counts_as_a_change() {
+        assert!(!any_changes_data(&table(SCHEMA)));
+        for code in 0..=u8::MAX {
+            let inner = Event {
+                bytes: event(code, 1, &[]),
+            };
+            if code == PAYLOAD || inner.kind(Dialect::MySql) != Kind::Within {
+                assert!(any_changes_data(&inner.bytes), "{code}");
+            }
         }
     }
 

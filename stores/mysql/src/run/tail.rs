@@ -146,7 +146,7 @@ fn first_transaction(path: &Path, wanted: &TailSpec) -> io::Result<(BinlogState,
             Kind::Encrypted => return Err(encrypted()),
             Kind::BeginsUnnamed => return Ok((before, None)),
             Kind::Frame => before = event.written_before().unwrap_or(before),
-            Kind::Format | Kind::Within { .. } => {}
+            Kind::Format | Kind::Within => {}
         }
     }
     Ok((before, None))
@@ -235,9 +235,9 @@ impl<'a> Sink<'a> {
             }
             // A transaction with an unreadable GTID may be beyond the fork. Saving it needlessly does no harm.
             Kind::BeginsUnnamed => self.begin(event, true),
-            Kind::Within { .. } if !self.wants => Ok(()),
-            Kind::Within { changes } => {
-                if changes && !self.counted {
+            Kind::Within if !self.wants => Ok(()),
+            Kind::Within => {
+                if !self.counted && event.changes_data(self.wanted.dialect) {
                     self.counted = true;
                     self.tail.changes = self.tail.changes.saturating_add(1);
                 }
