@@ -5,7 +5,7 @@ use tenure_core::{Cause, Epoch};
 use testkit::mariadb::config::{KEEPER, OPERATOR};
 
 use super::deployment::{Deployment, Plan, eventually, rounds};
-use super::sessions::Session;
+use super::sessions::{Session, allow_stalls};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
@@ -57,17 +57,19 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
 /// The replica receives and acknowledges, but applies nothing.
 pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
+    allow_stalls(&mut deployment).await;
     for _ in 0..rounds(1) {
         let load = deployment.busy().await;
         let (primary, epoch) = deployment.primary().await;
         let (late, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
-        let lock = Session::open(deployment.address(late), KEEPER).await;
-        lock.tell("LOCK TABLES app.writes READ").await;
+        let lock = Session::stall_applier(deployment.address(late)).await;
         load.acknowledged(1_000).await;
         println!(
             "{}",
             tenure_core::wording::join(&deployment.explained().await.facts, "\n")
         );
+        // This fails if the session, and with it the lock, is gone.
+        lock.tell("DO 0").await;
         deployment.kill(primary);
         let (successor, next) = deployment.serves_after(epoch).await;
         load.acknowledged(200).await;

@@ -1,12 +1,14 @@
 //! Switchovers with obstacles.
 
+use std::time::Duration;
+
 use tenure_core::controller::BlockerKind;
 use testkit::failover::moment::Moment;
-use testkit::mariadb::config::{KEEPER, OPERATOR, WRITER};
+use testkit::mariadb::config::{AGENT, KEEPER, OPERATOR, WRITER};
 use testkit::mariadb::link;
 
 use super::deployment::{Deployment, Plan, rounds};
-use super::sessions::Session;
+use super::sessions::{Session, allow_stalls};
 use testkit::mariadb::dialect::Dialect;
 
 pub async fn a_long_transaction_in_the_way_is_ended(dialect: Dialect) {
@@ -58,14 +60,13 @@ pub async fn a_read_lock_in_the_way_is_ended(dialect: Dialect) {
 
 pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialect: Dialect) {
     let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
+    allow_stalls(&mut deployment).await;
     let load = deployment.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = deployment.primary().await;
         let candidate = primary % 3 + 1;
         let begun = Moment::now();
-        // The candidate receives writes but cannot apply them.
-        let lock = Session::open(deployment.address(candidate), KEEPER).await;
-        lock.tell("LOCK TABLES app.writes READ").await;
+        let lock = Session::stall_applier(deployment.address(candidate)).await;
         load.acknowledged(50).await;
         let (code, why) = deployment.switchover_refused(candidate).await;
         println!("{code:?}: {why}");
@@ -91,5 +92,26 @@ pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialec
         load.acknowledged(200).await;
         deployment.whole().await;
     }
+    deployment.finish(load).await;
+}
+
+/// A pool that has cached the address reconnects to the former primary, and would stay there for ever.
+pub async fn a_former_primary_disconnects_its_applications_twice(dialect: Dialect) {
+    const ADDRESS_CACHED_FOR: Duration = Duration::from_secs(10);
+    let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
+    let (former, _) = deployment.primary().await;
+    let address = deployment.address(former);
+    let first = Session::open(address, KEEPER).await;
+    let load = deployment.busy().await;
+    deployment.switchover(None).await.expect("moved");
+    first.closed().await;
+
+    // A client that came back at once could still be caught by the first disconnection.
+    load.goes_on_for(ADDRESS_CACHED_FOR).await;
+    let second = Session::open(address, KEEPER).await;
+    let spared = Session::open(address, AGENT).await;
+    second.closed().await;
+    load.acknowledged(200).await;
+    spared.tell("DO 0").await;
     deployment.finish(load).await;
 }

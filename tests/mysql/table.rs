@@ -43,6 +43,7 @@ macro_rules! table {
                 switching::a_long_transaction_in_the_way_is_ended,
                 switching::a_read_lock_in_the_way_is_ended,
                 switching::a_switchover_is_cancelled_if_the_candidate_does_not_catch_up,
+                switching::a_former_primary_disconnects_its_applications_twice,
                 replicas::a_replica_whose_replication_has_broken_is_left_out_and_says_why,
                 replicas::a_replica_that_is_far_behind_is_passed_over_or_waited_for,
                 replicas::a_delayed_replica_follows_each_primary_and_acknowledges_nothing,
