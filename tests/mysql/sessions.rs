@@ -46,10 +46,11 @@ impl Session {
 
     /// Waits until the server has closed the session.
     pub async fn closed(&self) {
-        eventually("the session is closed", async || {
+        let error = eventually("the session is closed", async || {
             self.run("DO 0").await.err()
         })
         .await;
+        assert!(link::is_ended(&error), "not a disconnection: {error}");
     }
 
     async fn run(&self, statement: &str) -> mysql_async::Result<()> {

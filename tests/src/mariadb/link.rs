@@ -65,7 +65,7 @@ where
 }
 
 /// Whether the server has ended the connection.
-fn is_ended(error: &Error) -> bool {
+pub fn is_ended(error: &Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     match error {
         Error::Io(IoError::Io(why)) => {
