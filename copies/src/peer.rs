@@ -146,15 +146,15 @@ pub(crate) enum ItemRequest {
 }
 
 /// One attempt at a write.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct WriteAttempt {
     /// A random number that names the upload.
     #[serde(rename = "write")]
     pub(crate) write_id: u64,
     /// The catalog's version and checksum. None if the item has no data.
     pub(crate) base: Option<VersionId>,
-    /// A storage node that has `base`.
-    pub(crate) source: Option<NodeId>,
+    /// The storage nodes whose copies of `base` count, the best source first.
+    pub(crate) fresh: Vec<NodeId>,
     pub(crate) version: u64,
 }
 

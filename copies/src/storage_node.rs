@@ -1,5 +1,6 @@
 //! A storage node: it decides whether its directory may serve, carries out the leader's orders, and looks for unknown data.
 
+mod base;
 mod fetch;
 mod orders;
 mod push;
@@ -92,6 +93,7 @@ pub(crate) struct StorageServer {
     pub(crate) suspects: Mutex<BTreeSet<ItemName>>,
     /// The items on the disk that the catalog does not place here, and since when. A restart begins their week anew.
     unknown_items: Mutex<BTreeMap<ItemName, Instant>>,
+    verified_bases: base::VerifiedBases,
     operator_hooks: git::OperatorHooks,
     /// Why the next storage node cannot be reached. None if it can.
     pub(crate) warning: Mutex<Option<tenure_core::Note>>,
@@ -116,6 +118,7 @@ impl StorageServer {
             directory_state: Mutex::new(DirectoryState::Unknown),
             suspects: Mutex::default(),
             unknown_items: Mutex::default(),
+            verified_bases: base::VerifiedBases::default(),
             operator_hooks,
             warning: Mutex::default(),
             next_salvage: Mutex::default(),

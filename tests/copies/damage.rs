@@ -4,7 +4,7 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use testkit::deployment::storage_nodes::{Deployment, FILES, GIT, Wanted};
 
 use super::git::{NEW, THREE, url};
-use super::start;
+use super::{oracle, start};
 
 /// `rot NODE FILE` spoils the blob of that file in that node's copy of `app`.
 const ROT: &str = r#"rot() {
@@ -53,6 +53,82 @@ async fn copies_that_are_damaged_in_different_places_are_joined() {
     );
     deployment.shell(&check, 0).await;
     deployment.stop().await;
+}
+
+/// Pauses the repair, and gives store-3 a damaged repository where the catalog expects no data yet.
+///
+/// A restore of the servers leaves such repositories behind. This one has missed `missed_pushes`.
+async fn with_a_damaged_leftover(missed_pushes: usize) -> (Deployment, String) {
+    let (mut deployment, to) = filled().await;
+    let pause = "tenure pause git --reason test --for 1h";
+    deployment.shell(pause, 0).await;
+    deployment.stores[2].process.kill().expect("it ran");
+    let new_disk = format!("{ROT}; rot 3 x; mv store-3/git old; mkdir store-3/git");
+    deployment.shell(&new_disk, 0).await;
+    deployment.stores[2].process.start().expect("it starts");
+    deployment
+        .succeeds_soon("tenure copies list app | grep syncing")
+        .await;
+    deployment.joined(3).await;
+    for _ in 0..missed_pushes {
+        push_once_more(&deployment, &to).await;
+    }
+    deployment.shell("mv old/app.git store-3/git", 0).await;
+    (deployment, to)
+}
+
+async fn push_once_more(deployment: &Deployment, to: &str) {
+    let push = format!("{COMMIT}; cd work; commit more; git push -q {to} main");
+    deployment.shell(&push, 0).await;
+}
+
+/// Resumes the repair, and checks the copies that count both before and after it.
+async fn only_sound_copies_count(deployment: Deployment) {
+    let check = async || {
+        for (_, directory) in oracle::fresh(&deployment, GIT, "app").await.1 {
+            let directory = directory.expect("a fresh copy is on its disk");
+            let fsck = format!("git -C {directory:?} fsck");
+            deployment.shell(&fsck, 0).await;
+        }
+    };
+    check().await;
+    deployment.says(&["resume", GIT], 0).await;
+    deployment.whole(GIT).await;
+    check().await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_repair_does_not_build_on_a_damaged_leftover() {
+    let (deployment, _) = with_a_damaged_leftover(1).await;
+    only_sound_copies_count(deployment).await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_repair_keeps_nothing_of_a_leftover_that_was_only_staged() {
+    let (deployment, _) = with_a_damaged_leftover(1).await;
+    let miss_commit =
+        "cd store-3/git/app.git/tenure; ls | grep -v staged | xargs -I V mv V V.staged";
+    deployment.shell(miss_commit, 0).await;
+    only_sound_copies_count(deployment).await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_push_does_not_build_on_a_damaged_leftover() {
+    let (deployment, to) = with_a_damaged_leftover(0).await;
+    push_once_more(&deployment, &to).await;
+    only_sound_copies_count(deployment).await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_push_does_not_bring_a_damaged_leftover_up_to_date() {
+    let (deployment, to) = with_a_damaged_leftover(1).await;
+    push_once_more(&deployment, &to).await;
+    only_sound_copies_count(deployment).await;
 }
 
 #[tokio::test]

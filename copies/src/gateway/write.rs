@@ -298,7 +298,7 @@ impl Placement {
         WriteAttempt {
             write_id,
             base: self.id,
-            source: self.fresh.first().map(|it| it.node),
+            fresh: self.fresh.iter().map(|it| it.node).collect(),
             version: self.next_version,
         }
     }

@@ -255,7 +255,7 @@ impl LockedItem<'_> {
     /// Stages an upload. A repository must be at the write's base, and the push must fit its refs.
     pub(crate) fn stage(
         &self,
-        attempt: WriteAttempt,
+        attempt: &WriteAttempt,
         push: Option<&Push>,
     ) -> Result<StoredVersion, Error> {
         let work = self.local_store.work_directory(attempt.write_id);
@@ -284,7 +284,7 @@ impl LockedItem<'_> {
     }
 
     /// Takes the objects of a push, and stores the new list of refs in the directory of the write. Returns its checksum.
-    fn apply_push(&self, attempt: WriteAttempt, push: &Push) -> Result<Sum, Error> {
+    fn apply_push(&self, attempt: &WriteAttempt, push: &Push) -> Result<Sum, Error> {
         let work = self.local_store.work_directory(attempt.write_id);
         let before = self.base_refs(attempt.base)?;
         let after = match &before {
@@ -311,10 +311,24 @@ impl LockedItem<'_> {
         if self.is_git() && self.latest()?.is_none_or(|it| !it.id.covers(id)) {
             let before = self.base_refs(base)?;
             let after = Refs::parse(&fs::read(work.join(DATA_FILE))?)?;
+            if before.is_none() {
+                self.trash_if_only_staged_before(id)?;
+            }
             self.take_objects(&work, before.as_ref(), &after)?;
         }
         self.link_as_staged(&work, id)?;
         self.stored(self.current(Some(id))?)
+    }
+
+    /// Sets a repository aside that has only staged versions, all of which the catalog's version `id` has replaced.
+    /// Otherwise it would pass for a first push under way, and its unverified packs would stay.
+    fn trash_if_only_staged_before(&self, id: VersionId) -> Result<(), Error> {
+        let is_replaced = |it: &Version| it.state == VersionState::Staged && !it.id.covers(id);
+        let versions = self.versions()?;
+        if !versions.is_empty() && versions.iter().all(is_replaced) {
+            self.move_to_trash()?;
+        }
+        Ok(())
     }
 
     /// Moves the objects of a write into the repository, if they are complete. Without `before`, the write brings a whole

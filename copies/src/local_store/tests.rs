@@ -37,8 +37,8 @@ proptest! {
             match (event, base, replaced) {
                 (Event::Write { data, wins }, ..) => {
                     local_store.receive(write, &mut [data].as_slice()).unwrap();
-                    let write = WriteAttempt { write_id: write, base: base.map(|it| it.0), source: None, version: catalog.len() as u64 + 1 };
-                    let stored = local_store.lock(&name).unwrap().stage(write, None).unwrap();
+                    let write = WriteAttempt { write_id: write, base: base.map(|it| it.0), fresh: Vec::new(), version: catalog.len() as u64 + 1 };
+                    let stored = local_store.lock(&name).unwrap().stage(&write, None).unwrap();
                     catalog.extend(wins.then_some((stored.id, data)));
                 }
                 (Event::Read, Some((id, data)), _) => prop_assert_eq!(local_store.open(&name, id).unwrap().next_chunk().unwrap(), [data]),

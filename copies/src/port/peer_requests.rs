@@ -115,7 +115,7 @@ impl Port {
             ItemRequest::Prune(version) => return json(&self.prune(name, version).await?),
             ItemRequest::Remains => return self.remains(name).await,
             ItemRequest::Upload(attempt) => {
-                server.catch_up(name, attempt).await?;
+                server.catch_up(name, &attempt).await?;
                 self.upload(name.clone(), attempt, body)
                     .await
                     .and_then(done)
@@ -202,15 +202,16 @@ impl Port {
                 .error("the agent's `driver` differs from that of the other storage nodes. Set the same `driver` in \
                     the configuration files of all of them"));
         }
-        server.catch_up(name, attempt).await?;
+        server.catch_up(name, &attempt).await?;
+        let has_base = attempt.base.is_some();
         let staged = server
-            .with_item(name, move |item| item.stage(attempt, push.as_ref()))
+            .with_item(name, move |item| item.stage(&attempt, push.as_ref()))
             .await;
         // The missing objects may be the storage node's own.
         let is_invalid = staged
             .as_ref()
             .is_err_and(|it| it.kind == ErrorKind::Invalid);
-        if is_invalid && attempt.base.is_some() {
+        if is_invalid && has_base {
             server.spot_check(name.clone());
         }
         staged

@@ -1,6 +1,6 @@
 //! Gets a copy from another storage node.
 
-use super::StorageServer;
+use super::{StorageServer, base::Base};
 use crate::{
     Error, ErrorKind, ItemKind,
     disk::DeleteOnDrop,
@@ -43,16 +43,12 @@ impl StorageServer {
     pub(crate) async fn catch_up(
         self: &Arc<Self>,
         name: &ItemName,
-        attempt: WriteAttempt,
+        attempt: &WriteAttempt,
     ) -> Result<(), Error> {
         if self.local_store.kind != ItemKind::Git {
             return Ok(());
         }
         let Some(base) = attempt.base else {
-            return Ok(());
-        };
-        let peers = self.gateway.peers();
-        let Some(source) = peers.iter().find(|it| Some(it.node) == attempt.source) else {
             return Ok(());
         };
         let latest = self
@@ -61,8 +57,27 @@ impl StorageServer {
                 item.latest()
             })
             .await?;
-        if latest.is_some_and(|it| !it.id.covers(base)) {
-            self.fetch(name, base, source).await?;
+        let Some(latest) = latest else {
+            return Ok(());
+        };
+        let own_node = self.gateway.own_node();
+        let is_fresh = own_node.is_some_and(|it| attempt.fresh.contains(&it));
+        if !is_fresh
+            && self.may_be_new_copy(name).await
+            && self.verify_base(name).await? == Base::Nothing
+        {
+            return Err(ErrorKind::Damaged.error(format!(
+                "the copy of {name} is damaged, and awaits its repair"
+            )));
+        }
+        let peers = self.gateway.peers();
+        let source = peers
+            .iter()
+            .find(|it| Some(&it.node) == attempt.fresh.first());
+        if !latest.id.covers(base)
+            && let Some(source) = source
+        {
+            self.fetch(name, base, source, Base::LocalCopy).await?;
         }
         Ok(())
     }
@@ -73,6 +88,7 @@ impl StorageServer {
         name: &ItemName,
         wanted: VersionId,
         source: &Peer,
+        base: Base,
     ) -> Result<StoredVersion, Error> {
         // A thread that reads a body goes on when its task is dropped. This ends the body then.
         let cancelled = CancellationToken::new();
@@ -91,7 +107,10 @@ impl StorageServer {
             },
             ItemKind::Git => {
                 let refs_text = stream::read_all(answer.into_body(), MESSAGE_BYTES_MAX).await?;
-                let local = self.with_item(name, |item| Ok(local_refs(item))).await?;
+                let local = match base {
+                    Base::LocalCopy => self.with_item(name, |item| Ok(local_refs(item))).await?,
+                    Base::Nothing => None,
+                };
                 let refs = Refs::parse(&refs_text)?;
                 // The objects of a removed repository must not live on in its namesake.
                 let local = local.filter(|it| it.refs.created_at == refs.created_at);

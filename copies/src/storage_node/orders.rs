@@ -1,6 +1,6 @@
 //! Carries out the leader's orders to fetch, verify and drop copies.
 
-use super::{Access, StorageServer};
+use super::{Access, StorageServer, base::Base};
 use crate::{
     Error, ErrorKind, ItemKind,
     item::VersionId,
@@ -64,11 +64,35 @@ impl StorageServer {
                 name: from.endpoint.to_string(),
                 endpoint: from.endpoint,
             };
-            return self.fetch(name, id, &source).await.map(Some);
+            return self.repair(name, id, &source).await.map(Some);
         }
         match id.filter(|_| sound.is_none() && self.local_store.kind == ItemKind::Git) {
             Some(id) => Ok(self.salvage(name, id).await),
             None => Ok(sound),
+        }
+    }
+
+    /// Fetches a copy. It builds on an older repository only if that is known to be sound.
+    async fn repair(
+        self: &Arc<Self>,
+        name: &ItemName,
+        id: VersionId,
+        source: &Peer,
+    ) -> Result<StoredVersion, Error> {
+        if self.local_store.kind == ItemKind::Files {
+            return self.fetch(name, id, source, Base::Nothing).await;
+        }
+        match self.verify_base(name).await {
+            Ok(Base::LocalCopy) => self.fetch(name, id, source, Base::LocalCopy).await,
+            Ok(Base::Nothing) => {
+                let stored = self.fetch(name, id, source, Base::Nothing).await?;
+                self.verified_bases.note_received(name).await;
+                Ok(stored)
+            }
+            Err(why) => {
+                tracing::warn!(repository = %name, %why, "cannot verify the old copy, so all objects are fetched again");
+                self.fetch(name, id, source, Base::Nothing).await
+            }
         }
     }
 

@@ -1,0 +1,98 @@
+//! Verifies the repository on this node's disk before a new copy is built on it.
+//!
+//! A repair or a push sends only the objects that the repository lacks. But the schedule verifies only the copies that
+//! count, so a repository that a restore has left behind may have been damaged for any length of time. Without this
+//! check it would count as a new copy, and a drain would delete a sound one in exchange.
+
+use super::{SERVERS_WITHIN, StorageServer};
+use crate::Error;
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, slice, sync::Arc, time::Duration};
+use tenure_client::Consistency;
+use tenure_core::copies::{CopyState, ItemName};
+use tokio::{
+    sync::OwnedMutexGuard,
+    time::{Instant, timeout},
+};
+
+/// How long a result is reused. A large and busy repository falls behind during each reading, so it would never catch
+/// up if each attempt began with one.
+const VALID_FOR: Duration = Duration::from_secs(60);
+
+/// What a fetch may build on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Base {
+    /// The objects of the repository on this node.
+    LocalCopy,
+    /// Nothing, so the source sends the whole item.
+    Nothing,
+}
+
+/// When a repository was last known to be sound.
+#[derive(Debug, Default)]
+struct SoundAt(Option<Instant>);
+
+impl SoundAt {
+    fn is_recent(&self) -> bool {
+        self.0.is_some_and(|at| at.elapsed() < VALID_FOR)
+    }
+}
+
+/// The repositories that are being verified, or were found sound a moment ago.
+#[derive(Debug, Default)]
+pub(super) struct VerifiedBases(Mutex<BTreeMap<ItemName, Arc<tokio::sync::Mutex<SoundAt>>>>);
+
+impl VerifiedBases {
+    /// Waits for a reading that is under way, so that many pushes do not start one each.
+    async fn lock(&self, name: &ItemName) -> OwnedMutexGuard<SoundAt> {
+        let entry = {
+            let mut all = self.0.lock();
+            all.retain(|_, it| Arc::get_mut(it).is_none_or(|unused| unused.get_mut().is_recent()));
+            all.entry(name.clone()).or_default().clone()
+        };
+        entry.lock_owned().await
+    }
+
+    /// Notes that a repair has just received every object of the repository.
+    pub(super) async fn note_received(&self, name: &ItemName) {
+        *self.lock(name).await = SoundAt(Some(Instant::now()));
+    }
+}
+
+impl StorageServer {
+    /// Reads whatever version of the repository this node has, and quarantines it if it is damaged.
+    pub(super) async fn verify_base(self: &Arc<Self>, name: &ItemName) -> Result<Base, Error> {
+        let mut sound_at = self.verified_bases.lock(name).await;
+        if sound_at.is_recent() {
+            return Ok(Base::LocalCopy);
+        }
+        let name = name.clone();
+        // The thread notes the result itself, because a push does not wait long for a spare copy.
+        self.in_local_store(move |local_store| {
+            if local_store.verify(&name, 0, None)?.is_none() {
+                return Ok(Base::Nothing);
+            }
+            *sound_at = SoundAt(Some(Instant::now()));
+            Ok(Base::LocalCopy)
+        })
+        .await
+    }
+
+    /// Whether the catalog knows of no data of this item on this node, or cannot be asked.
+    ///
+    /// A copy that has only missed a write is not new. The next write may need it at once, as in a rolling restart.
+    pub(super) async fn may_be_new_copy(&self, name: &ItemName) -> bool {
+        let copies = &self.gateway.copies;
+        let lookup = copies.items(slice::from_ref(name), Consistency::Linearizable);
+        let Ok(Ok(found)) = timeout(SERVERS_WITHIN, lookup).await else {
+            return true;
+        };
+        let own_node = self.gateway.own_node();
+        let mut all = found.items.iter().flat_map(|it| &it.copies);
+        let own = all.find(|it| Some(it.node) == own_node);
+        match own.map(|it| it.state) {
+            Some(CopyState::InSync | CopyState::Leaving | CopyState::Stale) => false,
+            Some(CopyState::Syncing | CopyState::Dropping) | None => true,
+        }
+    }
+}
