@@ -154,6 +154,7 @@ pub(crate) struct WriteAttempt {
     /// The catalog's version and checksum. None if the item has no data.
     pub(crate) base: Option<VersionId>,
     /// The storage nodes whose copies of `base` count, the best source first.
+    #[serde(default)]
     pub(crate) fresh: Vec<NodeId>,
     pub(crate) version: u64,
 }
