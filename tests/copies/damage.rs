@@ -16,6 +16,9 @@ const ROT: &str = r#"rot() {
     done
 }"#;
 const COMMIT: &str = "commit() { head -c 20000 /dev/urandom > $1; git add .; git commit -qm $1; }";
+/// Leaves store-3's copy of `app` as if it had never heard that its version took effect.
+const MISS_COMMIT: &str =
+    "cd store-3/git/app.git/tenure; ls | grep -v staged | xargs -I V mv V V.staged";
 
 /// `main` gets the files x, y and z in one push, and w in the next. The branch `early` has none of them.
 async fn filled() -> (Deployment, String) {
@@ -55,16 +58,16 @@ async fn copies_that_are_damaged_in_different_places_are_joined() {
     deployment.stop().await;
 }
 
-/// Pauses the repair, and gives store-3 a damaged repository where the catalog expects no data yet.
+/// Pauses the repair, and gives store-3 a repository where the catalog expects no data yet.
 ///
 /// A restore of the servers leaves such repositories behind. This one has missed `missed_pushes`.
-async fn with_a_damaged_leftover(missed_pushes: usize) -> (Deployment, String) {
+async fn with_a_leftover(missed_pushes: usize) -> (Deployment, String) {
     let (mut deployment, to) = filled().await;
     let pause = "tenure pause git --reason test --for 1h";
     deployment.shell(pause, 0).await;
     deployment.stores[2].process.kill().expect("it ran");
-    let new_disk = format!("{ROT}; rot 3 x; mv store-3/git old; mkdir store-3/git");
-    deployment.shell(&new_disk, 0).await;
+    let new_disk = "mv store-3/git old; mkdir store-3/git";
+    deployment.shell(new_disk, 0).await;
     deployment.stores[2].process.start().expect("it starts");
     deployment
         .succeeds_soon("tenure copies list app | grep syncing")
@@ -74,6 +77,12 @@ async fn with_a_damaged_leftover(missed_pushes: usize) -> (Deployment, String) {
         push_once_more(&deployment, &to).await;
     }
     deployment.shell("mv old/app.git store-3/git", 0).await;
+    (deployment, to)
+}
+
+async fn with_a_damaged_leftover(missed_pushes: usize) -> (Deployment, String) {
+    let (deployment, to) = with_a_leftover(missed_pushes).await;
+    deployment.shell(&format!("{ROT}; rot 3 x"), 0).await;
     (deployment, to)
 }
 
@@ -109,10 +118,36 @@ async fn a_repair_does_not_build_on_a_damaged_leftover() {
 #[ignore = "needs git"]
 async fn a_repair_keeps_nothing_of_a_leftover_that_was_only_staged() {
     let (deployment, _) = with_a_damaged_leftover(1).await;
-    let miss_commit =
-        "cd store-3/git/app.git/tenure; ls | grep -v staged | xargs -I V mv V V.staged";
-    deployment.shell(miss_commit, 0).await;
+    deployment.shell(MISS_COMMIT, 0).await;
     only_sound_copies_count(deployment).await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_repair_reuses_a_sound_leftover() {
+    let (deployment, _) = with_a_leftover(1).await;
+    deployment.shell("touch store-3/git/app.git/mark", 0).await;
+    deployment.says(&["resume", GIT], 0).await;
+    deployment.whole(GIT).await;
+    let is_reused = "cd store-3/git/app.git; git fsck; test -e mark";
+    deployment.shell(is_reused, 0).await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_restore_from_the_trash_keeps_nothing_of_a_staged_leftover() {
+    let (deployment, _) = filled().await;
+    let remove = "cp -a store-3/git/app.git old; tenure copies remove app";
+    deployment.shell(remove, 0).await;
+    let is_dropped = "! ls -d store-*/git/app.git";
+    deployment.succeeds_soon(is_dropped).await;
+    let leave = format!("{ROT}; mv old store-3/git/app.git; rot 3 x; {MISS_COMMIT}");
+    deployment.shell(&leave, 0).await;
+    deployment.says(&["copies", "restore", "app"], 0).await;
+    deployment.whole(GIT).await;
+    deployment.shell("git -C store-3/git/app.git fsck", 0).await;
+    deployment.stop().await;
 }
 
 #[tokio::test]

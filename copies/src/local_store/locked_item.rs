@@ -295,7 +295,7 @@ impl LockedItem<'_> {
             }
             .after(push, attempt.version)?,
         };
-        self.take_objects(&work, before.as_ref(), &after)?;
+        self.take_objects(&work, before.as_ref(), &after, attempt.version)?;
         self.local_store
             .receive(attempt.write_id, &mut after.text()?.as_slice())
     }
@@ -308,44 +308,36 @@ impl LockedItem<'_> {
         base: Option<VersionId>,
     ) -> Result<StoredVersion, Error> {
         let work = self.local_store.work_directory(write_id);
+        // The push of this version may have been staged here during the fetch, and must not go to the trash.
+        if self.is_git() {
+            self.commit(id)?;
+        }
         if self.is_git() && self.latest()?.is_none_or(|it| !it.id.covers(id)) {
             let before = self.base_refs(base)?;
             let after = Refs::parse(&fs::read(work.join(DATA_FILE))?)?;
-            if before.is_none() {
-                self.trash_if_only_staged_before(id)?;
-            }
-            self.take_objects(&work, before.as_ref(), &after)?;
+            self.take_objects(&work, before.as_ref(), &after, id.version.saturating_add(1))?;
         }
         self.link_as_staged(&work, id)?;
         self.stored(self.current(Some(id))?)
     }
 
-    /// Sets a repository aside that has only staged versions, all of which the catalog's version `id` has replaced.
-    /// Otherwise it would pass for a first push under way, and its unverified packs would stay.
-    fn trash_if_only_staged_before(&self, id: VersionId) -> Result<(), Error> {
-        let is_replaced = |it: &Version| it.state == VersionState::Staged && !it.id.covers(id);
-        let versions = self.versions()?;
-        if !versions.is_empty() && versions.iter().all(is_replaced) {
-            self.move_to_trash()?;
-        }
-        Ok(())
-    }
-
     /// Moves the objects of a write into the repository, if they are complete. Without `before`, the write brings a whole
-    /// repository.
+    /// repository. `next_version` is the lowest version that the catalog can still accept.
     pub(super) fn take_objects(
         &self,
         work: &Path,
         before: Option<&Refs>,
         after: &Refs,
+        next_version: u64,
     ) -> Result<(), Error> {
         git::prepare(work, before.map(|_| self.root.as_path()))?;
         git::check(work, before, after)?;
         let versions = self.versions()?;
         if before.is_none() {
-            // A repository that is only staged belongs to a first push, which may still win unless it is from before a removal.
+            // A repository that is only staged may belong to a first push that is under way. Any other is a leftover,
+            // whose packs nobody has verified.
             let may_still_win = versions.iter().all(|it| it.state == VersionState::Staged)
-                && versions.iter().any(|it| it.id.version >= after.created_at);
+                && versions.iter().any(|it| it.id.version >= next_version);
             if !may_still_win && self.root.exists() {
                 self.move_to_trash()?;
             }
@@ -459,7 +451,7 @@ impl LockedItem<'_> {
             )));
         }
         salvage.extract(&readable, &work)?;
-        self.take_objects(&work, None, &readable)?;
+        self.take_objects(&work, None, &readable, version)?;
         Ok(readable)
     }
 

@@ -153,7 +153,7 @@ impl LockedItem<'_> {
             git::prepare(&work.0, None)?;
             git::link_packs(&copy.root, &work.0)?;
             git::pack_loose_objects(&copy.root, &work.0)?;
-            self.take_objects(&work.0, None, &refs)?;
+            self.take_objects(&work.0, None, &refs, version)?;
         } else {
             reader.check_to_end()?;
         }
