@@ -152,6 +152,30 @@ async fn a_restore_from_the_trash_keeps_nothing_of_a_staged_leftover() {
 
 #[tokio::test]
 #[ignore = "needs git"]
+async fn a_damaged_copy_that_a_rebuild_has_counted_is_replaced() {
+    // A rebuild reads no data. It relies on the leader, which verifies the copies of each node that serves again.
+    let ((old, _), mut new) = (filled().await, start(THREE).await);
+    old.shell(&format!("{ROT}; rot 3 x"), 0).await;
+    for (from, to) in old.stores.iter().zip(&mut new.stores) {
+        to.process.kill().expect("it ran");
+        let move_disk = format!("rm -r {1:?}; cp -a {0:?} {1:?}", from.disk, to.disk);
+        old.shell(&move_disk, 0).await;
+        to.process.start().expect("it starts");
+    }
+    old.stop().await;
+    let all_refuse = "test $(tenure copies status | grep -c 'copies rebuild') = 3";
+    new.succeeds_soon(all_refuse).await;
+    let is_sound = "git -C store-3/git/app.git fsck";
+    new.shell(&format!("! {is_sound}"), 0).await;
+
+    new.says(&["copies", "rebuild"], 0).await;
+    new.succeeds_soon(is_sound).await;
+    new.whole(GIT).await;
+    new.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
 async fn a_push_does_not_build_on_a_damaged_leftover() {
     let (deployment, to) = with_a_damaged_leftover(0).await;
     push_once_more(&deployment, &to).await;
