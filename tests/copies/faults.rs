@@ -357,6 +357,7 @@ async fn trial(run: &Seeded) {
             },
             chance.up_to(NODES - 1),
         );
+        println!("step {step}: {fault:?} at node {at}");
         strike(&mut deployment, &journal, fault, at).await;
         let _still = turn.write().await;
         settle(&deployment, &journal, (step, fault, at)).await;
