@@ -55,7 +55,7 @@ struct Writer {
     dir: PathBuf,
     ports: [Vec<SocketAddr>; 2],
     journal: Arc<Mutex<Journal>>,
-    /// The oracle takes this, so that the disks stand still.
+    /// The oracle takes this, so that no write is under way.
     turn: Arc<RwLock<()>>,
 }
 
@@ -146,14 +146,12 @@ async fn judge(
     for item in (0..ITEMS).map(|it| format!("item-{it}")) {
         let files = oracle::contents(deployment, &item).await;
         let (version, repositories) = oracle::fresh(deployment, GIT, &item).await;
-        if files.len().min(repositories.len()) < least {
-            return Err(format!(
-                "{item} has {} and {} fresh copies",
-                files.len(),
-                repositories.len()
-            ));
-        }
+        let (mut files_left, mut repositories_left) = (files.len(), repositories.len());
         for (at, data) in files.into_iter().filter(|it| Some(it.0) != spared) {
+            if data.is_none() && oracle::was_dropped(deployment, FILES, &item, at).await {
+                files_left -= 1;
+                continue;
+            }
             let journal = journal.lock();
             let puts = || journal.puts.iter().filter(|it| it.item == item);
             let found = puts()
@@ -180,6 +178,10 @@ async fn judge(
                 .output()
                 .await
                 .expect("git runs");
+            if oracle::was_dropped(deployment, GIT, &item, at).await {
+                repositories_left -= 1;
+                continue;
+            }
             let (has, journal) = (String::from_utf8_lossy(&output.stdout), journal.lock());
             let has = std::collections::BTreeSet::from_iter(has.lines());
             if !output.status.success()
@@ -192,6 +194,11 @@ async fn judge(
                     String::from_utf8_lossy(&output.stderr)
                 ));
             }
+        }
+        if files_left.min(repositories_left) < least {
+            return Err(format!(
+                "{item} has {files_left} and {repositories_left} fresh copies"
+            ));
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tenure_client::Consistency;
+use tenure_client::{Consistency, copies::CopyOf};
 use tenure_core::copies::{CopyState, ItemName};
 use testkit::deployment::storage_nodes::{Deployment, FILES};
 
@@ -13,6 +13,30 @@ pub async fn fresh(
     deployment: &Deployment,
     service: &str,
     item: &str,
+) -> (u64, Vec<(usize, Option<PathBuf>)>) {
+    let counts =
+        |it: &CopyOf| matches!(it.state, CopyState::InSync | CopyState::Leaving) && !it.lost;
+    copies_where(deployment, service, item, counts).await
+}
+
+/// Whether a copy is gone from its disk because the catalog has given it up.
+///
+/// The leader drops surplus copies even while nobody writes, so one that was fresh at the lookup can be gone when it is
+/// read. A copy that vanishes without an order stays in the catalog, as a fresh or a stale one.
+pub async fn was_dropped(deployment: &Deployment, service: &str, item: &str, at: usize) -> bool {
+    if deployment.stores[at].directory_of(service, item).is_some() {
+        return false;
+    }
+    let is_kept = |it: &CopyOf| it.state != CopyState::Dropping;
+    let (_, kept) = copies_where(deployment, service, item, is_kept).await;
+    kept.iter().all(|(node, _)| *node != at)
+}
+
+async fn copies_where(
+    deployment: &Deployment,
+    service: &str,
+    item: &str,
+    is_wanted: impl Fn(&CopyOf) -> bool,
 ) -> (u64, Vec<(usize, Option<PathBuf>)>) {
     let (copies, names) = (
         deployment.copies(service),
@@ -30,10 +54,7 @@ pub async fn fresh(
         .items
         .first()
         .unwrap_or_else(|| panic!("the catalog lacks {item}"));
-    let counts = known
-        .copies
-        .iter()
-        .filter(|it| matches!(it.state, CopyState::InSync | CopyState::Leaving) && !it.lost);
+    let wanted = known.copies.iter().filter(|it| is_wanted(it));
     let place = |node| {
         let name = found.storage_nodes[&node]
             .name
@@ -46,7 +67,7 @@ pub async fn fresh(
             .expect("a node of the deployment");
         (at, deployment.stores[at].directory_of(service, item))
     };
-    (known.version, counts.map(|it| place(it.node)).collect())
+    (known.version, wanted.map(|it| place(it.node)).collect())
 }
 
 /// What the fresh copies of a file have under the catalog's version.
