@@ -136,6 +136,26 @@ async fn a_repair_reuses_a_sound_leftover() {
 
 #[tokio::test]
 #[ignore = "needs git"]
+async fn a_leftover_is_read_again_although_an_earlier_repair_found_it_sound() {
+    let (deployment, to) = with_a_leftover(1).await;
+    deployment.says(&["resume", GIT], 0).await;
+    deployment.whole(GIT).await;
+    // The agent must keep running, or it would forget the first repair anyway.
+    let new_disk =
+        "tenure pause git --reason test --for 1h; mv store-3/git older; mkdir store-3/git";
+    deployment.shell(new_disk, 0).await;
+    deployment
+        .succeeds_soon("tenure copies list app | grep syncing")
+        .await;
+    deployment.joined(3).await;
+    push_once_more(&deployment, &to).await;
+    let leave = format!("{ROT}; mv older/app.git store-3/git; rot 3 x");
+    deployment.shell(&leave, 0).await;
+    only_sound_copies_count(deployment).await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
 async fn a_restore_from_the_trash_keeps_nothing_of_a_staged_leftover() {
     let (deployment, _) = filled().await;
     let remove = "cp -a store-3/git/app.git old; tenure copies remove app";

@@ -1,8 +1,8 @@
 //! Verifies the repository on this node's disk before a new copy is built on it.
 //!
 //! A repair or a push sends only the objects that the repository lacks. But the schedule verifies only the copies that
-//! count, so a repository that a restore has left behind may have been damaged for any length of time. Without this
-//! check it would count as a new copy, and a drain would delete a sound one in exchange.
+//! count, so a repository that a restore or a drop has left behind may have been damaged for any length of time. Without
+//! this check it would count as a new copy, and a drain would delete a sound one in exchange.
 
 use super::{SERVERS_WITHIN, StorageServer};
 use crate::Error;
@@ -15,9 +15,8 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// How long a result is reused. A large and busy repository falls behind during each reading, so it would never catch
-/// up if each attempt began with one.
-const VALID_FOR: Duration = Duration::from_secs(60);
+/// The longest time for which a result is reused.
+const REUSE_MAX: Duration = Duration::from_secs(60);
 
 /// What a fetch may build on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,51 +27,53 @@ pub(super) enum Base {
     Nothing,
 }
 
-/// When a repository was last known to be sound.
+/// Until when a repository that was found sound need not be read again.
 #[derive(Debug, Default)]
-struct SoundAt(Option<Instant>);
+struct SoundUntil(Option<Instant>);
 
-impl SoundAt {
-    fn is_recent(&self) -> bool {
-        self.0.is_some_and(|at| at.elapsed() < VALID_FOR)
+impl SoundUntil {
+    /// A large and busy repository falls behind during each reading, so it would never catch up if each attempt began
+    /// with one. If no push comes within twice the time of a reading, a repair has room for another.
+    fn after_reading(took: Duration) -> Self {
+        Self(Some(Instant::now() + REUSE_MAX.min(2 * took)))
+    }
+
+    fn holds(&self) -> bool {
+        self.0.is_some_and(|until| Instant::now() < until)
     }
 }
 
 /// The repositories that are being verified, or were found sound a moment ago.
 #[derive(Debug, Default)]
-pub(super) struct VerifiedBases(Mutex<BTreeMap<ItemName, Arc<tokio::sync::Mutex<SoundAt>>>>);
+pub(super) struct VerifiedBases(Mutex<BTreeMap<ItemName, Arc<tokio::sync::Mutex<SoundUntil>>>>);
 
 impl VerifiedBases {
     /// Waits for a reading that is under way, so that many pushes do not start one each.
-    async fn lock(&self, name: &ItemName) -> OwnedMutexGuard<SoundAt> {
+    async fn lock(&self, name: &ItemName) -> OwnedMutexGuard<SoundUntil> {
         let entry = {
             let mut all = self.0.lock();
-            all.retain(|_, it| Arc::get_mut(it).is_none_or(|unused| unused.get_mut().is_recent()));
+            all.retain(|_, it| Arc::get_mut(it).is_none_or(|unused| unused.get_mut().holds()));
             all.entry(name.clone()).or_default().clone()
         };
         entry.lock_owned().await
-    }
-
-    /// Notes that a repair has just received every object of the repository.
-    pub(super) async fn note_received(&self, name: &ItemName) {
-        *self.lock(name).await = SoundAt(Some(Instant::now()));
     }
 }
 
 impl StorageServer {
     /// Reads whatever version of the repository this node has, and quarantines it if it is damaged.
     pub(super) async fn verify_base(self: &Arc<Self>, name: &ItemName) -> Result<Base, Error> {
-        let mut sound_at = self.verified_bases.lock(name).await;
-        if sound_at.is_recent() {
+        let mut sound_until = self.verified_bases.lock(name).await;
+        if sound_until.holds() {
             return Ok(Base::LocalCopy);
         }
         let name = name.clone();
         // The thread notes the result itself, because a push does not wait long for a spare copy.
         self.in_local_store(move |local_store| {
+            let began = Instant::now();
             if local_store.verify(&name, 0, None)?.is_none() {
                 return Ok(Base::Nothing);
             }
-            *sound_at = SoundAt(Some(Instant::now()));
+            *sound_until = SoundUntil::after_reading(began.elapsed());
             Ok(Base::LocalCopy)
         })
         .await

@@ -79,21 +79,15 @@ impl StorageServer {
         id: VersionId,
         source: &Peer,
     ) -> Result<StoredVersion, Error> {
-        if self.local_store.kind == ItemKind::Files {
-            return self.fetch(name, id, source, Base::Nothing).await;
-        }
-        match self.verify_base(name).await {
-            Ok(Base::LocalCopy) => self.fetch(name, id, source, Base::LocalCopy).await,
-            Ok(Base::Nothing) => {
-                let stored = self.fetch(name, id, source, Base::Nothing).await?;
-                self.verified_bases.note_received(name).await;
-                Ok(stored)
-            }
-            Err(why) => {
-                tracing::warn!(repository = %name, %why, "cannot verify the old copy, so all objects are fetched again");
-                self.fetch(name, id, source, Base::Nothing).await
-            }
-        }
+        let verified = match self.local_store.kind {
+            ItemKind::Files => Ok(Base::Nothing),
+            ItemKind::Git => self.verify_base(name).await,
+        };
+        let base = verified.unwrap_or_else(|why| {
+            tracing::warn!(repository = %name, %why, "cannot verify the old copy, so all objects are fetched again");
+            Base::Nothing
+        });
+        self.fetch(name, id, source, base).await
     }
 
     /// Promise 11: fails unless the item is removed, or another storage node has just read a sound copy. The catalog may count
