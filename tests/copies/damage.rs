@@ -124,6 +124,15 @@ async fn a_repair_keeps_nothing_of_a_leftover_that_was_only_staged() {
 
 #[tokio::test]
 #[ignore = "needs git"]
+async fn a_repair_keeps_no_damaged_leftover_for_a_write_that_may_still_win() {
+    let (deployment, _) = with_a_damaged_leftover(0).await;
+    let stage_next = "cd store-3/git/app.git/tenure; for it in *; do id=${it%.staged}; mv $it 3-${id#*-}.staged; done";
+    deployment.shell(stage_next, 0).await;
+    only_sound_copies_count(deployment).await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
 async fn a_repair_reuses_a_sound_leftover() {
     let (deployment, _) = with_a_leftover(1).await;
     deployment.shell("touch store-3/git/app.git/mark", 0).await;

@@ -338,12 +338,23 @@ impl LockedItem<'_> {
             // whose packs nobody has verified.
             let may_still_win = versions.iter().all(|it| it.state == VersionState::Staged)
                 && versions.iter().any(|it| it.id.version >= next_version);
-            if !may_still_win && self.root.exists() {
+            if self.root.exists() && (!may_still_win || self.has_damaged_objects()?) {
                 self.move_to_trash()?;
             }
             git::create(&self.root)?;
         }
         git::link_packs(work, &self.root)
+    }
+
+    /// Reads the objects of a staged repository. Its write may have failed long ago, and no schedule verifies it.
+    fn has_damaged_objects(&self) -> Result<bool, Error> {
+        // Git could not open a repository that has lost its `HEAD`, and every repair would fail.
+        git::create(&self.root)?;
+        match git::check_objects(&self.root, &Refs::default()) {
+            Ok(()) => Ok(false),
+            Err(error) if error.kind == ErrorKind::Damaged => Ok(true),
+            Err(error) => Err(error),
+        }
     }
 
     pub(super) fn link_as_staged(
