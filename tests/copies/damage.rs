@@ -133,6 +133,24 @@ async fn a_repair_keeps_no_damaged_leftover_for_a_write_that_may_still_win() {
 
 #[tokio::test]
 #[ignore = "needs git"]
+async fn a_push_treats_a_surplus_stale_copy_as_a_leftover() {
+    let (mut deployment, to) = filled().await;
+    let pause = "tenure pause git --reason test --for 1h";
+    deployment.shell(pause, 0).await;
+    deployment.stores[2].process.kill().expect("it ran");
+    push_once_more(&deployment, &to).await;
+    let make_surplus = format!("{ROT}; rot 3 x; tenure service set git copies=2");
+    deployment.shell(&make_surplus, 0).await;
+    deployment.stores[2].process.start().expect("it starts");
+    deployment.joined(3).await;
+    push_once_more(&deployment, &to).await;
+    let (_, fresh) = oracle::fresh(&deployment, GIT, "app").await;
+    assert_eq!(fresh.len(), 2, "{fresh:?}");
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
 async fn a_repair_reuses_a_sound_leftover() {
     let (deployment, _) = with_a_leftover(1).await;
     deployment.shell("touch store-3/git/app.git/mark", 0).await;

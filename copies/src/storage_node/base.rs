@@ -33,7 +33,8 @@ struct SoundUntil(Option<Instant>);
 
 impl SoundUntil {
     /// A large and busy repository falls behind during each reading, so it would never catch up if each attempt began
-    /// with one. If no push comes within twice the time of a reading, a repair has room for another.
+    /// with one. The result holds for twice the time of the reading, up to [`REUSE_MAX`], so a small repository is
+    /// almost always read again.
     fn after_reading(took: Duration) -> Self {
         Self(Some(Instant::now() + REUSE_MAX.min(2 * took)))
     }
@@ -82,17 +83,21 @@ impl StorageServer {
     /// Whether the catalog knows of no data of this item on this node, or cannot be asked.
     ///
     /// A copy that has only missed a write is not new. The next write may need it at once, as in a rolling restart.
-    pub(super) async fn may_be_new_copy(&self, name: &ItemName) -> bool {
+    /// But if the item has enough `fresh_copies` without it, it has been replaced, and would displace one of them.
+    pub(super) async fn may_be_new_copy(&self, name: &ItemName, fresh_copies: usize) -> bool {
         let copies = &self.gateway.copies;
         let lookup = copies.items(slice::from_ref(name), Consistency::Linearizable);
         let Ok(Ok(found)) = timeout(SERVERS_WITHIN, lookup).await else {
             return true;
         };
         let own_node = self.gateway.own_node();
-        let mut all = found.items.iter().flat_map(|it| &it.copies);
-        let own = all.find(|it| Some(it.node) == own_node);
+        let Some(item) = found.items.first() else {
+            return true;
+        };
+        let own = item.copies.iter().find(|it| Some(it.node) == own_node);
         match own.map(|it| it.state) {
-            Some(CopyState::InSync | CopyState::Leaving | CopyState::Stale) => false,
+            Some(CopyState::InSync | CopyState::Leaving) => false,
+            Some(CopyState::Stale) => fresh_copies >= item.wanted as usize,
             Some(CopyState::Syncing | CopyState::Dropping) | None => true,
         }
     }

@@ -63,7 +63,7 @@ impl StorageServer {
         let own_node = self.gateway.own_node();
         let is_fresh = own_node.is_some_and(|it| attempt.fresh.contains(&it));
         if !is_fresh
-            && self.may_be_new_copy(name).await
+            && self.may_be_new_copy(name, attempt.fresh.len()).await
             && self.verify_base(name).await? == Base::Nothing
         {
             return Err(ErrorKind::Damaged.error(format!(
