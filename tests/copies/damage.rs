@@ -381,3 +381,14 @@ async fn a_port_that_the_others_cannot_reach_is_a_warning() {
         .await;
     deployment.stop().await;
 }
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn the_oracle_does_not_take_a_vanished_copy_for_a_dropped_one() {
+    let (deployment, _) = filled().await;
+    let vanish = "tenure pause git --reason test --for 1h; mv store-3/git/app.git gone";
+    deployment.shell(vanish, 0).await;
+    assert_eq!(deployment.stores[2].directory_of(GIT, "app"), None);
+    assert!(!oracle::was_dropped(&deployment, GIT, "app", 2).await);
+    deployment.stop().await;
+}
