@@ -184,6 +184,45 @@ pub async fn the_servers_defaults_for_sessions_do_not_reach_the_agent(dialect: D
     deployment.stop().await;
 }
 
+/// A row event stops a replica if it inserts a row that is there, or deletes one that is not. So the agent's tables
+/// must have the primary's rows after a rejoin, even if the new primary repeats what the old one wrote last.
+async fn survives_the_repetition_of(errant: &str, dialect: Dialect) {
+    let mut deployment = Deployment::of_store(dialect).await;
+    let old_epoch = "INSERT INTO tenure.epochs (epoch, began, gtids) VALUES (0, 0, '')";
+    deployment.tell(1, &[old_epoch]).await;
+    let oldest = "SELECT MIN(epoch) FROM tenure.epochs";
+    deployment.shows(3, oldest, "0").await;
+    let load = deployment.busy().await;
+
+    deployment.drop_agent(3);
+    let as_rows = "SET SESSION binlog_format = ROW";
+    let alone = [
+        "STOP REPLICA",
+        "SET GLOBAL read_only = 0",
+        as_rows,
+        errant,
+        "SET GLOBAL read_only = 1",
+    ];
+    deployment.tell(3, &alone).await;
+    let marker = "INSERT INTO app.writes (writer, number) VALUES ('after', 1)";
+    deployment.tell(1, &[as_rows, errant, marker]).await;
+    deployment.start_agent(3).await;
+
+    let markers = "SELECT COUNT(*) FROM app.writes WHERE writer = 'after'";
+    deployment.shows(3, markers, "1").await;
+    deployment.finish(load).await;
+}
+
+pub async fn an_errant_deletion_of_the_agents_rows_stops_no_replica(dialect: Dialect) {
+    survives_the_repetition_of("DELETE FROM tenure.epochs WHERE epoch < 1", dialect).await;
+}
+
+/// The agent inserts this row when it first releases commits whose acknowledgements were lost.
+pub async fn an_errant_insertion_of_the_agents_rows_stops_no_replica(dialect: Dialect) {
+    let insert = "INSERT INTO tenure.progress (id, epoch, written) VALUES (2, 1, 1)";
+    survives_the_repetition_of(insert, dialect).await;
+}
+
 /// An errant GTID may be the only sign that a row is missing.
 pub async fn an_errant_transaction_that_no_log_has_is_never_erased(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;

@@ -23,6 +23,8 @@ macro_rules! table {
                 differences::a_failover_waits_for_no_backup_and_no_long_statement,
                 restraint::reading_sends_no_write,
                 differences::an_errant_transaction_that_no_log_has_is_never_erased,
+                differences::an_errant_deletion_of_the_agents_rows_stops_no_replica,
+                differences::an_errant_insertion_of_the_agents_rows_stops_no_replica,
                 secured::everything_works_where_tls_is_required,
                 operators::dropped_accounts_stop_no_replica,
                 operators::ordinary_acts_lose_nothing_and_move_nothing_without_need,

@@ -1070,13 +1070,13 @@ pub(crate) fn commit_empty(gtids: &[String]) -> Change {
 
 // ----- The agent's own tables. These need all privileges on `tenure.*`. -----
 
-/// How many changes of primary `tenure.epochs` keeps.
-const EPOCHS_KEPT: u64 = 200;
+/// The first words of the statement in [`list_events`] that creates the first list.
+pub(crate) const CREATES_EVENTS: &str = "CREATE TABLE IF NOT EXISTS tenure.events (";
 
 /// The first words of statements on the agent's own tables. A server with `binlog_format = MIXED`, which is
 /// MariaDB's default, logs them as text. The agent recognises them there, because they are no reason to copy all data.
-pub(crate) const OWN_STATEMENTS: [&str; 9] = [
-    "CREATE TABLE IF NOT EXISTS tenure.events (",
+pub(crate) const OWN_STATEMENTS: [&str; 8] = [
+    CREATES_EVENTS,
     "CREATE TABLE tenure.events_next (",
     "INSERT INTO tenure.events_next (",
     "RENAME TABLE tenure.events ",
@@ -1085,7 +1085,6 @@ pub(crate) const OWN_STATEMENTS: [&str; 9] = [
     "DROP TABLE `tenure`.`events_",
     "INSERT INTO tenure.progress (",
     "INSERT INTO tenure.epochs (",
-    "DELETE FROM tenure.epochs WHERE ",
 ];
 
 /// Creates the agent's tables. They are replicated like any others.
@@ -1108,13 +1107,14 @@ pub(crate) fn recreate_tables(broken: &[&str], epoch: Epoch, gtids: &Gtids) -> C
 }
 
 /// The first write of a new primary. A repeated promotion leaves the row of its epoch as it is.
+///
+/// Old rows stay. If this write deleted them and then reached no replica, the instance would lack rows that its
+/// successor has, and could only rejoin by a full copy.
 pub(crate) fn write_epoch(epoch: Epoch, gtids: &Gtids) -> Change {
     let began = gtids.count();
-    let oldest = epoch.0.saturating_sub(EPOCHS_KEPT);
     change(format!(
         "BEGIN; INSERT INTO tenure.epochs (epoch, began, gtids) VALUES ({epoch}, {began}, '{gtids}') \
          ON DUPLICATE KEY UPDATE epoch = epoch; \
-         DELETE FROM tenure.epochs WHERE epoch < {oldest}; \
          INSERT INTO tenure.progress (id, epoch, written) VALUES (1, {epoch}, 0) \
          ON DUPLICATE KEY UPDATE epoch = {epoch}, written = written + 1; COMMIT"
     ))

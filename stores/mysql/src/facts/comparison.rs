@@ -107,7 +107,7 @@ fn before_reuse(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
 fn before_unshared_epochs(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     own.lineage.epoch()?;
     let oldest = theirs.lineage.changes().last()?;
-    // The primary may have deleted the rows of older epochs, so those prove nothing.
+    // The agent reads only the primary's latest epochs, so older ones prove nothing.
     let unshared = own.lineage.end_of(oldest.epoch);
     let first = unshared
         .filter(|it| it.began < oldest.began)

@@ -1,5 +1,5 @@
 //! Reads the events of a binary log, in both dialects. It finds the transaction of each event, and whether
-//! the event changes more than the agent's own tables.
+//! the event changes data.
 
 use std::io::{self, Read};
 
@@ -7,7 +7,7 @@ use super::harmless::changes_nothing;
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::lineage::SCHEMA;
-use crate::sql::OWN_STATEMENTS;
+use crate::sql::{CREATES_EVENTS, OWN_STATEMENTS};
 
 /// The first bytes of every binary log.
 pub(crate) const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
@@ -38,12 +38,12 @@ const STOP: u8 = 3;
 const CHECKPOINT: u8 = 161;
 /// Events that only accompany a change. Another event of the same transaction names that change.
 ///
-/// They are values for functions, the text of statements, ends of transactions, and heartbeats. Rows are
-/// among them too, because their table map comes before them.
-const COMPANIONS: [u8; 24] = [
-    5, 13, 14, 16, 23, 24, 25, 27, 28, 29, 30, 31, 32, 36, 38, 39, 41, 160, 166, 167, 168, 169,
-    170, 171,
-];
+/// They are values for functions, the text of statements, ends of transactions, and heartbeats.
+const COMPANIONS: [u8; 11] = [5, 13, 14, 16, 27, 28, 29, 36, 38, 41, 160];
+/// Inserted rows, in both versions of the format, plain and with MariaDB's compression.
+const WRITE_ROWS: [u8; 4] = [23, 30, 166, 169];
+/// Updated rows in the same four forms, and MySQL's partial updates.
+const UPDATE_ROWS: [u8; 5] = [24, 31, 167, 170, 39];
 
 /// One event, as it is in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,28 +120,6 @@ impl Event {
         }
     }
 
-    /// Whether an event within a transaction changes more than the agent's own tables.
-    ///
-    /// This unpacks a compressed transaction, which is too slow to do for every event of a log.
-    pub(crate) fn changes_data(&self, dialect: Dialect) -> bool {
-        let body = self.body();
-        match (self.type_code(), dialect) {
-            (PAYLOAD, Dialect::MySql) => {
-                unpacked(body).is_none_or(|events| any_changes_data(&events))
-            }
-            (TABLE_MAP, _) => schema_of_table(body) != Some(SCHEMA.as_bytes()),
-            (QUERY, _) => {
-                !is_frame(statement(body))
-                    && !is_own(statement(body))
-                    && !self.empties_memory_table(dialect)
-                    && !changes_nothing(statement(body))
-            }
-            // An unknown event counts as a change. Otherwise transactions in a special form would stay in a
-            // replica unseen. MariaDB's compressed statements are an example (165).
-            (code, _) => !COMPANIONS.contains(&code),
-        }
-    }
-
     /// The GTIDs that MariaDB had logged before this log file began. None if this event does not list them.
     pub(crate) fn written_before(&self) -> Option<BinlogState> {
         if self.type_code() != GTID_LIST {
@@ -177,6 +155,55 @@ impl Event {
         let domain = number(self.body(), 8, 4)?;
         let text = format!("{domain}-{}-{sequence}", self.server());
         Gtids::read(Dialect::MariaDb, &text)
+    }
+}
+
+/// Decides for each event of a transaction, in their order, whether it changes data.
+///
+/// An instance rejoins without a copy if its errant transactions change none. The primary's row events must then still
+/// apply, and they fail if an inserted row is already there, or if another row is missing. So even in the agent's own
+/// tables, only the changes in [`harmless_rows`] do not count.
+#[derive(Debug, Default)]
+pub(crate) struct ChangeScan {
+    /// The types of row event that are harmless for the table of the latest table map.
+    harmless_rows: &'static [u8],
+}
+
+impl ChangeScan {
+    /// Whether the next event changes data.
+    ///
+    /// This unpacks a compressed transaction, which is too slow to do for every event of a log.
+    pub(crate) fn changes_data(&mut self, event: &Event, dialect: Dialect) -> bool {
+        let body = event.body();
+        match (event.type_code(), dialect) {
+            (PAYLOAD, Dialect::MySql) => {
+                unpacked(body).is_none_or(|events| any_changes_data(&events))
+            }
+            (TABLE_MAP, _) => {
+                self.harmless_rows = own_table(body).map_or(&[], harmless_rows);
+                self.harmless_rows.is_empty()
+            }
+            (QUERY, _) => {
+                !is_frame(statement(body))
+                    && !is_own(statement(body), dialect)
+                    && !event.empties_memory_table(dialect)
+                    && !changes_nothing(statement(body))
+            }
+            // An unknown event counts as a change. Otherwise transactions in a special form would stay in a
+            // replica unseen. MariaDB's compressed statements are an example (165).
+            (code, _) => !COMPANIONS.contains(&code) && !self.harmless_rows.contains(&code),
+        }
+    }
+}
+
+/// The types of row event on one of the agent's tables that cannot get in the way of a later primary.
+fn harmless_rows(table: &[u8]) -> &'static [u8] {
+    match table {
+        // The primary's next update overwrites the row.
+        b"progress" => &UPDATE_ROWS,
+        // The agent deletes the row of an errant epoch, and a primary replaces the whole list of events.
+        b"epochs" | b"events_next" => &WRITE_ROWS,
+        _ => &[],
     }
 }
 
@@ -248,12 +275,13 @@ fn unpacked(mut body: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn any_changes_data(mut events: &[u8]) -> bool {
+    let mut scan = ChangeScan::default();
     while !events.is_empty() {
         let event = Event::read(&mut events)
             .ok()
             .flatten()
             .filter(|it| it.type_code() != PAYLOAD);
-        if event.is_none_or(|it| it.changes_data(Dialect::MySql)) {
+        if event.is_none_or(|it| scan.changes_data(&it, Dialect::MySql)) {
             return true;
         }
     }
@@ -267,10 +295,14 @@ fn number(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
     Some(each.fold(0, |number, byte| (number << 8) | u64::from(*byte)))
 }
 
-/// Layout: table id (6 bytes), flags (2), length of the schema's name (1), the name.
-fn schema_of_table(body: &[u8]) -> Option<&[u8]> {
-    let length = usize::from(*body.get(8)?);
-    body.get(9..9_usize.checked_add(length)?)
+/// The name in a table map, if the table is in the agent's schema.
+///
+/// Layout: table id (6 bytes), flags (2), the schema's name, the table's name. Each name has its length (1) before it,
+/// and a zero byte after it.
+fn own_table(body: &[u8]) -> Option<&[u8]> {
+    let name_at = |at: usize| body.get(at + 1..)?.get(..usize::from(*body.get(at)?));
+    let schema = name_at(8).filter(|it| *it == SCHEMA.as_bytes())?;
+    name_at(8 + schema.len() + 2)
 }
 
 /// Layout: thread (4 bytes), time (4), length of the schema's name (1), error (2), length of the variables
@@ -291,9 +323,14 @@ fn is_frame(statement: &[u8]) -> bool {
     })
 }
 
-/// Whether a statement changes the agent's own tables.
-fn is_own(statement: &[u8]) -> bool {
+/// Whether a statement changes only the agent's own tables, and cannot get in the way of a later primary.
+fn is_own(statement: &[u8], dialect: Dialect) -> bool {
     let statement = statement.trim_ascii_start();
+    // MariaDB logs this only if the table is missing. So an instance that alone has the table would, as a primary, stop
+    // all its replicas with the `RENAME` of a table that they lack.
+    if dialect == Dialect::MariaDb && statement.starts_with(CREATES_EVENTS.as_bytes()) {
+        return false;
+    }
     let mut own = OWN_STATEMENTS.iter();
     own.any(|begin| statement.starts_with(begin.as_bytes()))
 }
@@ -329,11 +366,21 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn table(schema: &str) -> Vec<u8> {
+        table_map(schema, "progress")
+    }
+
+    fn table_map(schema: &str, table: &str) -> Vec<u8> {
         let mut body = vec![0; 8];
-        body.push(u8::try_from(schema.len()).unwrap());
-        body.extend(schema.as_bytes());
-        body.extend([0, 1, b't', 0]);
+        for name in [schema, table] {
+            body.push(u8::try_from(name.len()).unwrap());
+            body.extend(name.as_bytes());
+            body.push(0);
+        }
         event(TABLE_MAP, 1, &body)
+    }
+
+    fn changes_data(bytes: Vec<u8>, dialect: Dialect) -> bool {
+        ChangeScan::default().changes_data(&Event { bytes }, dialect)
     }
 
     pub(crate) fn query(schema: &str, text: &str) -> Vec<u8> {
@@ -376,9 +423,11 @@ pub(crate) mod tests {
         let statements = epoch.text().split(';').map(str::trim);
         let changes = statements.filter(|text| !is_frame(text.as_bytes()));
         let changes: Vec<&str> = changes.collect();
-        assert_eq!(changes.len(), 3);
+        assert_eq!(changes.len(), 2);
         assert!(
-            changes.iter().all(|text| is_own(text.as_bytes())),
+            changes
+                .iter()
+                .all(|text| is_own(text.as_bytes(), Dialect::MariaDb)),
             "{changes:?}"
         );
     }
@@ -392,11 +441,11 @@ pub(crate) mod tests {
             (query("app", "COMMIT"), false),
             (query("app", "DROP TABLE t"), true),
             (query("tenure", "BEGIN\u{1}\u{2}\u{3}\u{4}"), false),
-            (event(30, 1, b"rows"), false),
+            (event(30, 1, b"rows without a table map"), true),
             (query("", "INSERT INTO tenure.progress (id, epoch"), false),
             (
                 query("tenure", " DELETE FROM tenure.epochs WHERE epoch < 1"),
-                false,
+                true,
             ),
             (
                 query("tenure", "INSERT INTO progress SELECT * FROM app.t"),
@@ -408,9 +457,34 @@ pub(crate) mod tests {
         ];
         for (at, (bytes, changes)) in table.into_iter().enumerate() {
             assert_eq!(kind(&bytes), Kind::Within, "{at}");
-            let event = Event { bytes };
-            assert_eq!(event.changes_data(Dialect::MariaDb), changes, "{at}");
+            assert_eq!(changes_data(bytes, Dialect::MariaDb), changes, "{at}");
         }
+    }
+
+    #[test]
+    fn rows_of_the_agent_count_as_changes_if_they_can_stop_replication() {
+        let (insert, update, delete) = (30, 31, 32);
+        for (table, harmless) in [
+            ("progress", Some(update)),
+            ("epochs", Some(insert)),
+            ("events_next", Some(insert)),
+            ("other", None),
+        ] {
+            for rows in [insert, update, delete] {
+                let events = [table_map(SCHEMA, table), event(rows, 1, b"rows")].concat();
+                let changes = Some(rows) != harmless;
+                assert_eq!(any_changes_data(&events), changes, "{table}, {rows}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_first_list_of_events_counts_as_a_change_in_mariadb() {
+        let listing = crate::sql::list_events(&std::collections::BTreeSet::new());
+        let mut statements = listing.text().split(';');
+        let create = statements.find(|it| it.contains("IF NOT EXISTS")).unwrap();
+        assert!(changes_data(query("", create), Dialect::MariaDb));
+        assert!(!changes_data(query("", create), Dialect::MySql));
     }
 
     #[test]
@@ -423,12 +497,11 @@ pub(crate) mod tests {
         ] {
             let mut bytes = query("app", text);
             bytes[17] = flags;
-            let event = Event { bytes };
-            assert_eq!(event.changes_data(Dialect::MariaDb), changes, "{text}");
+            assert_eq!(changes_data(bytes, Dialect::MariaDb), changes, "{text}");
         }
         for (verb, changes) in [("TRUNCATE TABLE", false), ("DELETE FROM", true)] {
             let bytes = query("app", &format!("{verb} `app`.`m{EMPTIED_BY_MYSQL}"));
-            assert_eq!(Event { bytes }.changes_data(Dialect::MySql), changes);
+            assert_eq!(changes_data(bytes, Dialect::MySql), changes);
         }
     }
 

@@ -15,7 +15,7 @@ use crate::facts::dialect::Dialect;
 use crate::facts::errant::{ErrantTransactions, Search};
 use crate::facts::gtid::{BinlogState, Gtids};
 use crate::helper::{self, Helper};
-use crate::read::binlog::{Event, Kind, MAGIC};
+use crate::read::binlog::{ChangeScan, Event, Kind, MAGIC};
 
 /// Which transactions to save from the binary logs, and in which file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -175,6 +175,7 @@ struct Sink<'a> {
     part: PathBuf,
     tail: Tail,
     search: Search,
+    scan: ChangeScan,
     has_format: bool,
     /// Whether the present transaction is beyond the fork, and whether it already counts as a change.
     wants: bool,
@@ -205,6 +206,7 @@ impl<'a> Sink<'a> {
             part,
             tail: Tail::default(),
             search: Search::default(),
+            scan: ChangeScan::default(),
             has_format: false,
             wants: false,
             counted: false,
@@ -237,7 +239,7 @@ impl<'a> Sink<'a> {
             Kind::BeginsUnnamed => self.begin(event, true),
             Kind::Within if !self.wants => Ok(()),
             Kind::Within => {
-                if !self.counted && event.changes_data(self.wanted.dialect) {
+                if !self.counted && self.scan.changes_data(event, self.wanted.dialect) {
                     self.counted = true;
                     self.tail.changes = self.tail.changes.saturating_add(1);
                 }
