@@ -3,12 +3,12 @@
 use super::controller::{beat, serving};
 use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::{Setup, service};
-use crate::fixture::{id, note};
+use crate::fixture::{id, note, set_lifecycle};
 use tenure_core::{
-    Command, Fault, FaultKind, InstanceRole, LossPolicy, Millis, NodeId, PinKind, Problem,
-    ProxyStatus, Severity,
+    Cause, Command, Fault, FaultKind, InstanceRole, Lifecycle, LossPolicy, Millis, NodeId, PinKind,
+    Problem, ProxyStatus, Severity,
     controller::{ControllerInput, ControllerOutput, Hearing},
-    decision::Notice,
+    decision::{Activity, Notice},
 };
 
 #[test]
@@ -85,6 +85,27 @@ fn the_faults_that_an_agent_finds_in_itself_and_its_proxy_are_passed_on() {
         .iter()
         .find(|it| matches!(it.what, Problem::ProxyFails { .. }));
     assert_eq!(proxy.map(|it| it.severity), Some(Severity::Critical));
+}
+
+/// Without the finding, `may-stop` would let the successor go.
+#[test]
+fn the_drain_of_a_primary_is_a_finding_before_its_switchover_begins() {
+    let mut scene = Scene::steady(&strict());
+    scene.run(3_000);
+    let mut bench = scene.bench;
+    let expected = bench.state.state.nodes()[&NodeId(1)].modified;
+    bench.commit(set_lifecycle(1, expected, Lifecycle::Draining));
+    let health = bench
+        .controller
+        .health(bench.now, bench.wall, &bench.state.state, &service())
+        .unwrap();
+    let due = Problem::Moving(Activity::SwitchoverDue {
+        cause: Cause::Drain,
+    });
+    assert!(
+        health.findings.iter().any(|it| it.what == due),
+        "{health:?}"
+    );
 }
 
 #[test]
