@@ -236,6 +236,23 @@ fn sealed(kind_and_body: &[u8]) -> Vec<u8> {
     bytes
 }
 
+#[test]
+fn an_address_that_claims_a_great_length_takes_no_memory() {
+    let membership_entry = [1, 0, 1, 2];
+    let one_voter = [1, 1, 1];
+    let one_server = [1, 1];
+    let length_of_16_mib = [252, 0, 0, 0, 1];
+    let parts: [&[u8]; 4] = [
+        &membership_entry,
+        &one_voter,
+        &one_server,
+        &length_of_16_mib,
+    ];
+    let bytes = Bytes::from(sealed(&parts.concat()));
+    let refusal = frugally(bytes.len(), || decode_entry(&bytes, 0)).expect_err("it is cut off");
+    assert!(refusal.to_string().contains("16777216"), "{refusal}");
+}
+
 fn resealed() -> impl Strategy<Value = Vec<u8>> {
     let bodies = records().prop_map(|bytes| bytes[8..].to_vec()).boxed();
     garbled(bodies).prop_map(|body| sealed(if body.is_empty() { &[0] } else { &body }))

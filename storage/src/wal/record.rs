@@ -5,7 +5,7 @@
 //! struct.
 
 use bytes::Bytes;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::types::{Entry, EntryPayload, LogId, Payload, Vote};
@@ -221,7 +221,7 @@ pub fn split_record(bytes: &[u8]) -> Result<(RawRecord<'_>, usize), RecordError>
     ))
 }
 
-impl RawRecord<'_> {
+impl<'a> RawRecord<'a> {
     /// Decodes the record, except for an entry's payload.
     ///
     /// # Errors
@@ -259,11 +259,12 @@ impl RawRecord<'_> {
         stored.map(|stored| self.id(stored)).transpose()
     }
 
-    fn head<T: DeserializeOwned>(&self) -> Result<(T, usize), RecordError> {
-        bincode::serde::decode_from_slice(self.body, CONFIG).map_err(|e| self.bad(e.to_string()))
+    fn head<T: Deserialize<'a>>(&self) -> Result<(T, usize), RecordError> {
+        bincode::serde::borrow_decode_from_slice(self.body, CONFIG)
+            .map_err(|e| self.bad(e.to_string()))
     }
 
-    fn whole<T: DeserializeOwned>(&self) -> Result<T, RecordError> {
+    fn whole<T: Deserialize<'a>>(&self) -> Result<T, RecordError> {
         let (value, read) = self.head()?;
         if read != self.body.len() {
             return Err(self.bad(format!("{} bytes are left over", self.body.len() - read)));

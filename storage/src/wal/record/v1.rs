@@ -34,17 +34,19 @@ pub(super) struct CheckpointV1 {
     pub(super) last: Option<IdV1>,
 }
 
+/// The addresses are borrowed, because for a `String` bincode allocates whatever length the record claims.
 #[derive(Serialize, Deserialize)]
-pub(super) struct ServerV1 {
+pub(super) struct ServerV1<'a> {
     pub(super) id: u64,
-    pub(super) raft: String,
-    pub(super) api: String,
+    pub(super) raft: &'a str,
+    pub(super) api: &'a str,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct MembershipV1 {
+pub(super) struct MembershipV1<'a> {
     pub(super) configs: Vec<BTreeSet<u64>>,
-    pub(super) servers: Vec<ServerV1>,
+    #[serde(borrow)]
+    pub(super) servers: Vec<ServerV1<'a>>,
 }
 
 impl From<LogId> for IdV1 {
@@ -87,19 +89,19 @@ impl From<VoteV1> for Vote {
     }
 }
 
-pub(super) fn membership_to_v1(membership: &Membership) -> MembershipV1 {
-    let server = |(id, addr): (&u64, &ServerAddr)| ServerV1 {
+pub(super) fn membership_to_v1(membership: &Membership) -> MembershipV1<'_> {
+    let servers = membership.nodes().map(|(id, addr)| ServerV1 {
         id: *id,
-        raft: addr.raft.clone(),
-        api: addr.api.clone(),
-    };
+        raft: &addr.raft,
+        api: &addr.api,
+    });
     MembershipV1 {
         configs: membership.get_joint_config().clone(),
-        servers: membership.nodes().map(server).collect(),
+        servers: servers.collect(),
     }
 }
 
-pub(super) fn membership_from_v1(stored: MembershipV1) -> Result<Membership, String> {
+pub(super) fn membership_from_v1(stored: MembershipV1<'_>) -> Result<Membership, String> {
     let servers: BTreeMap<u64, ServerAddr> = stored
         .servers
         .into_iter()
@@ -107,8 +109,8 @@ pub(super) fn membership_from_v1(stored: MembershipV1) -> Result<Membership, Str
             (
                 s.id,
                 ServerAddr {
-                    raft: s.raft,
-                    api: s.api,
+                    raft: s.raft.to_owned(),
+                    api: s.api.to_owned(),
                 },
             )
         })
