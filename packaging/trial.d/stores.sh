@@ -55,6 +55,8 @@ configuration() {
 
 repeat() {
     local changes
+    # An agent adds a new server to its credentials within seconds, which would look like the work of the second run.
+    await on_each "grep -c '^# server ' /var/lib/tenure/agent/credentials.pem | grep -qx 3"
     configuration > "$top/before"
     follow "$heading"
     configuration | diff "$top/before" - | tee "$top/changes" || true
