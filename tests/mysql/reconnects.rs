@@ -113,12 +113,10 @@ async fn with_the_only_copy_in_a_relay_log() -> (Deployment, Load) {
             (deployment.starts(2).await >= starts + 3).then_some(())
         })
         .await;
-    assert!(
-        deployment.has_received_all(2, 1).await,
-        "the relay log is kept"
-    );
-
     let received = deployment.replica_status(2, "Gtid_IO_Pos").await;
+    let logged = shown(&deployment, 1, "VARIABLES LIKE 'gtid_binlog_pos'").await;
+    assert_eq!(received, logged, "the relay log is kept");
+
     deployment.kill(1);
     deployment.start_agent(1).await;
     deployment

@@ -100,10 +100,10 @@ impl<S: Kind> Load<S> {
             .sum()
     }
 
-    /// Ends the writers.
+    /// Ends the writers after their present writes, which could otherwise commit during the test's next step.
     pub async fn rest(&mut self) {
         self.2 = None;
-        self.0.stop().await;
+        self.0.drain().await;
     }
 
     /// Ends the writers. Returns the acknowledged writes that `primary` lacks.

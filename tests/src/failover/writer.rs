@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, RwLock, watch};
 
 use super::follower::Named;
 use super::moment::Moment;
@@ -54,6 +54,8 @@ pub(super) struct Writer<P: Protocol> {
     pub pace: Duration,
     /// How many more attempts the group makes at `pace`. Afterwards the writers slow down to one attempt per [`REST`].
     pub busy_for: Arc<AtomicU64>,
+    /// Each write of the group holds this lock for reading until it has an outcome.
+    pub in_flight: Arc<RwLock<()>>,
     pub trace: Shared,
     pub connection: Option<(SocketAddr, P::Connection)>,
 }
@@ -80,10 +82,12 @@ impl<P: Protocol> Writer<P> {
     async fn attempt(&mut self, number: u64) -> Option<Outcome> {
         let (address, mut open) = self.connect().await?;
         let (protocol, name, trace) = (self.protocol, self.name.clone(), self.trace.clone());
+        let in_flight = self.in_flight.clone().read_owned().await;
         let mut write = Box::pin(async move {
             let sent = Moment::now();
             let outcome = protocol.write(&mut open, &name, number).await;
             trace.note(&outcome, number, address, sent);
+            drop(in_flight);
             (outcome, open)
         });
         let (outcome, open) = tokio::select! {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{RwLock, oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::follower::Follower;
@@ -27,6 +27,7 @@ pub struct Writers {
     traces: Vec<(String, Shared)>,
     count: Arc<watch::Sender<u64>>,
     busy_for: Arc<AtomicU64>,
+    in_flight: Arc<RwLock<()>>,
     tasks: JoinSet<()>,
     /// The thread of a pinned writer ends when the sender is dropped.
     thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
@@ -89,6 +90,7 @@ impl Writers {
             traces: Vec::new(),
             count: Arc::new(watch::Sender::new(0)),
             busy_for: Arc::new(AtomicU64::new(u64::MAX)),
+            in_flight: Arc::default(),
             tasks: JoinSet::new(),
             thread: None,
         }
@@ -104,6 +106,7 @@ impl Writers {
             suspect: self.follower.suspect.clone(),
             pace,
             busy_for: self.busy_for.clone(),
+            in_flight: self.in_flight.clone(),
             trace,
             connection: None,
         }
@@ -196,7 +199,13 @@ impl Writers {
         traces.map(|(name, it)| (name.clone(), it.seen())).collect()
     }
 
-    /// Ends the writers. Returns each writer's name and trace.
+    /// Ends the writers once each write that was sent has its answer, or has reached the protocol's time limit.
+    pub async fn drain(&mut self) {
+        let _no_writes = self.in_flight.clone().write_owned().await;
+        self.stop().await;
+    }
+
+    /// Ends the writers at once, so the store may still carry out a write afterwards. Returns each writer's name and trace.
     pub async fn stop(&mut self) -> Vec<(String, Trace)> {
         self.tasks.shutdown().await;
         if let Some((stop, thread)) = self.thread.take() {
@@ -204,5 +213,53 @@ impl Writers {
             thread.join().expect("the pinned writer does not panic");
         }
         self.seen()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use tokio::sync::Semaphore;
+
+    use super::super::trace::Outcome;
+    use super::*;
+
+    static SENT: Semaphore = Semaphore::const_new(0);
+    static ANSWERS: Semaphore = Semaphore::const_new(0);
+
+    /// A store that answers a write only when the test lets it.
+    #[derive(Clone, Copy)]
+    struct Held;
+
+    impl Protocol for Held {
+        type Connection = ();
+        const PAUSES_AFTER_UNKNOWN: bool = false;
+
+        async fn connect(_: SocketAddr) -> Option<()> {
+            Some(())
+        }
+
+        async fn write(self, (): &mut (), _: &str, _: u64) -> Outcome {
+            SENT.add_permits(1);
+            ANSWERS.acquire().await.expect("it is open").forget();
+            Outcome::Acknowledged
+        }
+
+        async fn missing(_: SocketAddr, _: &str, _: &[u64]) -> Result<BTreeSet<u64>, Error> {
+            Ok(BTreeSet::new())
+        }
+    }
+
+    #[tokio::test]
+    async fn draining_waits_for_the_writes_in_flight_and_sends_no_more() {
+        let follower = Follower::fixed(([127, 0, 0, 1], 1).into());
+        let mut writers = Writers::start(Held, follower, ["w1", "w2"], Duration::ZERO);
+        SENT.acquire_many(2).await.expect("it is open").forget();
+
+        tokio::join!(biased; writers.drain(), async { ANSWERS.add_permits(10) });
+
+        assert_eq!(writers.count(), 2);
+        assert_eq!(SENT.available_permits(), 0);
     }
 }
