@@ -1,7 +1,7 @@
 //! A MariaDB replica loses its connection while its acknowledgements matter.
 
-use tenure_core::Millis;
 use tenure_core::controller::Blocker;
+use tenure_core::{Command, Millis, Note, Scope};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
@@ -97,8 +97,8 @@ async fn commits_whose_acknowledgements_were_lost_do_not_stop_the_primary() {
     deployment.finish(load).await;
 }
 
-/// Only node 2 has the latest commits, and it cannot apply them.
-async fn with_the_only_copy_in_a_relay_log() -> (Deployment, Load) {
+/// Node 2 is the only replica that has the latest commits. It cannot apply them, and has lost its connection.
+async fn with_unapplied_commits() -> (Deployment, Load) {
     let mut deployment = Deployment::patient().await;
     deployment.drop_agent(1);
     deployment.lock_out(3, 1).await;
@@ -116,14 +116,18 @@ async fn with_the_only_copy_in_a_relay_log() -> (Deployment, Load) {
     let received = deployment.replica_status(2, "Gtid_IO_Pos").await;
     let logged = shown(&deployment, 1, "VARIABLES LIKE 'gtid_binlog_pos'").await;
     assert_eq!(received, logged, "the relay log is kept");
+    (deployment, load)
+}
 
+/// The primary has died as well, and the failover is blocked.
+async fn with_the_only_copy_in_a_relay_log() -> (Deployment, Load) {
+    let (mut deployment, load) = with_unapplied_commits().await;
+    let received = deployment.replica_status(2, "Gtid_IO_Pos").await;
     deployment.kill(1);
     deployment.start_agent(1).await;
     deployment
         .blocked(|blocker| matches!(blocker, Blocker::NotProven { .. }))
         .await;
-    // A survey would stop the receiver too, but the leader may hold the failover without one.
-    deployment.tell(2, &["STOP SLAVE IO_THREAD"]).await;
     deployment.names(2, "the agent keeps its relay log").await;
     assert_eq!(deployment.replica_status(2, "Gtid_IO_Pos").await, received);
     (deployment, load)
@@ -150,6 +154,36 @@ async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_di
     deployment.blocked_by_restart_of(2).await;
 
     deployment.start_store(1);
+    deployment.whole().await;
+    deployment.finish(load).await;
+}
+
+/// During a pause no survey stops the receiver, so the agent must do that by itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_relay_log_is_protected_while_the_receiver_looks_for_a_dead_primary() {
+    let (mut deployment, load) = with_unapplied_commits().await;
+    let received = deployment.replica_status(2, "Gtid_IO_Pos").await;
+    let scope = Scope::Cluster;
+    let pause = Command::SetPause {
+        scope: scope.clone(),
+        expected: None,
+        until: None,
+        reason: Note::default(),
+    };
+    let paused = deployment.client.admin().execute(pause).await;
+    let expected = paused.expect("paused").revision;
+    deployment.kill(1);
+    deployment.names(2, "the agent keeps its relay log").await;
+    deployment.tell(2, &["STOP SLAVE", "START SLAVE"]).await;
+    assert_eq!(deployment.replica_status(2, "Gtid_IO_Pos").await, received);
+
+    alter_replica(&deployment, 2, "RENAME TABLE app.hidden TO app.writes").await;
+    deployment.start_store(1);
+    deployment.start_agent(1).await;
+    deployment
+        .execute(Command::RemovePause { scope, expected })
+        .await;
     deployment.whole().await;
     deployment.finish(load).await;
 }

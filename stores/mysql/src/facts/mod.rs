@@ -517,7 +517,7 @@ pub(crate) struct UpkeepFacts {
     pub(crate) count: Option<u64>,
     pub(crate) deadlock: Option<Deadlock>,
     pub(crate) retry: Option<Retry>,
-    /// Whether `START SLAVE` would discard a relay log that may have the only copy of some transactions.
+    /// Whether `START SLAVE` could discard a relay log that may have the only copy of some transactions.
     pub(crate) is_relay_log_at_risk: bool,
     /// The agent's tables that somebody has dropped or changed.
     pub(crate) broken_tables: Vec<&'static str>,
@@ -633,6 +633,21 @@ impl Facts {
         let has_more = self.own.replication.unapplied().is_some()
             && !replica.discards_at_start(self.own.dialect);
         (replica.has_receiver() || has_more).then_some(replica)
+    }
+
+    /// Whether the relay log must be protected unless the primary has all of it. A receiver that has lost its primary is
+    /// no protection: it can be stopped at any moment, even just before the agent's own start of the applier.
+    pub(crate) fn is_relay_log_exposed(&self) -> bool {
+        let Some(replica) = self.replica() else {
+            return false;
+        };
+        let is_stranded = self.own.dialect == Dialect::MariaDb
+            && replica.by_gtid
+            && !replica.applies
+            && !replica.receives();
+        // A reader has acknowledged nothing. With several domains, the protection would end the applier's retries.
+        let may_stop_receiver = !self.is_reader() && !replica.has_several_domains();
+        is_stranded && (may_stop_receiver || !replica.has_receiver())
     }
 
     /// Whether the instance has all that its primary had when the unverified copy began.

@@ -158,6 +158,11 @@ impl Replica {
         dialect == Dialect::MariaDb && self.by_gtid && !self.applies && self.receiving == "No"
     }
 
+    /// Whether the relay log has transactions of several of MariaDB's GTID domains.
+    pub(crate) fn has_several_domains(&self) -> bool {
+        matches!(&self.received, Gtids::Latest(domains) if domains.len() > 1)
+    }
+
     /// Whether the agent has protected the relay log, by `sql::keep_relay_log`.
     pub(crate) fn keeps_relay_log(&self) -> bool {
         !self.by_gtid && self.user == NO_ACCOUNT
@@ -166,8 +171,7 @@ impl Replica {
     /// Whether a start of the applier could repeat transactions. Several domains commit in any order, so no single offset
     /// in the relay log says what is applied.
     pub(crate) fn may_repeat_at_start(&self) -> bool {
-        self.keeps_relay_log()
-            && matches!(&self.received, Gtids::Latest(domains) if domains.len() > 1)
+        self.keeps_relay_log() && self.has_several_domains()
     }
 
     /// Whether the applier has stopped without an error, and would go on exactly where it was.

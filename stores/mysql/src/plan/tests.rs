@@ -865,6 +865,23 @@ fn a_relay_log_at_risk_is_protected_and_then_applied() {
 }
 
 #[test]
+fn a_receiver_without_a_primary_does_not_protect_a_relay_log() {
+    let is_exposed = |receiving: &str, received: &str| {
+        let mut facts = replica();
+        with_mariadb_relay_log(&mut facts, "0-3-6");
+        link(&mut facts).applies = false;
+        link(&mut facts).receiving = receiving.to_owned();
+        link(&mut facts).received = Gtids::read(Dialect::MariaDb, received).unwrap();
+        facts.is_relay_log_exposed()
+    };
+    assert!(!is_exposed("Yes", "0-3-8"));
+    assert!(is_exposed("Connecting", "0-3-8"));
+    assert!(is_exposed("No", "0-3-8"));
+    assert!(!is_exposed("Connecting", "0-3-8,1-3-2"));
+    assert!(is_exposed("No", "0-3-8,1-3-2"));
+}
+
+#[test]
 fn only_a_durable_primary_with_all_its_data_continues_its_run() {
     let continues = |change: fn(&mut Facts)| {
         let mut facts = primary();

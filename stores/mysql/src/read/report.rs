@@ -171,9 +171,10 @@ impl Mysql {
         }
         let own = &facts.own.replication;
         if let Some(replica) = facts.replica()
-            && replica.discards_at_start(facts.own.dialect)
+            && facts.is_relay_log_exposed()
             && own.unapplied().is_some()
-            && self.earlier.asking_for_relay_log.is_due(RELAY_LOG_EVERY)
+            && (self.earlier.asking_for_relay_log.is_due(RELAY_LOG_EVERY)
+                || facts.upkeep.retry.is_some())
         {
             let is_safe = stuck::has_primary_all(&mut self.connections, own, replica).await;
             facts.upkeep.is_relay_log_at_risk = !is_safe;

@@ -248,9 +248,7 @@ impl Mysql {
                 ("stopping replication", stopping.await)
             }
             Step::KeepRelayLog(file, offset) => {
-                return self
-                    .change(step, &sql::keep_relay_log(file, *offset), access)
-                    .await;
+                return self.keep_relay_log(own, file, *offset, access).await;
             }
             Step::StartApplier(account) => {
                 return self.start_applier(own, account.as_deref(), access).await;

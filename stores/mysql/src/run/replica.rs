@@ -76,6 +76,26 @@ impl Mysql {
         Ok(())
     }
 
+    /// MariaDB refuses the protection while the receiver runs. Its stop belongs to the same step, because from then on
+    /// any `START SLAVE` would discard the relay log.
+    pub(super) async fn keep_relay_log(
+        &mut self,
+        own: &Status,
+        file: &str,
+        offset: u64,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        if own.replica().is_some_and(|it| it.has_receiver()) {
+            let stopped = self.connections.stop_receiver(own.dialect, access).await;
+            stopped.map_err(|error| {
+                self.connections
+                    .about("stopping the replication I/O thread", error)
+            })?;
+        }
+        let keep = sql::keep_relay_log(file, offset);
+        self.change("protecting the relay log", &keep, access).await
+    }
+
     pub(super) async fn start_applier(
         &mut self,
         own: &Status,
