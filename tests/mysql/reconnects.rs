@@ -179,11 +179,12 @@ async fn a_relay_log_is_protected_while_the_receiver_looks_for_a_dead_primary() 
     assert_eq!(deployment.replica_status(2, "Gtid_IO_Pos").await, received);
 
     alter_replica(&deployment, 2, "RENAME TABLE app.hidden TO app.writes").await;
-    deployment.start_store(1);
     deployment.start_agent(1).await;
     deployment
         .execute(Command::RemovePause { scope, expected })
         .await;
+    deployment.shows(2, "SELECT @@read_only", "0").await;
+    deployment.start_store(1);
     deployment.whole().await;
     deployment.finish(load).await;
 }
