@@ -277,6 +277,11 @@ impl Probe {
         });
     }
 
+    /// Whether the probe writes.
+    pub fn is_on(&self) -> bool {
+        self.mode.borrow().is_some()
+    }
+
     /// Resets the stall timer. Call this when writes were held back on purpose, so that the pause does not count as a
     /// stall.
     pub fn reset(&self) {
@@ -310,7 +315,7 @@ impl Probe {
 
     /// Whether writes are stalled now, for how long, and why.
     pub fn status(&self) -> ProbeStatus {
-        if self.mode.borrow().is_none() {
+        if !self.is_on() {
             return ProbeStatus::default();
         }
         self.progress.lock().status(self.time_limit, self.write)

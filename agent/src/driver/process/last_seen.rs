@@ -111,6 +111,11 @@ impl LastSeen {
         };
     }
 
+    /// The role after the latest observation or request. None before the first observation, and after an exit.
+    pub fn role(&self) -> Option<Observed> {
+        self.last.as_ref().map(|last| last.role)
+    }
+
     /// The observation to report while observations fail. None if the instance does not answer, or if its
     /// process may be another one than before.
     pub fn instead(&mut self, error: &ConnectionError, exits: u64) -> Option<Observation> {
@@ -148,7 +153,10 @@ impl LastSeen {
     /// Whether the instance does not answer because its process is busy, for example with one long command. A
     /// process that hangs, is stopped or waits for its disk is not busy.
     fn busy(&mut self) -> Option<String> {
-        let now = pid::work(self.process.as_deref()?)?;
+        // Without the earlier agent's record, a restart of the agent would make a long command look like a hang.
+        let known = self.known.latest().filter(|_| self.last.is_none());
+        let process = self.process.as_ref().or(known.map(|it| &it.process))?;
+        let now = pid::work(process)?;
         let before = self.work.replace(now);
         if !now.is_busy_since(before) {
             return None;
@@ -230,7 +238,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_process_that_works_is_busy_and_one_that_sleeps_is_not() {
-        let directory = tempfile::tempdir().unwrap();
         let silent = ConnectionError::Timeout(Duration::from_millis(250));
         for (program, busy) in [("while :; do :; done", true), ("read nothing", false)] {
             let mut shell = std::process::Command::new("sh");
@@ -238,7 +245,8 @@ mod tests {
                 .args(["-c", program])
                 .stdin(std::process::Stdio::piped());
             let mut child = shell.spawn().unwrap();
-            let mut last_seen = last_seen(directory.path());
+            let directory = tempfile::tempdir().unwrap();
+            let mut first = last_seen(directory.path());
             let id = i32::try_from(child.id()).unwrap();
             let until = Instant::now() + Duration::from_secs(20);
             // A shell that starts runs and waits for the disk in turn, whatever its program is.
@@ -246,8 +254,11 @@ mod tests {
                 assert!(Instant::now() < until, "{program}");
                 tokio::task::yield_now().await;
             }
-            last_seen.saw(&seen(Observed::Writable), Some(id), 0);
-            assert_eq!(last_seen.instead(&silent, 0).is_some(), busy, "{program}");
+            first.saw(&seen(Observed::Writable), Some(id), 0);
+            assert_eq!(first.instead(&silent, 0).is_some(), busy, "{program}");
+            first.known.flush().await.unwrap();
+            let mut restarted = last_seen(directory.path());
+            assert_eq!(restarted.instead(&silent, 0).is_some(), busy, "{program}");
             child.kill().unwrap();
             child.wait().unwrap();
         }

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use tenure_client::store::{
-    Aspect, Observation, PresenceSender, PresenceWatch, StoreError, StoreRequest, WriteAccess,
+    Aspect, Observation, Observed, PresenceSender, PresenceWatch, StoreError, StoreRequest,
+    WriteAccess,
 };
-use tenure_core::{Endpoint, Epoch, Health, Millis, Note, Position, Presence, Writes};
+use tenure_core::{Endpoint, Epoch, Health, Note, Position, Presence, Writes};
 use tokio::time::{Instant, sleep};
 
 use super::exit::{Canary, ExitSign, ExitWatch};
@@ -58,6 +59,8 @@ pub struct Supervisor {
     last_seen: LastSeen,
     /// Since when the instance has been reported as not answering.
     unanswered_since: Option<Instant>,
+    /// Since when every observation has failed for want of any answer. An error from the instance ends this time.
+    silent_since: Option<Instant>,
     /// Whether the agent has ever sent this instance a command. The driver changes no instance before that.
     pub managed: bool,
     /// Whether the agent could change the role, and may.
@@ -66,9 +69,7 @@ pub struct Supervisor {
     pub fence_due: bool,
     /// Until when the instance may hold writes back on purpose.
     pub quiesced_until: Option<Instant>,
-    /// Whether the instance took writes at the latest observation that it answered.
-    pub writable: bool,
-    /// Its position then.
+    /// The instance's position at the latest observation that it answered.
     pub position: Position,
 }
 
@@ -103,11 +104,11 @@ impl Supervisor {
             settings,
             last_seen: LastSeen::new(&instance.directory, &instance.service, time_limit),
             unanswered_since: None,
+            silent_since: None,
             managed: false,
             readiness: Readiness::default(),
             fence_due: false,
             quiesced_until: None,
-            writable: false,
             position: Position::Unknown,
         }
     }
@@ -173,10 +174,16 @@ impl Supervisor {
         self.last_seen.saw(seen, process, self.presence.exits())
     }
 
+    /// Whether the instance takes writes, according to the latest observation and the requests fulfilled since.
+    pub fn is_writable(&self) -> bool {
+        self.last_seen.role() == Some(Observed::Writable)
+    }
+
     /// Notes that the instance answers.
     pub fn note_running(&mut self) {
         self.presence.say(Presence::Running);
         self.unanswered_since = None;
+        self.silent_since = None;
         self.starter.is_up();
     }
 
@@ -188,7 +195,6 @@ impl Supervisor {
         }
         self.presence.say(Presence::Exited);
         self.probe().turn(None);
-        self.writable = false;
         self.position = Position::Unknown;
         Some(self.starter.facts())
     }
@@ -221,6 +227,7 @@ impl Supervisor {
 
     /// Reports an instance after a failed observation. `run` is the last known [`Observation::run`].
     pub fn unseen(&mut self, run: u64, error: &ConnectionError) -> Observation {
+        let silent_since = self.silent_since.take();
         if let Some(unseen) = self.last_seen.instead(error, self.presence.exits()) {
             // The agent cannot tell whether writes work, so this time must not count as a stall.
             self.probe().reset();
@@ -231,18 +238,41 @@ impl Supervisor {
             true => Presence::Running,
             false => self.presence.now(),
         };
-        self.unanswered(run, presence, &error.to_string())
+        let mut seen = self.unanswered(run, presence, &error.to_string());
+        if self.is_silence(error) {
+            let since = *self
+                .silent_since
+                .insert(silent_since.unwrap_or_else(Instant::now));
+            // The probe is off during a promotion, after a failed fence and after a restart of the agent. The leader would
+            // never replace a primary that begins to hang then.
+            if self.managed && !self.probe().is_on() {
+                seen.stalled = since.elapsed().into();
+            }
+        }
+        seen
+    }
+
+    /// Whether this error shows that the instance does not answer.
+    fn is_silence(&self, error: &ConnectionError) -> bool {
+        match error {
+            ConnectionError::Timeout(_) => true,
+            // Until the instance has answered this agent once, the cause may be a wrong setting, for example of TLS.
+            ConnectionError::Unreachable(_) => self.last_seen.role().is_some(),
+            ConnectionError::Refused
+            | ConnectionError::Denied(_)
+            | ConnectionError::Server { .. } => false,
+        }
     }
 
     /// Reports an instance that does not answer. The run and the position are the last known ones.
     pub fn unanswered(&mut self, run: u64, presence: Presence, why: &str) -> Observation {
+        self.silent_since = None;
         let silent = self
             .unanswered_since
             .get_or_insert_with(Instant::now)
             .elapsed();
         let probe = self.probe().status();
         let stalled = match probe.writes {
-            _ if !self.writable => Millis(0),
             // The latest error may blame the replicas. But they cannot follow a store that answers nothing else.
             Writes::Failing => probe.stalled.max(silent.into()),
             Writes::Confirmed | Writes::Unknown => probe.stalled,
@@ -321,12 +351,13 @@ impl Supervisor {
 mod tests {
     use std::future::pending;
 
-    use tenure_core::ServiceName;
+    use tenure_core::{Millis, ServiceName};
     use tokio::sync::watch;
     use tokio::time::timeout;
 
     use super::*;
     use crate::driver::health::ProbeOutcome;
+    use crate::driver::net::Denial;
 
     const BOUND: Duration = Duration::from_secs(30);
 
@@ -432,6 +463,39 @@ mod tests {
             .await
             .expect("the exit is reported");
         assert!(supervisor.note_refusal().await.is_some());
+    }
+
+    /// The stall that a supervisor reports after this error has lasted for three seconds.
+    async fn stall_after(supervisor: &mut Supervisor, error: &ConnectionError) -> Millis {
+        assert_eq!(supervisor.unseen(0, error).stalled, Millis(0), "{error}");
+        sleep(Duration::from_secs(3)).await;
+        supervisor.unseen(0, error).stalled
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_the_probe_only_the_silence_of_a_managed_instance_is_a_stall() {
+        let mut supervisor = supervisor(&Forking(watch::Sender::default()));
+        let timeout = ConnectionError::Timeout(BOUND);
+        let unreachable = ConnectionError::Unreachable("no".to_owned());
+        let denied = ConnectionError::Denied(Denial::Login("no".to_owned()));
+        assert_eq!(stall_after(&mut supervisor, &timeout).await, Millis(0));
+
+        supervisor.managed = true;
+        assert_eq!(stall_after(&mut supervisor, &denied).await, Millis(0));
+        assert_eq!(stall_after(&mut supervisor, &unreachable).await, Millis(0));
+        assert_eq!(stall_after(&mut supervisor, &timeout).await, Millis(3_000));
+
+        supervisor.note_running();
+        let answered = Observation {
+            presence: Presence::Running,
+            role: Observed::Fenced,
+            ..Observation::nothing()
+        };
+        supervisor.saw(&answered, None);
+        assert_eq!(
+            stall_after(&mut supervisor, &unreachable).await,
+            Millis(3_000)
+        );
     }
 
     #[tokio::test]

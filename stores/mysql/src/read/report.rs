@@ -362,7 +362,6 @@ impl Mysql {
         let primary_role = facts.notes.primary_role().filter(|_| !facts.own.read_only);
         self.supervisor
             .keep_probing(primary_role.map(|role| role.epoch));
-        self.supervisor.writable = !facts.own.read_only;
         self.supervisor.position = facts.position();
         let mut seen = self.health(&facts);
         // After its next restart, such a server would acknowledge again without being a member.

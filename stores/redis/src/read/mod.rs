@@ -285,7 +285,8 @@ impl Redis {
         }
         let mut query = status::query();
         // The leader needs the test write only in a failover, and no candidate takes writes then.
-        let needs_test_write = !self.supervisor.writable || self.checkpoints.needs_test_write();
+        let needs_test_write =
+            !self.supervisor.is_writable() || self.checkpoints.needs_test_write();
         if self.supervisor.managed && needs_test_write {
             query.push(commands::get_probe_key(&self.instance.service));
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::net::{ConnectionError, Denial};
 use tenure_client::store::warn;
-use tenure_core::store::{Observation, Observed};
+use tenure_core::store::Observation;
 use tenure_core::{
     AckControl, Attributes, Epoch, Health, InstanceFacts, MemoryLimit, Millis, Note, OptOut,
     Presence, Unfit, Unmanaged,
@@ -82,7 +82,6 @@ impl Redis {
             .map_or(Epoch(0), |(epoch, _)| epoch);
         self.supervisor
             .keep_probing(facts.takes_writes().then_some(epoch));
-        self.supervisor.writable = facts.role() == Observed::Writable;
         self.supervisor.position = facts.position();
         let mut reported = instance_facts(facts);
         let mut attributes = BTreeMap::new();
