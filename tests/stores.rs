@@ -83,6 +83,13 @@ macro_rules! conformance {
                 let plan = Plan::on($dialect);
                 a_driver_reaches_each_goal_from_a_state_made_by_hand::<$store>(plan).await;
             }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[$tier]
+            async fn with_a_store_that_hangs() {
+                let plan = Plan::on($dialect);
+                a_driver_reports_a_stall_whenever_its_store_begins_to_hang::<$store>(plan).await;
+            }
         }
     };
 }

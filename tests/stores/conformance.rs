@@ -27,6 +27,8 @@ const SAMPLE_EVERY: usize = 9;
 /// The probe writes once after each promotion, so that its requests are few among the counted ones.
 const SETTINGS: &str =
     "probe_every = '60s'\nanswer_within = '5s'\nconnect_within = '5s'\nfence_within = '2s'";
+/// The probe writes all the time, so that it notices a store that hangs.
+const PROBING_SETTINGS: &str = "probe_every = '100ms'\nanswer_within = '1s'\nconnect_within = '1s'\nfence_within = '2s'\nkill_when_stuck = false";
 const PAUSE_FOR: Millis = Millis(60_000);
 const FENCE: StoreRequest = StoreRequest::Fence(FenceKind::Full);
 const DETACH: StoreRequest = StoreRequest::Reach {
@@ -96,6 +98,16 @@ enum Disruption {
     ByHand(&'static [&'static str]),
 }
 
+/// When a store begins to hang.
+#[derive(Debug)]
+enum HangAt {
+    /// Between a request and the next observation.
+    After(StoreRequest),
+    /// Before the request gets its first answer.
+    During(StoreRequest),
+    AgentRestart,
+}
+
 struct Node<S> {
     driver: Reconciler,
     proxy: FaultyProxy,
@@ -111,6 +123,8 @@ struct Trio<S> {
     struck: usize,
     acknowledged: Vec<u64>,
     writes: u64,
+    /// The drivers' settings, in TOML.
+    settings: &'static str,
     directory: TempDir,
 }
 
@@ -118,10 +132,15 @@ fn endpoint(address: SocketAddr) -> Endpoint {
     Endpoint::new(&address.to_string()).expect("an endpoint")
 }
 
-fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, directory: &TempDir) -> Reconciler {
+fn driver_of<S: Kind>(
+    store: &S,
+    proxy: &FaultyProxy,
+    settings: &str,
+    directory: &TempDir,
+) -> Reconciler {
     let config: toml::Table = store.agent_config(S::SERVICE).parse().expect("TOML");
     let service = &config["services"][0];
-    let mut settings: toml::Table = format!("{SETTINGS}\nendpoint = '{}'", proxy.address)
+    let mut settings: toml::Table = format!("{settings}\nendpoint = '{}'", proxy.address)
         .parse()
         .expect("TOML");
     settings.extend(
@@ -151,7 +170,7 @@ fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, directory: &TempDir) -> Re
 }
 
 impl<S: Conforms> Trio<S> {
-    async fn start(plan: Plan) -> Self {
+    async fn start(plan: Plan, settings: &'static str) -> Self {
         super::deployment::log();
         let directory = tempfile::tempdir().expect("a directory");
         let mut nodes = Vec::new();
@@ -165,7 +184,7 @@ impl<S: Conforms> Trio<S> {
             store.start().expect("it starts");
             let proxy = FaultyProxy::to(store.address()).await.expect("a port");
             nodes.push(Node {
-                driver: driver_of(&store, &proxy, &directory),
+                driver: driver_of(&store, &proxy, settings, &directory),
                 proxy,
                 store,
             });
@@ -182,6 +201,7 @@ impl<S: Conforms> Trio<S> {
             struck: 0,
             acknowledged: Vec::new(),
             writes: 0,
+            settings,
             directory,
         };
         trio.hand_over_to(0).await;
@@ -279,7 +299,7 @@ impl<S: Conforms> Trio<S> {
         let is_struck = node.proxy.disarm();
         self.struck += usize::from(is_struck);
         if is_struck && matches!(self.disruption, Some(Disruption::Restart(_))) {
-            node.driver = driver_of(&node.store, &node.proxy, &self.directory);
+            node.driver = driver_of(&node.store, &node.proxy, self.settings, &self.directory);
             node.driver.observe().await;
             return None;
         }
@@ -413,6 +433,35 @@ impl<S: Conforms> Trio<S> {
         self.settle().await;
     }
 
+    /// Freezes the primary, and waits until its driver reports a stall. Returns the last observation if it never does.
+    async fn hang(&mut self, at: HangAt) -> Result<(), String> {
+        let what = format!("a stall {at:?}");
+        // The driver must last have seen the state from before the request.
+        self.nodes[self.primary].driver.observe().await;
+        if let HangAt::After(request) = &at {
+            self.reach(self.primary, request.clone()).await;
+        }
+        let node = &mut self.nodes[self.primary];
+        node.store.freeze().expect("frozen");
+        match at {
+            HangAt::After(_) => {}
+            HangAt::During(request) => {
+                let outcome = node.driver.carry_out(request, None).await;
+                assert!(outcome.is_err(), "{what}: {outcome:?}");
+            }
+            HangAt::AgentRestart => {
+                node.driver = driver_of(&node.store, &node.proxy, self.settings, &self.directory);
+            }
+        }
+        let stalls = async || match node.driver.observe().await {
+            seen if seen.role == Observed::Nothing && seen.stalled > Millis(0) => Ok(()),
+            seen => Err(format!("{seen:?}")),
+        };
+        let stalled = S::WAIT.until(what, stalls).await;
+        node.store.thaw().expect("thawed");
+        stalled.map_err(|error| error.to_string())
+    }
+
     async fn lap(&mut self, disruption: Disruption) {
         self.disruption = Some(disruption);
         // A switchover is cancelled, and a replica is left out for a while.
@@ -444,7 +493,7 @@ impl<S: Conforms> Trio<S> {
 
 #[allow(clippy::print_stdout, reason = "the figures of the run")]
 pub async fn a_driver_reaches_each_goal_whichever_request_is_corrupted<S: Conforms>(plan: Plan) {
-    let mut trio = Trio::<S>::start(plan).await;
+    let mut trio = Trio::<S>::start(plan, SETTINGS).await;
     let every = if std::env::var_os("TENURE_CONFORMANCE").is_some() {
         1
     } else {
@@ -476,8 +525,34 @@ pub async fn a_driver_reaches_each_goal_whichever_request_is_corrupted<S: Confor
 }
 
 pub async fn a_driver_reaches_each_goal_from_a_state_made_by_hand<S: Conforms>(plan: Plan) {
-    let mut trio = Trio::<S>::start(plan).await;
+    let mut trio = Trio::<S>::start(plan, SETTINGS).await;
     for commands in S::BY_HAND {
         trio.lap(Disruption::ByHand(commands)).await;
     }
+}
+
+/// The leader replaces a primary that hangs only if its driver reports a stall. That must not depend on the moment: a client
+/// that repeats a harmful request makes a primary hang just when it begins to take writes.
+pub async fn a_driver_reports_a_stall_whenever_its_store_begins_to_hang<S: Conforms>(plan: Plan) {
+    let mut trio = Trio::<S>::start(plan, PROBING_SETTINGS).await;
+    let (primary, [next, third]) = (trio.primary, trio.others());
+    let mut stalls = Vec::new();
+    // A switchover is cancelled.
+    trio.reach(primary, trio.pausing(Some(PAUSE_FOR))).await;
+    stalls.push(trio.hang(HangAt::After(trio.pausing(None))).await);
+    // The primary loses its lease, and gets it back.
+    stalls.push(trio.hang(HangAt::During(FENCE)).await);
+    trio.reach(primary, FENCE).await;
+    stalls.push(trio.hang(HangAt::After(trio.promotion(primary))).await);
+    stalls.push(trio.hang(HangAt::AgentRestart).await);
+    // A failover, whose first candidate hangs before it takes writes.
+    trio.reach(primary, FENCE).await;
+    trio.reach(next, DETACH).await;
+    trio.reach(third, DETACH).await;
+    (trio.primary, trio.epoch) = (next, trio.epoch.next());
+    stalls.push(trio.hang(HangAt::During(trio.promotion(next))).await);
+    (trio.primary, trio.epoch) = (third, trio.epoch.next());
+    stalls.push(trio.hang(HangAt::After(trio.promotion(third))).await);
+    let unreported: Vec<String> = stalls.into_iter().filter_map(Result::err).collect();
+    assert!(unreported.is_empty(), "{unreported:#?}");
 }
