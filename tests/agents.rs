@@ -139,10 +139,8 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
 
     deployment.start_agent(2).await;
     deployment.in_sync(&[1, 2]).await;
-    let second = deployment.until("a switchover", async || {
-        deployment.switchover(None).await.ok()
-    });
-    deployment.receipt(second.await).await;
+    let second = deployment.switchover_when_possible(None).await;
+    deployment.receipt(second).await;
     for api in &deployment.servers.apis {
         let endpoint = Endpoint::from_shared(format!("http://{api}")).expect("an address");
         let mut one = AdminClient::new(deployment.servers.admin.security().connect_lazy(&endpoint));

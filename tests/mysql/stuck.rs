@@ -142,10 +142,7 @@ async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
         disk.thaw();
         deployment.rejoined(&receipt).await;
         // The old primary may catch up slowly, because its disk is a file.
-        eventually("it is primary once more", || async {
-            deployment.switchover(Some(primary)).await.ok()
-        })
-        .await;
+        deployment.switchover_when_possible(Some(primary)).await;
         deployment.whole().await;
     }
     deployment.finish(load).await;

@@ -85,10 +85,7 @@ pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialec
         );
         drop(lock);
         deployment.whole().await;
-        super::deployment::eventually("the switchover", || async {
-            deployment.switchover(Some(candidate)).await.ok()
-        })
-        .await;
+        deployment.switchover_when_possible(Some(candidate)).await;
         load.acknowledged(200).await;
         deployment.whole().await;
     }

@@ -450,6 +450,15 @@ impl<S: Kind> Deployment<S> {
         Ok(moved.epoch)
     }
 
+    /// Asks for a switchover until one succeeds. A timeout prints the last refusal and the leader's explanation.
+    pub async fn switchover_when_possible(&self, to: Option<u64>) -> Epoch {
+        let ask = async || self.switchover(to).await.map_err(|why| why.to_string());
+        match S::WAIT.until("a switchover", ask).await {
+            Ok(epoch) => epoch,
+            Err(late) => self.timed_out(&late.to_string()).await,
+        }
+    }
+
     /// Why a switchover to a node was refused, or cancelled.
     pub async fn switchover_refused(&self, to: u64) -> (BlockerKind, String) {
         let error = self.switchover(Some(to)).await.expect_err("refused");
