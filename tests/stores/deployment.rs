@@ -455,7 +455,10 @@ impl<S: Kind> Deployment<S> {
         let ask = async || self.switchover(to).await.map_err(|why| why.to_string());
         match S::WAIT.until("a switchover", ask).await {
             Ok(epoch) => epoch,
-            Err(late) => self.timed_out(&late.to_string()).await,
+            Err(late) => {
+                let diagnosis = operator::diagnosis(&self.client, &self.service).await;
+                panic!("{late}; {diagnosis}");
+            }
         }
     }
 
