@@ -12,6 +12,10 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
+/// After this many crashes without a link, a first synchronisation no longer excuses a member. A store that runs out of
+/// memory each time it loads its data would otherwise stay a member for ever.
+const CRASHES_MAX: u32 = 3;
+
 /// The in-sync set and the syncing set.
 type Sets = (BTreeSet<NodeId>, BTreeSet<NodeId>);
 
@@ -25,8 +29,10 @@ pub(super) struct Membership {
     detached_after: u64,
     /// The primary's position once it had detached that member.
     detached_at: Option<Position>,
-    /// Since when members have been silent, failing or not linked.
-    unfit_since: BTreeMap<NodeId, Moment>,
+    /// The members that are silent, failing or not linked.
+    unfit: BTreeMap<NodeId, Unfit>,
+    /// How often each member's store has exited since it last had a link.
+    crashes: BTreeMap<NodeId, u32>,
     /// The revision that set the current membership, and the latest grant number when this leader first saw
     /// that revision.
     stated: Option<(Revision, u64)>,
@@ -83,25 +89,42 @@ impl Membership {
 
     pub fn on_new_primary(&mut self) {
         self.detached = None;
-        self.unfit_since.clear();
+        self.unfit.clear();
+        self.crashes.clear();
         self.goals.clear();
     }
 
     fn note_unfit(&mut self, view: &View<'_>, leaving: &[NodeId]) {
         let counts: BTreeSet<NodeId> = view.assignment.acknowledgers().collect();
-        self.unfit_since.retain(|node, _| counts.contains(node));
+        self.unfit.retain(|node, _| counts.contains(node));
+        self.crashes.retain(|node, _| counts.contains(node));
         self.retries
             .retain(|node, _| view.instance(*node).is_some());
         self.detached = self.detached.filter(|node| counts.contains(node));
         for node in view.others().filter(|node| counts.contains(node)) {
-            if keeps_up(view, node) && !leaving.contains(&node) {
-                self.unfit_since.remove(&node);
+            let status = view.status(node);
+            let is_fit = keeps_up(view, node) && !leaving.contains(&node);
+            if is_fit && status.is_some_and(|it| it.linked) {
+                self.crashes.remove(&node);
                 self.retries.remove(&node);
+            }
+            let crashes = self.crashes.entry(node).or_default();
+            if is_fit && *crashes < CRASHES_MAX {
+                self.unfit.remove(&node);
                 if self.detached == Some(node) {
                     self.detached = None;
                 }
-            } else {
-                self.unfit_since.entry(node).or_insert(view.now);
+                continue;
+            }
+            let unfit = self.unfit.entry(node).or_insert(Unfit {
+                since: view.now,
+                was_down: false,
+                has_exited: false,
+            });
+            unfit.was_down |= !view.is_running(node);
+            if !unfit.has_exited && status.is_some_and(|it| it.presence == Presence::Exited) {
+                unfit.has_exited = true;
+                *crashes = crashes.saturating_add(1);
             }
         }
     }
@@ -232,8 +255,8 @@ impl Membership {
     fn without_lost(&mut self, view: &View<'_>, leaving: &[NodeId], latest: u64) -> Option<Sets> {
         let grace = view.ctx.automation().replica_grace;
         let overdue = |node: &NodeId| {
-            let since = self.unfit_since.get(node);
-            leaving.contains(node) || since.is_some_and(|since| view.now.since(*since) >= grace)
+            let unfit = self.unfit.get(node);
+            leaving.contains(node) || unfit.is_some_and(|it| view.now.since(it.since) >= grace)
         };
         let lost = view.assignment.acknowledgers().find(overdue)?;
         let mut stay = view.assignment.in_sync.clone();
@@ -273,14 +296,31 @@ impl Membership {
         if !all_have {
             return None;
         }
-        if view.assignment.syncing.contains(&lost) && view.is_running(lost) {
-            let last = self.retries.get(&lost);
-            let retry = Retry::after(last, view.assignment.epoch, view.now, grace);
-            self.retries.insert(lost, retry);
+        if view.assignment.syncing.contains(&lost) {
+            self.delay_retry(view, lost, grace);
         }
         let mut syncing = view.assignment.syncing.clone();
         syncing.remove(&lost);
         Some((stay, syncing))
+    }
+
+    /// Decides when an instance that did not link may become a member again. The delay doubles each time, from 2 to
+    /// 16 times the replica grace, because no other instance can be proven complete while an unlinked one is a member.
+    ///
+    /// An instance that was down during the grace has not had that long to link, as when it restarts after a copy. It may
+    /// try again at once, but only the first time. Otherwise one that keeps crashing would always be a member.
+    fn delay_retry(&mut self, view: &View<'_>, node: NodeId, grace: Millis) {
+        let epoch = view.assignment.epoch;
+        let was_down = self.unfit.get(&node).is_some_and(|it| it.was_down);
+        let shortest = Millis(grace.0.saturating_mul(2));
+        let longest = Millis(grace.0.saturating_mul(16));
+        let pause = match self.retries.get(&node).filter(|last| last.epoch == epoch) {
+            None if was_down => Millis(0),
+            None => shortest,
+            Some(last) => Millis(last.pause.0.saturating_mul(2)).clamp(shortest, longest),
+        };
+        let at = view.now.after(pause);
+        self.retries.insert(node, Retry { epoch, pause, at });
     }
 }
 
@@ -323,17 +363,14 @@ pub(super) struct Retry {
     at: Moment,
 }
 
-impl Retry {
-    /// Doubles the retry delay each time, from 2 to 16 times the replica grace. While an unlinked instance is a member,
-    /// no other instance can be proven complete.
-    fn after(last: Option<&Self>, epoch: Epoch, now: Moment, grace: Millis) -> Self {
-        let longest = Millis(grace.0.saturating_mul(16));
-        let last = last.filter(|last| last.epoch == epoch);
-        let pause = last.map_or(grace, |last| last.pause);
-        let pause = Millis(pause.0.saturating_mul(2)).min(longest);
-        let at = now.after(pause);
-        Self { epoch, pause, at }
-    }
+/// A member that is silent, failing or not linked.
+#[derive(Debug, Clone, Copy)]
+struct Unfit {
+    since: Moment,
+    /// Whether its store was not known to run at some time since then, as during a copy.
+    was_down: bool,
+    /// Whether its store is known to have exited since then. That counts as one crash.
+    has_exited: bool,
 }
 
 /// Whether an instance follows the primary, or is in its first synchronisation.

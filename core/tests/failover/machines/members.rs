@@ -253,20 +253,135 @@ fn a_new_history_of_the_primary_sets_a_new_goal() {
     assert_eq!(of.stated(), Some((nodes(&[1, 2, 3]), nodes(&[]))));
 }
 
-#[test]
-fn a_replica_that_did_not_link_may_try_again_at_once_after_a_rebuild() {
+/// A scene in which n3 has just become a syncing member, and reports `status`. It has no link to the primary.
+fn with_unlinked_n3(status: InstanceStatus) -> Scene {
     let mut scene = Scene::steady(&strict());
-    let is_member = |scene: &Scene| {
-        scene
-            .bench
-            .state
-            .assignment()
-            .acknowledgers()
-            .any(|it| it.0 == 3)
-    };
-    scene.says(3, idle());
+    scene.says(3, status);
     scene.set_members(&[1, 2], &[3]);
     scene.statuses.get_mut(&1).unwrap().permits = vec![NodeId(2)];
+    scene
+}
+
+fn is_member(scene: &Scene) -> bool {
+    let assignment = scene.bench.state.assignment();
+    assignment.acknowledgers().any(|it| it == NodeId(3))
+}
+
+/// Runs until n3 joins or leaves the members. Returns how many whole seconds that took.
+fn seconds_until_change(scene: &mut Scene) -> u64 {
+    let (before, began) = (is_member(scene), scene.bench.now);
+    for _ in 0..1_000 {
+        scene.run(100);
+        scene.settle();
+        if is_member(scene) != before {
+            return scene.bench.now.since(began).0 / 1_000;
+        }
+    }
+    panic!("the members have not changed for 100 seconds");
+}
+
+#[test]
+fn a_replica_that_does_not_link_stays_out_for_longer_each_time() {
+    let mut scene = with_unlinked_n3(idle());
+    for pause in [10, 20, 40, 80, 80] {
+        assert_eq!(seconds_until_change(&mut scene), 5);
+        assert_eq!(seconds_until_change(&mut scene), pause);
+    }
+}
+
+/// A store restarts after it has been copied, and needs a moment to link. The grace may end at any point of that.
+#[test]
+fn a_replica_that_was_down_during_its_grace_may_try_again_at_once() {
+    for down_for in [1_000, 4_000, 4_900] {
+        let mut scene = with_unlinked_n3(exited());
+        scene.run(down_for);
+        scene.says(3, idle());
+        seconds_until_change(&mut scene);
+        assert_eq!(seconds_until_change(&mut scene), 0, "down for {down_for}");
+    }
+}
+
+/// It would otherwise be a member all the time, and block every failover.
+#[test]
+fn a_replica_that_keeps_restarting_may_try_again_at_once_only_the_first_time() {
+    let mut scene = with_unlinked_n3(idle());
+    for pause in [0, 10, 20] {
+        scene.says(3, exited());
+        scene.run(4_000);
+        scene.says(3, idle());
+        seconds_until_change(&mut scene);
+        assert_eq!(seconds_until_change(&mut scene), pause);
+    }
+}
+
+#[test]
+fn a_replica_that_is_down_whenever_its_grace_ends_stays_out_for_longer_each_time() {
+    let mut scene = with_unlinked_n3(idle());
+    for pause in [0, 10, 20] {
+        scene.says(3, exited());
+        seconds_until_change(&mut scene);
+        scene.says(3, idle());
+        assert_eq!(seconds_until_change(&mut scene), pause);
+    }
+}
+
+fn copying() -> InstanceStatus {
+    let mut status = idle();
+    status.report.health = Health::Starting;
+    status
+}
+
+/// A store that runs out of memory while it loads is never down for a whole grace at a time.
+#[test]
+fn a_replica_that_crashes_in_three_synchronisations_is_dropped() {
+    let mut scene = with_unlinked_n3(idle());
+    for _ in 0..2 {
+        scene.says(3, exited());
+        scene.run(1_000);
+        scene.says(3, copying());
+        scene.run(20_000);
+        scene.settle();
+        assert!(is_member(&scene));
+    }
+    scene.says(3, exited());
+    scene.run(500);
+    scene.says(3, copying());
+    assert_eq!(seconds_until_change(&mut scene), 4);
+}
+
+/// Redis does not answer while it flushes a large copy to the disk.
+#[test]
+fn short_stalls_do_not_end_a_long_synchronisation() {
+    let mut stalled = idle();
+    stalled.report.health = Health::Failing;
+    let mut scene = with_unlinked_n3(idle());
+    for _ in 0..5 {
+        for status in [stalled.clone(), copying()] {
+            scene.says(3, status);
+            scene.run(3_000);
+            scene.settle();
+            assert!(is_member(&scene));
+        }
+    }
+}
+
+#[test]
+fn a_synchronisation_that_ends_without_a_link_does_not_reset_the_delay() {
+    let mut scene = with_unlinked_n3(idle());
+    for pause in [0, 10, 20] {
+        for status in [copying(), exited()] {
+            scene.says(3, status);
+            scene.run(1_000);
+        }
+        scene.says(3, idle());
+        seconds_until_change(&mut scene);
+        assert_eq!(seconds_until_change(&mut scene), pause);
+    }
+}
+
+#[test]
+fn a_replica_that_did_not_link_may_try_again_at_once_after_a_rebuild() {
+    let mut scene = with_unlinked_n3(idle());
     for span in [5_200, 100] {
         scene.run(span);
         scene.settle();
