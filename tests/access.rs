@@ -8,6 +8,7 @@ mod joining;
 mod machines;
 mod operations;
 mod pages;
+mod pledges;
 mod raw;
 mod released;
 mod restores;

@@ -1,12 +1,14 @@
 //! Pledges between agents. A primary that hears no leader asks the other agents to refuse promotion for a
 //! while.
 
+mod pool;
+
 use crate::Client;
 use crate::servers::connection;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, io, net::SocketAddr, time::Duration};
+use pool::{Connection, Pool};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tenure_core::{Endpoint, NodeId, PledgeRequest};
-use tenure_proto::net::Channel;
 use tenure_proto::net::{Incoming, Listener, Security};
 use tenure_proto::v1::{
     self,
@@ -16,6 +18,7 @@ use tenure_proto::v1::{
 use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
+    time::Instant,
 };
 use tonic::{Request, Response, Status, transport::Server};
 #[cfg(feature = "tls")]
@@ -36,8 +39,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_millis(500);
 const KEEPALIVE_ANSWER: Duration = Duration::from_secs(1);
 
-/// Maximum number of agents with an open connection.
-const CONNECTIONS_MAX: usize = 1_024;
 /// Maximum number of connections of all anonymous clients together. `PER_AGENT_MAX` limits those of each agent.
 #[cfg(feature = "tls")]
 const ANONYMOUS_CLIENTS_MAX: usize = 128;
@@ -171,7 +172,7 @@ impl Pledge for PledgeHandler {
         request: Request<v1::PledgeRequest>,
     ) -> Result<Response<v1::PledgeResponse>, Status> {
         #[cfg(feature = "tls")]
-        let remote: Option<std::sync::Arc<Remote>> = request.extensions().get().cloned().flatten();
+        let remote: Option<Arc<Remote>> = request.extensions().get().cloned().flatten();
         let request = PledgeRequest::try_from(request.into_inner());
         let request = request.map_err(|why| Status::invalid_argument(why.to_string()))?;
         #[cfg(feature = "tls")]
@@ -198,7 +199,7 @@ impl Pledge for PledgeHandler {
 /// Asks other agents for pledges, and keeps the connections open.
 #[derive(Debug, Default)]
 pub struct PledgeSender {
-    connections: Mutex<BTreeMap<Endpoint, (NodeId, Channel)>>,
+    connections: Mutex<Pool>,
     #[cfg(feature = "tls")]
     credentials: Option<Credentials>,
 }
@@ -232,28 +233,33 @@ impl PledgeSender {
     /// Asks an agent for a pledge. Returns false when the agent refuses, or does not answer within `within`.
     /// The agent may have pledged even then, which does no harm.
     ///
-    /// A broken connection would delay later questions too. So if there is no answer after a quarter of the
-    /// time, the next question uses a new connection. This call still waits for its answer. Call it within a
+    /// A broken connection would delay later questions too. So if it is silent for an eighth of the time, later
+    /// questions use new connections until one answers. This call still waits for its answer. Call it within a
     /// runtime.
     pub async fn ask(&self, agent: &Endpoint, request: &PledgeRequest, within: Duration) -> bool {
-        let until = tokio::time::Instant::now() + within;
-        let channel = self.connection(agent, request.of, within / 4);
-        let mut client = PledgeClient::new(channel);
+        let began = Instant::now();
+        let used = self.connection(agent, request.of, within);
+        let mut client = PledgeClient::new(used.channel.clone());
         let asked = client.ask(v1::PledgeRequest::from(request));
         tokio::pin!(asked);
-        let early = tokio::time::timeout(within / 4, &mut asked).await;
+        // The next round of questions may begin after a quarter of the lease, and can be the last one in time.
+        let early = tokio::time::timeout(within / 8, &mut asked).await;
         let answered = match early {
             Ok(answered) => Ok(answered),
             Err(_) => {
-                self.forget(agent);
-                tokio::time::timeout_at(until, asked).await
+                self.connections.lock().suspect(agent, &used, began);
+                tokio::time::timeout_at(began + within, asked).await
             }
         };
+        let now = Instant::now();
         match answered {
-            Ok(Ok(answer)) => answer.into_inner().pledged,
+            Ok(Ok(answer)) => {
+                self.connections.lock().answered(agent, &used, now);
+                answer.into_inner().pledged
+            }
             Ok(Err(why)) => {
                 tracing::debug!(%agent, why = why.message(), "no pledge");
-                self.forget(agent);
+                self.connections.lock().suspect(agent, &used, now);
                 false
             }
             Err(_) => false,
@@ -287,20 +293,20 @@ impl PledgeSender {
         }
     }
 
-    fn connection(&self, agent: &Endpoint, node: NodeId, within: Duration) -> Channel {
+    fn connection(&self, agent: &Endpoint, node: NodeId, within: Duration) -> Arc<Connection> {
+        let now = Instant::now();
         let mut connections = self.connections.lock();
-        if let Some((_, channel)) = connections.get(agent).filter(|(of, _)| *of == node) {
-            return channel.clone();
-        }
-        if connections.len() >= CONNECTIONS_MAX {
-            connections.clear();
+        if let Some(known) = connections.get(agent, node, now) {
+            return known;
         }
         let target = connection(agent, within)
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE_ANSWER);
         let channel = self.security(node).connect_lazy(&target);
-        connections.insert(agent.clone(), (node, channel.clone()));
-        channel
+        let new = Arc::new(Connection { node, channel });
+        // With the default timing this is less than a heartbeat, so each round of questions tries a new connection.
+        connections.opened(agent, new.clone(), now + within / 16);
+        new
     }
 
     #[cfg(not(feature = "tls"))]
@@ -311,7 +317,7 @@ impl PledgeSender {
     #[cfg(feature = "tls")]
     fn security(&self, node: NodeId) -> Security {
         // A false pledge would let this primary serve beside its successor.
-        let expect = std::sync::Arc::new(move |other: &Presented| {
+        let expect = Arc::new(move |other: &Presented| {
             let is_it = node_of(other) == Some(node);
             is_it
                 .then_some(())
@@ -322,12 +328,5 @@ impl PledgeSender {
             .as_ref()
             .map(|it| Security::Mutual(it.tls_identity().clone(), expect));
         security.unwrap_or_default()
-    }
-
-    /// Drops the connection, so that the next question uses a new one. Data in a broken connection would
-    /// arrive late.
-    fn forget(&self, agent: &Endpoint) {
-        let mut connections = self.connections.lock();
-        connections.remove(agent);
     }
 }
