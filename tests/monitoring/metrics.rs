@@ -195,6 +195,14 @@ async fn an_agent_reports_why_it_fenced_and_when_it_relies_on_pledges() {
         "agent_lease_remaining_seconds{S} = 0",
     ];
     shows(&agent, &expired).await;
+    let warns = |node: usize| {
+        let log = deployment.nodes[node].agent.log();
+        log.lines()
+            .any(|it| it.contains("WARN") && it.contains("the lease has expired"))
+    };
+    WAIT.eventually("a warning", async || warns(primary).then_some(()))
+        .await;
+    assert!(!warns(old), "a switchover lets no lease expire");
     deployment.stop_with_clean_logs().await;
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::agent::AgentInput;
+use tenure_core::agent::{AgentInput, WriteRight};
 use tenure_core::store::{
     Aspect, Conclusion, Maintenance, Observation, Observed, Proof, Reporter, RequestError,
     StoreRequest,
@@ -224,6 +224,13 @@ impl Instance {
                 }
             }
         };
+        // Only after the fence, which must not wait for a log that blocks.
+        if order.is_fence() && order.write_right == WriteRight::Expired {
+            tracing::warn!(
+                "the lease has expired, because nothing renewed it in time. Unless this agent has just started, check that \
+                 it can reach the servers, and that neither its machine nor theirs is overloaded"
+            );
+        }
         log_result(&context.service, &order.request, &result, began.elapsed());
         self.failures
             .note(&context.service, &order.request, result.as_ref().err());

@@ -364,8 +364,16 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
                         question.answer(pledged);
                     }
                 }
-                AgentOutput::Request { .. }
-                | AgentOutput::AskPledge { .. }
+                AgentOutput::Request {
+                    service,
+                    id,
+                    request,
+                    only_run,
+                } => {
+                    let right = self.shared.lock().machine.standing(&service, clock::now());
+                    self.outputs.order(&service, id, request, only_run, right);
+                }
+                AgentOutput::AskPledge { .. }
                 | AgentOutput::Left
                 | AgentOutput::Persist(_)
                 | AgentOutput::Orders { .. } => {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::agent::{AgentInput, AgentOutput, PersistentService, PersistentState};
+use tenure_core::agent::{AgentInput, AgentOutput, PersistentService, PersistentState, WriteRight};
 use tenure_core::store::StoreRequest;
 use tenure_core::{Endpoint, NodeId, PledgeRequest, ServiceName};
 use tokio::sync::{mpsc, watch};
@@ -223,15 +223,9 @@ impl<S: StateSaver> Outputs<S> {
         self.unsaved_pledges.pop_front().map(|it| refuse(it.ask))
     }
 
-    /// Carries out an output. Heartbeats and answers to other agents are the runner's part.
+    /// Carries out an output. Heartbeats, requests and answers to other agents are the runner's part.
     pub(super) fn carry_out(&mut self, output: AgentOutput) {
         match output {
-            AgentOutput::Request {
-                service,
-                id,
-                request,
-                only_run,
-            } => self.order(&service, id, request, only_run),
             AgentOutput::AskPledge {
                 request,
                 node,
@@ -248,6 +242,7 @@ impl<S: StateSaver> Outputs<S> {
             }
             AgentOutput::Persist(_)
             | AgentOutput::Heartbeat(_)
+            | AgentOutput::Request { .. }
             | AgentOutput::AnswerPledge { .. } => {}
         }
     }
@@ -273,12 +268,14 @@ impl<S: StateSaver> Outputs<S> {
         });
     }
 
-    fn order(
+    /// Leaves a request for the task of its instance.
+    pub(super) fn order(
         &mut self,
         service: &ServiceName,
         id: u64,
         request: StoreRequest,
         only_run: Option<u64>,
+        write_right: WriteRight,
     ) {
         let kept = self.kept.services.get(service).copied().unwrap_or_default();
         if request.is_fence() {
@@ -294,6 +291,7 @@ impl<S: StateSaver> Outputs<S> {
                 id,
                 request,
                 epoch: kept.epoch,
+                write_right,
                 lease,
                 only_run,
             });

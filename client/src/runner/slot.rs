@@ -1,6 +1,7 @@
 //! What the runner leaves for the task of an instance. A new order replaces one that has not begun.
 
 use parking_lot::Mutex;
+use tenure_core::agent::WriteRight;
 use tenure_core::store::{Goal, Maintenance, StoreRequest};
 use tenure_core::{Ballot, Epoch};
 use tokio::sync::Notify;
@@ -15,6 +16,8 @@ pub(super) struct Order {
     pub(super) request: StoreRequest,
     /// The service's epoch as the node knows it, for the log.
     pub(super) epoch: Epoch,
+    /// The instance's right to take writes when the order was given, for the log.
+    pub(super) write_right: WriteRight,
     /// The lease, if the instance should be primary and has one.
     pub(super) lease: Option<Validity>,
     /// The process that the order is for. None means any process.

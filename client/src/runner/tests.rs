@@ -1,5 +1,6 @@
 //! The checks between the state machine and a store. The agent's tests run the runner with a real state file.
 
+use tenure_core::agent::WriteRight;
 use tenure_core::store::{
     AckSettings, Aspect, Conclusion, Intents, Maintenance, PrimaryGoal, RequestError, StoreRequest,
 };
@@ -136,6 +137,7 @@ async fn promote(store: &Obedient, until: Moment, run: u64) -> Result<Proof, Req
             aspect: Aspect::Role,
         },
         epoch: Epoch(1),
+        write_right: WriteRight::Idle,
         lease: Some(Validity::new(Epoch(1), until)),
         only_run: Some(run),
     });

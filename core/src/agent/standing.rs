@@ -1,4 +1,4 @@
-//! Why an instance may take writes, or may not. Only metrics read this.
+//! Why an instance may take writes, or may not. Only metrics and the log read this.
 
 use crate::Millis;
 
