@@ -16,7 +16,7 @@ use std::time::Duration;
 use hyper_util::client::legacy::connect;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -31,6 +31,7 @@ mod acceptor;
 mod channel;
 mod connection;
 mod connections;
+pub mod names;
 #[cfg(feature = "tls")]
 mod tls;
 
@@ -60,6 +61,11 @@ impl Security {
 
 /// The wait before the next address of a name is tried.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(20);
+/// Callers allow 300 ms for a whole connection, so a slow name server gets only a part of that.
+const NAME_SERVER_TIMEOUTS: names::Timeouts = names::Timeouts {
+    unknown: Duration::MAX,
+    known: Duration::from_millis(50),
+};
 /// After a network cut, TCP resends at growing intervals. So the kernel closes a connection whose data stay
 /// unacknowledged this long.
 #[cfg(target_os = "linux")]
@@ -158,10 +164,28 @@ impl Security {
     }
 }
 
+/// The addresses of `HOST:PORT`.
+async fn addresses_of(to: &str) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(address) = to.parse() {
+        return Ok(vec![address]);
+    }
+    let parts = to.rsplit_once(':');
+    let Some((host, Ok(port))) = parts.map(|(host, port)| (host, port.parse::<u16>())) else {
+        let why = format!("{to} is not of the form HOST:PORT");
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+    };
+    let found = names::resolve(host, NAME_SERVER_TIMEOUTS).await;
+    let all = found.map_err(io::Error::other)?.all;
+    Ok(all
+        .into_iter()
+        .map(|ip| SocketAddr::new(ip, port))
+        .collect())
+}
+
 /// A name may have an address that does not answer. So each further address is tried after a short wait.
 async fn open_tcp(to: String) -> io::Result<Box<dyn Wire>> {
     let mut attempts = JoinSet::new();
-    for (turn, address) in (0..).zip(lookup_host(to).await?) {
+    for (turn, address) in (0..).zip(addresses_of(&to).await?) {
         attempts.spawn(async move {
             if turn > 0 {
                 sleep(NEXT_ADDRESS_AFTER * turn).await;

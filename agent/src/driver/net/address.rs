@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use tenure_core::Endpoint;
+use tenure_proto::net::names;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
@@ -52,7 +53,7 @@ impl Address {
 
     /// Notes that a connection to this address has worked.
     pub fn works(&self, address: IpAddr) {
-        dns::works(&self.host, address);
+        names::works(&self.host, address);
     }
 
     /// Opens a TCP connection, and sends nothing on it.

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use tenure_client::{Client, WatchEvent};
 use tenure_core::{Event, Filter, Key, Record, RecordKind, ServiceName};
+use tenure_proto::net::names;
 use tokio::time::{Instant, sleep};
 
-use super::{dns, host_and_port};
+use super::host_and_port;
 
 /// How often the agent resolves each name again, because its address may change.
 const REFRESH_EVERY: Duration = Duration::from_secs(30);
@@ -26,7 +27,7 @@ pub(crate) async fn prefetch_addresses(client: Client, services: BTreeSet<Servic
         // A quiet watch reports its progress each second, so this loop also refreshes the addresses.
         while let Ok(event) = watch.next().await {
             for host in hosts.due_after(event, Instant::now()) {
-                dns::refresh(host);
+                names::refresh(host);
             }
         }
         sleep(RETRY_AFTER).await;
