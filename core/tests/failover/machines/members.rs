@@ -258,7 +258,8 @@ fn with_unlinked_n3(status: InstanceStatus) -> Scene {
     let mut scene = Scene::steady(&strict());
     scene.says(3, status);
     scene.set_members(&[1, 2], &[3]);
-    scene.statuses.get_mut(&1).unwrap().permits = vec![NodeId(2)];
+    let primary = scene.statuses.get_mut(&1).expect("the status of n1");
+    primary.permits = vec![NodeId(2)];
     scene
 }
 
