@@ -137,6 +137,7 @@ impl Instance {
             .clone_from(&directive.membership_record);
         match &directive.wanted {
             DesiredRole::Primary { members, .. } => {
+                self.lease.pledges.on_members(members.keys().copied());
                 self.lease.pledgers = directive.leaseholder.and(self.whom_to_ask(members));
                 self.allow(allowed);
             }

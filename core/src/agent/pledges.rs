@@ -75,6 +75,14 @@ impl Pledges {
         self.asked_at
     }
 
+    /// Ends the pledges if one of these members was not asked for them. That member would tell a survey that it has
+    /// pledged nothing, and could be promoted while the pledges of the others, or a round without any, still count.
+    pub(super) fn on_members(&mut self, mut members: impl Iterator<Item = NodeId>) {
+        if members.any(|node| !self.pledgers.contains(&node)) {
+            self.end();
+        }
+    }
+
     /// Forgets all pledges. They no longer allow the primary to take writes.
     pub(super) fn end(&mut self) {
         *self = Self::default();
@@ -101,6 +109,19 @@ mod tests {
 
     fn both() -> BTreeSet<NodeId> {
         [NodeId(1), NodeId(2)].into()
+    }
+
+    #[test]
+    fn pledges_end_when_a_member_is_named_that_was_not_asked() {
+        for asked in [BTreeSet::new(), [NodeId(1)].into()] {
+            let mut pledges = Pledges::default();
+            pledges.ask(7, Moment(5_000), LASTING, asked.clone());
+            pledges.answered(7, NodeId(1), true);
+            pledges.on_members(asked.into_iter());
+            assert!(pledges.until > Moment(5_000));
+            pledges.on_members(both().into_iter());
+            assert_eq!(pledges.until, Moment(0));
+        }
     }
 
     #[test]
