@@ -91,14 +91,16 @@ impl Validity {
 
     pub(crate) fn renew(&self, until: Moment) {
         self.term.send_if_modified(|term| {
+            let earlier = term.until;
             if term.is_renewable() {
                 term.until = match term.stage {
                     Stage::WindingDown(limit) => until.min(limit),
                     Stage::Active | Stage::Revoked => until,
                 };
             }
-            // A waiter checks again at the earlier end, so a renewal need not wake it.
-            term.valid_for().is_zero()
+            // A waiter checks again at the earlier end, so a renewal need not wake it. But a restore of the servers
+            // can shorten the lease, and the waiter would then sleep past its end.
+            term.until < earlier || term.valid_for().is_zero()
         });
     }
 
@@ -138,6 +140,19 @@ mod tests {
             (lease.is_valid(), lease.remaining()),
             (false, Duration::ZERO)
         );
+    }
+
+    #[tokio::test]
+    async fn a_waiter_notices_the_end_of_a_lease_that_was_shortened() {
+        let lease = Validity::new(Epoch(1), clock::now().after(Millis(3_600_000)));
+        let waiter = tokio::spawn({
+            let lease = lease.clone();
+            async move { lease.lost().await }
+        });
+        tokio::task::yield_now().await;
+        lease.renew(clock::now().after(Millis(100)));
+        let noticed = tokio::time::timeout(Duration::from_secs(10), waiter).await;
+        assert!(noticed.is_ok() && !lease.is_valid());
     }
 
     #[tokio::test]
