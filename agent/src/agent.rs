@@ -202,7 +202,7 @@ impl Startup {
     ) -> Result<(), Error> {
         let (identity, member) = (&membership.identity, membership.identity.member());
         let services: Vec<ServiceName> = self.drivers.keys().cloned().collect();
-        let opened = StateFile::open(&self.directory, &identity.boot, member.node, services.len())?;
+        let opened = StateFile::open(&self.directory, &identity.boot, member.node, &services)?;
         let (mut file, kept) = opened;
         let advertised = advertised(&self.config, questions.as_ref());
         let session = session()?;

@@ -147,7 +147,7 @@ impl Rig {
     pub(super) fn start(setup: Setup) -> Self {
         let place = tempfile::tempdir().unwrap();
         let directory = Arc::new(Directory::open(place.path()).unwrap());
-        let (mut file, _) = StateFile::open(&directory, BOOT, NodeId(1), 1).unwrap();
+        let (mut file, _) = StateFile::open(&directory, BOOT, NodeId(1), &[]).unwrap();
         let disk_is_full = Arc::new(AtomicBool::new(setup.full_disk));
         let is_full = disk_is_full.clone();
         let write = move |kept: &PersistentState| match is_full.load(Ordering::SeqCst) {

@@ -66,7 +66,7 @@ impl FakeStore {
 
 /// The state that the agent has saved so far.
 pub(super) fn kept(directory: &Directory) -> Option<PersistentService> {
-    let (_, kept) = StateFile::open(directory, BOOT, NodeId(1), 1).unwrap();
+    let (_, kept) = StateFile::open(directory, BOOT, NodeId(1), &[]).unwrap();
     kept?.services.get(&service()).copied()
 }
 

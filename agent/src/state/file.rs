@@ -9,6 +9,7 @@
 //! records, the high-water mark and the length of the longest pledge are still valid. So a new epoch, complete run,
 //! membership record, era or longer pledge is synced, beside the saves.
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
@@ -52,7 +53,7 @@ pub(crate) struct StateFile {
 }
 
 impl StateFile {
-    /// Opens the file, and makes room for this many services. Also returns the state that an earlier agent
+    /// Opens the file, and makes room for these services and for those in the file. Also returns the state that an earlier agent
     /// process of the same node saved in the same boot. None if there is no such state, or if it is damaged.
     ///
     /// # Errors
@@ -61,7 +62,7 @@ impl StateFile {
         directory: &Directory,
         boot: &str,
         node: NodeId,
-        services: usize,
+        services: &[ServiceName],
     ) -> Result<(Self, Option<PersistentState>), StateError> {
         let path = directory.file(FILE);
         let latest = match directory.read(FILE)? {
@@ -69,13 +70,15 @@ impl StateFile {
             None => None,
         };
         let sequence = latest.as_ref().map_or(0, |stored| stored.sequence) + 1;
-        let known = latest.as_ref().map_or(0, |stored| stored.services.len());
+        // The pledges of removed services are saved again, beside the state of the new ones.
+        let known = latest.iter().flat_map(|stored| stored.services.keys());
+        let count = known.chain(services).collect::<BTreeSet<_>>().len();
         let own = latest.filter(|stored| stored.node == node);
         let is_this_boot = own.as_ref().is_some_and(|stored| stored.boot == boot);
         let kept = own.map(Record::into_state);
         let synced = kept.clone().unwrap_or_default();
         let kept = kept.filter(|_| is_this_boot);
-        let count = u64::try_from(services.max(known)).unwrap_or(u64::MAX);
+        let count = u64::try_from(count).unwrap_or(u64::MAX);
         let bytes = count.saturating_mul(SERVICE_BYTES) + REST_BYTES;
         let place = bytes.next_multiple_of(PAGE);
         make_room(directory, place)?;
@@ -223,18 +226,19 @@ mod tests {
         }
     }
 
-    fn open(directory: &Directory, services: usize) -> (StateFile, Option<PersistentState>) {
-        StateFile::open(directory, "boot", NodeId(3), services).unwrap()
+    fn open(directory: &Directory, names: &[&str]) -> (StateFile, Option<PersistentState>) {
+        let services: Vec<_> = kept(1, names).services.into_keys().collect();
+        StateFile::open(directory, "boot", NodeId(3), &services).unwrap()
     }
 
     #[test]
     fn the_state_of_an_earlier_boot_is_set_apart() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
-        open(&directory, 1).0.write(&kept(4, &["a"])).unwrap();
-        let (file, state) = StateFile::open(&directory, "next boot", NodeId(3), 1).unwrap();
+        open(&directory, &["a"]).0.write(&kept(4, &["a"])).unwrap();
+        let (file, state) = StateFile::open(&directory, "next boot", NodeId(3), &[]).unwrap();
         assert_eq!((file.synced, state), (kept(4, &["a"]), None));
-        let (other_node, _) = StateFile::open(&directory, "next boot", NodeId(4), 1).unwrap();
+        let (other_node, _) = StateFile::open(&directory, "next boot", NodeId(4), &[]).unwrap();
         assert_eq!(other_node.synced, PersistentState::default());
     }
 
@@ -264,7 +268,7 @@ mod tests {
     fn the_ack_settings_of_a_promotion_are_kept_where_they_are_known() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
-        let (mut file, _) = open(&directory, 1);
+        let (mut file, _) = open(&directory, &["a"]);
         let mut known = kept_by_rules();
         for service in known.services.values_mut() {
             service.ack_settings = Some(tenure_core::store::AckSettings {
@@ -273,7 +277,7 @@ mod tests {
             });
         }
         file.write(&known).unwrap();
-        assert_eq!(open(&directory, 1).1, Some(known));
+        assert_eq!(open(&directory, &["a"]).1, Some(known));
         let bytes = directory.read(FILE).unwrap().unwrap();
         let text = String::from_utf8_lossy(&bytes);
         assert!(
@@ -286,9 +290,9 @@ mod tests {
     fn golden_record_of_format_version_3() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
-        let (mut file, _) = open(&directory, 1);
+        let (mut file, _) = open(&directory, &["a"]);
         file.write(&kept_by_rules()).unwrap();
-        assert_eq!(open(&directory, 1).1, Some(kept_by_rules()));
+        assert_eq!(open(&directory, &["a"]).1, Some(kept_by_rules()));
         let bytes = directory.read(FILE).unwrap().unwrap();
         assert_eq!(bytes.len(), 90_112);
         let (blank, place) = bytes.split_at(45_056);
@@ -322,7 +326,7 @@ mod tests {
         bytes[4_096..4_114].copy_from_slice(head);
         bytes[4_114..4_114 + body.len()].copy_from_slice(body.as_bytes());
         std::fs::write(directory.file(FILE), bytes).unwrap();
-        let refused = StateFile::open(&directory, "boot", NodeId(3), 1);
+        let refused = StateFile::open(&directory, "boot", NodeId(3), &[]);
         assert!(matches!(
             refused,
             Err(StateError::UnknownVersion { found: 1, .. })
@@ -333,7 +337,7 @@ mod tests {
     fn no_pledger_is_saved_if_there_are_too_many() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
-        let (mut file, _) = open(&directory, 1);
+        let (mut file, _) = open(&directory, &["a"]);
         let long = |node: u64| format!("{}.{node}:65535", "h".repeat(240));
         let whom = |count: u64| {
             let whom = (1..=count)
@@ -344,39 +348,39 @@ mod tests {
             }
         };
         file.write(&whom(128)).unwrap();
-        assert_eq!(open(&directory, 1).1, Some(whom(128)));
+        assert_eq!(open(&directory, &["a"]).1, Some(whom(128)));
         file.write(&whom(129)).unwrap();
         let without = PersistentState {
             pledgers: BTreeMap::new(),
             ..kept_by_rules()
         };
-        assert_eq!(open(&directory, 1).1, Some(without));
+        assert_eq!(open(&directory, &["a"]).1, Some(without));
     }
 
     #[test]
     fn the_latest_record_of_the_same_boot_and_node_is_read() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
-        let (mut file, nothing) = open(&directory, 2);
+        let (mut file, nothing) = open(&directory, &["a", "b"]);
         assert_eq!(nothing, None);
         for epoch in 1..=5 {
             file.write(&kept(epoch, &["a", "b"])).unwrap();
-            let (reopened, found) = open(&directory, 2);
+            let (reopened, found) = open(&directory, &["a", "b"]);
             assert_eq!(found, Some(kept(epoch, &["a", "b"])));
             file = reopened;
         }
-        let other = StateFile::open(&directory, "another boot", NodeId(3), 2).unwrap();
+        let other = StateFile::open(&directory, "another boot", NodeId(3), &[]).unwrap();
         assert_eq!(other.1, None);
-        let other = StateFile::open(&directory, "boot", NodeId(4), 2).unwrap();
+        let other = StateFile::open(&directory, "boot", NodeId(4), &[]).unwrap();
         assert_eq!(other.1, None);
-        assert_eq!(open(&directory, 2).1, Some(kept(5, &["a", "b"])));
+        assert_eq!(open(&directory, &["a", "b"]).1, Some(kept(5, &["a", "b"])));
     }
 
     #[test]
     fn a_truncated_record_falls_back_to_the_previous_one() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
-        let (mut file, _) = open(&directory, 1);
+        let (mut file, _) = open(&directory, &["a"]);
         file.write(&kept(1, &["a"])).unwrap();
         let one = directory.read(FILE).unwrap().unwrap();
         file.write(&kept(2, &["a"])).unwrap();
@@ -389,10 +393,14 @@ mod tests {
             let rest = *cut + 1..torn.len().min(differs[differs.len() - 1] + 1);
             torn[rest.clone()].copy_from_slice(&one[rest]);
             std::fs::write(directory.file(FILE), &torn).unwrap();
-            assert_eq!(open(&directory, 1).1, Some(kept(1, &["a"])), "cut at {cut}");
+            assert_eq!(
+                open(&directory, &["a"]).1,
+                Some(kept(1, &["a"])),
+                "cut at {cut}"
+            );
         }
         std::fs::write(directory.file(FILE), &both).unwrap();
-        assert_eq!(open(&directory, 1).1, Some(kept(2, &["a"])));
+        assert_eq!(open(&directory, &["a"]).1, Some(kept(2, &["a"])));
     }
 
     #[test]
@@ -403,13 +411,13 @@ mod tests {
             .map(|at| format!("{}-{at:03}", "n".repeat(59)))
             .collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let (mut file, _) = open(&directory, 2);
+        let (mut file, _) = open(&directory, &["a", "b"]);
         file.write(&kept(1, &["a", "b"])).unwrap();
         let largest = kept(u64::MAX / 1_000, &names);
         let error = file.write(&largest).unwrap_err();
         assert!(matches!(error, StateError::Disk { .. }), "{error}");
         // More services were configured. The saved state is still there.
-        let (mut file, found) = open(&directory, names.len());
+        let (mut file, found) = open(&directory, &names);
         assert_eq!(found, Some(kept(1, &["a", "b"])));
         let size = || std::fs::metadata(directory.file(FILE)).unwrap().len();
         let before = size();
@@ -417,7 +425,23 @@ mod tests {
             file.write(&largest).unwrap();
         }
         assert_eq!(size(), before);
-        assert_eq!(open(&directory, names.len()).1, Some(largest));
+        assert_eq!(open(&directory, &names).1, Some(largest));
+    }
+
+    #[test]
+    fn there_is_room_for_removed_services_beside_their_replacements() {
+        let place = tempfile::tempdir().unwrap();
+        let directory = Directory::open(place.path()).unwrap();
+        let names: Vec<String> = (0..200).map(|at| format!("service-{at}")).collect();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let (removed, added) = names.split_at(100);
+        let room_for_all = open(&directory, &names).0.place;
+        open(&directory, removed)
+            .0
+            .write(&kept(1, removed))
+            .unwrap();
+        assert!(open(&directory, removed).0.place < room_for_all);
+        assert_eq!(open(&directory, added).0.place, room_for_all);
     }
 
     #[test]
@@ -425,9 +449,9 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
         std::fs::write(directory.file(FILE), b"something else entirely").unwrap();
-        let (mut file, found) = open(&directory, 1);
+        let (mut file, found) = open(&directory, &["a"]);
         assert_eq!(found, None);
         file.write(&kept(1, &["a"])).unwrap();
-        assert_eq!(open(&directory, 1).1, Some(kept(1, &["a"])));
+        assert_eq!(open(&directory, &["a"]).1, Some(kept(1, &["a"])));
     }
 }

@@ -94,7 +94,8 @@ fn kept() -> impl Strategy<Value = PersistentState> {
 fn file_of(records: [&PersistentState; 2]) -> (tempfile::TempDir, Directory, Vec<u8>) {
     let place = tempfile::tempdir().expect("the setup works");
     let directory = Directory::open(place.path()).expect("the setup works");
-    let (mut file, _) = StateFile::open(&directory, "boot", NodeId(3), 4).expect("the setup works");
+    let (mut file, _) =
+        StateFile::open(&directory, "boot", NodeId(3), &[]).expect("the setup works");
     for kept in records {
         file.write(kept).expect("the setup works");
     }
@@ -121,19 +122,19 @@ fn the_latest_intact_record_is_used() {
         let (_place, directory, mut bytes) = file_of([&one, &other]);
         edits.iter().for_each(|edit| edit.apply(&mut bytes));
         fs::write(directory.file("kept"), &bytes).expect("the setup works");
-        match StateFile::open(&directory, "boot", NodeId(3), 4) {
+        match StateFile::open(&directory, "boot", NodeId(3), &[]) {
             Ok((mut file, found)) => {
                 let known = found.is_none_or(|found| found == one || found == other);
                 prop_assert!(known);
                 if edits.is_empty() {
-                    let again =
-                        StateFile::open(&directory, "boot", NodeId(3), 4).expect("the setup works");
+                    let again = StateFile::open(&directory, "boot", NodeId(3), &[])
+                        .expect("the setup works");
                     prop_assert_eq!(again.1, Some(other.clone()));
                 }
                 // The agent can still save its state.
                 file.write(&other).expect("the setup works");
                 let again =
-                    StateFile::open(&directory, "boot", NodeId(3), 4).expect("the setup works");
+                    StateFile::open(&directory, "boot", NodeId(3), &[]).expect("the setup works");
                 prop_assert_eq!(again.1, Some(other));
             }
             Err(refused) => prop_assert!(refused.to_string().contains("kept"), "{}", refused),

@@ -191,7 +191,7 @@ mod tests {
     async fn the_latest_state_is_written() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
-        let open = || StateFile::open(&directory, "boot", NodeId(1), 1).unwrap();
+        let open = || StateFile::open(&directory, "boot", NodeId(1), &[]).unwrap();
         let mut writer = writer(open().0);
         let bound = Duration::from_secs(30);
         for epoch in 1..=100 {
@@ -218,7 +218,7 @@ mod tests {
     fn a_failed_write_is_reported_and_retried() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
-        let (file, _) = StateFile::open(&directory, "boot", NodeId(1), 1).unwrap();
+        let (file, _) = StateFile::open(&directory, "boot", NodeId(1), &[]).unwrap();
         let mut writer = writer(file);
         let huge = (0..400).map(|at| {
             let name = format!("{}-{at:03}", "n".repeat(59));

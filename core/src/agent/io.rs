@@ -114,7 +114,7 @@ pub enum AgentOutput {
 /// are valid.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PersistentState {
-    /// The state of each service.
+    /// The state of each service. Of a service that is no longer configured, only a pledge remains.
     pub services: BTreeMap<ServiceName, PersistentService>,
     /// For each service whose primary is here: the members that could replace the primary, with their agents'
     /// addresses. A service is missing if one of its members cannot be asked.

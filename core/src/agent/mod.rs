@@ -89,6 +89,8 @@ impl Agent {
             Some(_) => Moment(0),
             None => now.after(lease::cautious(start.lease.max(pledged), 100)),
         };
+        kept.services
+            .extend(pledges_of_removed_services(&start, quarantine, now));
         let instance = |service: &ServiceName| {
             let before_boot = start.before_boot.services.get(service);
             let booted = || PersistentService {
@@ -421,4 +423,28 @@ impl Agent {
             None => WriteRight::Deposed,
         }
     }
+}
+
+/// The pledges that may still run for services which are no longer configured. Without them, an agent that is started
+/// with such a service again would tell a survey that it has pledged nothing.
+fn pledges_of_removed_services(
+    start: &Start,
+    quarantine: Moment,
+    now: Moment,
+) -> impl Iterator<Item = (ServiceName, PersistentService)> {
+    let earlier = &start.kept.as_ref().unwrap_or(&start.before_boot).services;
+    let removed = earlier
+        .iter()
+        .filter(|(service, _)| !start.services.contains(service));
+    removed.filter_map(move |(service, saved)| {
+        let pledged_until = match start.kept {
+            Some(_) => saved.pledged_until,
+            None => quarantine,
+        };
+        let pledge = PersistentService {
+            pledged_until,
+            ..PersistentService::default()
+        };
+        (now < pledged_until).then(|| (service.clone(), pledge))
+    })
 }
