@@ -49,6 +49,7 @@ fn beat(sequence: u64) -> Heartbeat {
         presence: Presence::Running,
         primary_state: PrimaryState::Idle(Epoch(0)),
         permits: vec![],
+        has_uncovered_pledges: false,
         linked: false,
         data_intact: true,
         stalled: Millis(0),

@@ -68,6 +68,9 @@ pub struct InstanceStatus {
     pub primary_state: PrimaryState,
     /// As primary: the members whose acknowledgements count. All others were detached.
     pub permits: Vec<NodeId>,
+    /// As primary: whether it may take writes beyond its granted leases, on pledges for which a member may not have been
+    /// asked. That member would tell a survey that it has pledged nothing, so it must not count as in sync yet.
+    pub has_uncovered_pledges: bool,
     /// As replica: whether the link to its assigned primary is up.
     pub linked: bool,
     /// Whether the instance still has every write that it acknowledged as replica. After a restart of its process, this

@@ -166,6 +166,7 @@ fn essence(status: &InstanceStatus) -> InstanceStatus {
     essence.report.attributes = crate::Attributes::default();
     essence.report.facts = crate::InstanceFacts::default();
     essence.stalled = Millis(u64::from(status.stalled > Millis(0)));
+    essence.has_uncovered_pledges = false;
     essence.writes = crate::Writes::Unknown;
     if let PrimaryState::Idle(epoch) = &mut essence.primary_state {
         *epoch = Epoch(0);

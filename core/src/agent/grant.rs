@@ -31,7 +31,7 @@ impl Agent {
             return;
         }
         if ballot != own {
-            self.enter_era(now.after(grant.pledge_max), done);
+            self.enter_era(now, grant.pledge_max, done);
         }
         self.high_water_mark = self.high_water_mark.further(grant.high_water_mark);
         // A new leader trusts an "idle" report only after the member has heard of that leader. Only then does the
@@ -47,7 +47,12 @@ impl Agent {
         if grant.lease > Millis(0) {
             self.contact.leased();
             self.rules.lease = grant.lease;
-            self.rules.pledge_max = grant.pledge_max;
+            // A primary that lives on pledges has not heard of a shorter lease. It would stop if its requests were refused.
+            let is_pledged = self.instances.values().any(|it| now < it.pledge.until);
+            self.rules.pledge_max = match is_pledged {
+                true => grant.pledge_max.max(self.rules.pledge_max),
+                false => grant.pledge_max,
+            };
         }
         self.is_ruled = true;
         let sent = self
@@ -88,12 +93,16 @@ impl Agent {
 
     /// Forgets what the leaders of the earlier era have asked. A primary goes on by pledges until the roll call has ended.
     ///
-    /// The new leader does not know how long the leases of the earlier era were. So none outlasts `lease_end`.
-    fn enter_era(&mut self, lease_end: Moment, done: &mut Vec<AgentOutput>) {
+    /// The new leader does not know how long the leases of the earlier era were. So no lease or pledge may last longer
+    /// than `longest` from now on.
+    fn enter_era(&mut self, now: Moment, longest: Millis, done: &mut Vec<AgentOutput>) {
+        let lease_end = now.after(longest);
+        self.rules.lease = self.rules.lease.min(longest);
         self.heard = (0, 0);
         for instance in self.instances.values_mut() {
             // An instance without a directive may keep its role. One that was told to stop has no lease left.
             instance.lease.until = instance.lease.until.min(lease_end);
+            instance.lease.pledges.cut(lease_end);
             instance.answers.surveyed = None;
             instance.seen.earlier_runs.enter_era();
         }
@@ -211,6 +220,7 @@ impl Instance {
         if let Some(sent) = allowed.sent {
             let until = lease::leaseholder_until(sent, allowed.lease);
             self.lease.until = self.lease.until.max(until);
+            self.lease.pledges.on_lease(until);
         }
     }
 

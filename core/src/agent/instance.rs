@@ -3,7 +3,7 @@
 mod parts;
 mod request;
 
-use super::PersistentService;
+use super::{PersistentService, pledges::Pledges};
 use crate::store::{Attachable, Goal, Proven, StoreReport};
 use crate::{
     CopyOrder, DesiredRole, Directive, Epoch, MembershipRecord, Moment, NodeId, Presence,
@@ -61,6 +61,7 @@ impl Instance {
             wrote_in: kept.wrote_in,
             lease: Lease {
                 until: kept.leased_until,
+                pledges: Pledges::after_restart(kept.leased_until),
                 ..Lease::default()
             },
             pledge: Pledge {

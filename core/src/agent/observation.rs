@@ -141,6 +141,7 @@ impl Instance {
                 .covered_by(&self.report.seen.position),
             primary_state: self.primary_state(now),
             permits: self.reported_permits(),
+            has_uncovered_pledges: self.lease.pledges.are_uncovered(),
             linked: self.is_linked(),
             // Such a primary may have lost its data, so the agent does not promote it again. The leader replaces it.
             stalled: self

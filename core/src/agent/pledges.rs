@@ -13,6 +13,8 @@ const ROUNDS_MAX: usize = 64;
 pub(super) struct Pledges {
     /// Until when the pledges allow the primary to take writes.
     pub(super) until: Moment,
+    /// The end of the time that a member may not have pledged. 0 once a granted lease covers it.
+    uncovered_until: Moment,
     rounds: VecDeque<Round>,
     /// Until when each node has pledged.
     given: BTreeMap<NodeId, Moment>,
@@ -29,6 +31,14 @@ struct Round {
 }
 
 impl Pledges {
+    /// The pledges of a restarted agent. Its saved time to write may have come from pledges, and it does not know whose.
+    pub(super) fn after_restart(leased_until: Moment) -> Self {
+        Self {
+            uncovered_until: leased_until,
+            ..Self::default()
+        }
+    }
+
     /// Begins another round. If there is no node to ask, the round counts at once: no other node could be
     /// promoted.
     pub(super) fn ask(
@@ -75,12 +85,40 @@ impl Pledges {
         self.asked_at
     }
 
-    /// Ends the pledges if one of these members was not asked for them. That member would tell a survey that it has
-    /// pledged nothing, and could be promoted while the pledges of the others, or a round without any, still count.
+    /// Begins anew if one of these members was not asked. Otherwise late answers would give the primary more time, during
+    /// which that member could be promoted.
+    ///
+    /// The time that is pledged already stays, because a program may rely on it. It is *uncovered* until a granted lease
+    /// lasts as long, and the leader counts no new member as in sync meanwhile.
     pub(super) fn on_members(&mut self, mut members: impl Iterator<Item = NodeId>) {
         if members.any(|node| !self.pledgers.contains(&node)) {
-            self.end();
+            *self = Self {
+                until: self.until,
+                uncovered_until: self.uncovered_until.max(self.until),
+                ..Self::default()
+            };
         }
+    }
+
+    /// Notes a granted lease. The leader waits for its end before a failover, whoever has pledged.
+    pub(super) fn on_lease(&mut self, until: Moment) {
+        if until >= self.uncovered_until {
+            self.uncovered_until = Moment(0);
+        }
+    }
+
+    /// Whether the primary has time that a member may not have pledged, and that no granted lease covers.
+    pub(super) fn are_uncovered(&self) -> bool {
+        self.uncovered_until > Moment(0)
+    }
+
+    /// Lets no pledge that was asked for so far count beyond `end`.
+    pub(super) fn cut(&mut self, end: Moment) {
+        *self = Self {
+            until: self.until.min(end),
+            uncovered_until: self.uncovered_until.min(end),
+            ..Self::default()
+        };
     }
 
     /// Forgets all pledges. They no longer allow the primary to take writes.
@@ -109,19 +147,6 @@ mod tests {
 
     fn both() -> BTreeSet<NodeId> {
         [NodeId(1), NodeId(2)].into()
-    }
-
-    #[test]
-    fn pledges_end_when_a_member_is_named_that_was_not_asked() {
-        for asked in [BTreeSet::new(), [NodeId(1)].into()] {
-            let mut pledges = Pledges::default();
-            pledges.ask(7, Moment(5_000), LASTING, asked.clone());
-            pledges.answered(7, NodeId(1), true);
-            pledges.on_members(asked.into_iter());
-            assert!(pledges.until > Moment(5_000));
-            pledges.on_members(both().into_iter());
-            assert_eq!(pledges.until, Moment(0));
-        }
     }
 
     #[test]

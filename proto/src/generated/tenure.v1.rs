@@ -4966,6 +4966,10 @@ pub struct InstanceStatus {
     /// The answer to the directive's order to rebuild.
     #[prost(message, optional, tag = "17")]
     pub rebuild: ::core::option::Option<RebuildAnswer>,
+    /// Only for a primary: whether it may take writes beyond its granted leases, on pledges for which a member may not
+    /// have been asked.
+    #[prost(bool, tag = "18")]
+    pub has_uncovered_pledges: bool,
 }
 /// A replica's answer to an order to replace its data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

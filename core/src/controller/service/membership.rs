@@ -238,7 +238,13 @@ impl Membership {
     }
 
     /// Moves each syncing member that has reached its goal to the in-sync set.
+    ///
+    /// Promise 1: if an in-sync member has pledged nothing, a failover concludes that the primary has no pledges. A new
+    /// member was not asked for the earlier ones, so it must wait until a granted lease covers them.
     fn with_synced(&self, view: &View<'_>, observed: &Observed) -> Option<Sets> {
+        if view.primary_status()?.has_uncovered_pledges {
+            return None;
+        }
         let caught_up = |node: &&NodeId| {
             let restarted = observed.restarted.contains_key(*node);
             !restarted && self.has_caught_up(view, **node)

@@ -207,6 +207,7 @@ pub fn idle() -> InstanceStatus {
         presence: Presence::Running,
         primary_state: PrimaryState::Idle(Epoch(1)),
         permits: Vec::new(),
+        has_uncovered_pledges: false,
         linked: false,
         data_intact: true,
         stalled: Millis(0),

@@ -39,6 +39,19 @@ pub fn endpoint(name: &str) -> Endpoint {
     Endpoint::new(&format!("{name}:1")).expect("a valid value")
 }
 
+pub fn start(kept: Option<PersistentState>, before_boot: PersistentState) -> Start {
+    Start {
+        member: member(),
+        session: SESSION,
+        agent: Some(endpoint("a1")),
+        services: vec![service()],
+        kept,
+        before_boot,
+        heartbeat: Millis(100),
+        lease: Millis(1_000),
+    }
+}
+
 pub struct Bench {
     pub agent: Agent,
     pub now: Moment,
@@ -78,18 +91,8 @@ impl Bench {
     }
 
     fn started(kept: Option<PersistentState>, before_boot: PersistentState) -> Self {
-        let start = Start {
-            member: member(),
-            session: SESSION,
-            agent: Some(endpoint("a1")),
-            services: vec![service()],
-            kept,
-            before_boot,
-            heartbeat: Millis(100),
-            lease: Millis(1_000),
-        };
         let now = Moment(1_000_000);
-        let agent = Agent::new(start, now);
+        let agent = Agent::new(start(kept, before_boot), now);
         Self {
             reporter: agent
                 .reporter(&service())

@@ -1,12 +1,13 @@
 //! Pledges: when a primary outlives its lease, and when a member refuses to be promoted.
 
 use super::member::{
-    Bench, DETACH, one, other, primary, proof, replica, requests, running, standby, surveyed,
-    unknown,
+    Bench, DETACH, one, other, primary, proof, replica, requests, running, standby, start,
+    surveyed, unknown,
 };
+use crate::failover::world::service;
 use tenure_core::{
-    ControlLoss, DesiredRole, Incarnation, Member, Millis, NodeId,
-    agent::{AgentInput, AgentOutput, PersistentRules, PersistentState},
+    ControlLoss, DesiredRole, Directive, Incarnation, Member, Millis, Moment, NodeId, ServiceName,
+    agent::{Agent, AgentInput, AgentOutput, PersistentRules, PersistentState, Start},
     store::Observed,
 };
 
@@ -99,6 +100,68 @@ fn answers_to_an_earlier_request_count_from_when_it_was_sent() {
     assert_eq!(bench.believes(), Some(1), "the lease has expired");
     bench.pass(100);
     assert_eq!(bench.believes(), None, "one lease after the first request");
+}
+
+/// A directive to be primary, with node 4 as a third possible successor.
+fn with_newcomer() -> Directive {
+    let mut directive = primary(1);
+    if let DesiredRole::Primary { members, .. } = &mut directive.wanted {
+        members.insert(NodeId(4), members[&NodeId(3)].clone());
+    }
+    directive
+}
+
+/// Answers the latest heartbeat with a lease of this length.
+fn grant_for(bench: &mut Bench, lease: Millis, directive: Directive) {
+    let mut grant = bench.grant(bench.beat().sequence, directive);
+    grant.lease = lease;
+    bench.tell(AgentInput::Granted(grant));
+}
+
+#[test]
+fn late_pledges_do_not_count_once_a_member_has_joined_that_was_not_asked() {
+    for (directive, believes) in [(primary(1), Some(1)), (with_newcomer(), None)] {
+        let (mut bench, request) = asking();
+        grant_for(&mut bench, Millis(0), directive);
+        answers(&mut bench, request, 2, true);
+        answers(&mut bench, request, 3, true);
+        bench.pass(700);
+        assert_eq!(bench.believes(), believes);
+    }
+}
+
+/// A program may rely on the time that it was told, so a new member must not shorten it.
+#[test]
+fn pledged_time_is_kept_and_reported_until_a_grant_covers_it() {
+    for restarts_agent in [false, true] {
+        let (mut bench, request) = asking();
+        assert!(!bench.status().has_uncovered_pledges);
+        answers(&mut bench, request, 2, true);
+        answers(&mut bench, request, 3, true);
+        if restarts_agent {
+            let now = bench.now;
+            bench = Bench::blind(Some(bench.kept()));
+            bench.now = now;
+            bench.tell(AgentInput::Tick);
+        }
+        grant_for(&mut bench, Millis(200), with_newcomer());
+        assert!(bench.next_status().has_uncovered_pledges);
+        bench.pass(700);
+        assert_eq!(bench.believes(), Some(1));
+        bench.beats();
+        grant_for(&mut bench, Millis(500), with_newcomer());
+        assert!(!bench.next_status().has_uncovered_pledges);
+    }
+}
+
+/// Otherwise no replica would become in sync while grants are so slow that the primary always has pledges.
+#[test]
+fn pledges_of_all_members_need_no_grant_to_cover_them() {
+    let (mut bench, request) = asking();
+    answers(&mut bench, request, 2, true);
+    answers(&mut bench, request, 3, true);
+    grant_for(&mut bench, Millis(200), primary(1));
+    assert!(!bench.next_status().has_uncovered_pledges);
 }
 
 /// The primary asks again one heartbeat later, not in a tight loop.
@@ -273,6 +336,65 @@ fn a_pledge_outlives_the_agent() {
     let answers = next.beats();
     let out = next.granted(answers, primary(2));
     assert_eq!(requests(&out), []);
+}
+
+/// What an agent saves that is started at `now`, and no longer has the service.
+fn saved_without_the_service(start: Start, now: Moment) -> PersistentState {
+    let start = Start {
+        services: vec![ServiceName::new("another").expect("a valid name")],
+        ..start
+    };
+    let mut out = Vec::new();
+    Agent::new(start, now).handle(now, AgentInput::Tick, &mut out);
+    let Some(AgentOutput::Persist(kept)) = out.into_iter().next() else {
+        panic!("the agent must save its state first");
+    };
+    kept
+}
+
+#[test]
+fn a_pledge_outlives_an_agent_that_ran_without_the_service() {
+    let mut bench = Bench::new();
+    bench.direct(standby(1));
+    assert!(bench.pledges(1));
+    let restarted = start(Some(bench.kept()), PersistentState::default());
+    let booted = start(None, bench.kept());
+    for between in [restarted, booted] {
+        let mut next = Bench::with(Some(saved_without_the_service(between, bench.now)));
+        next.now = bench.now;
+        assert_eq!(requests(&next.direct(primary(2))), []);
+        next.pass(1_050);
+        next.beats();
+        assert!(one(&next.direct(primary(2))).1.promotion().is_some());
+    }
+}
+
+/// A running primary would be fenced at its adoption if its agent had to wait.
+#[test]
+fn a_service_whose_pledge_has_ended_is_forgotten_and_may_be_promoted_at_once() {
+    let mut bench = Bench::new();
+    bench.direct(standby(1));
+    assert!(bench.pledges(1));
+    let ended = bench.kept().services[&service()].pledged_until;
+    let between = start(Some(bench.kept()), PersistentState::default());
+    let kept = saved_without_the_service(between, ended);
+    assert!(!kept.services.contains_key(&service()));
+    Bench::with(Some(kept)).promoted(1);
+}
+
+#[test]
+fn a_long_pledge_can_be_renewed_only_while_it_runs() {
+    let long = Millis(3_000);
+    for (span, is_renewed) in [(2_000, true), (3_100, false)] {
+        let mut bench = Bench::new();
+        let mut grant = bench.grant(bench.beat().sequence, standby(1));
+        grant.pledge_max = long;
+        bench.tell(AgentInput::Granted(grant));
+        assert!(bench.pledges_for(1, other(), long));
+        bench.pass(span);
+        bench.direct(standby(1));
+        assert_eq!(bench.pledges_for(1, other(), long), is_renewed);
+    }
 }
 
 /// The restarted agent asks the saved members, under the saved rules.

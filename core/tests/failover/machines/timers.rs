@@ -85,6 +85,30 @@ fn a_new_era_cuts_a_lease_to_the_length_that_its_leader_waits_for() {
 }
 
 #[test]
+fn a_new_era_cuts_earlier_and_later_pledges_to_that_length() {
+    let mut bench = Bench::new();
+    bench.promoted(1);
+    for pledge in pledges_for(&bench.pass(500)) {
+        bench.tell(pledge);
+    }
+    let late = pledges_for(&bench.pass(500));
+    assert_eq!(late.len(), 2);
+    let mut grant = bench.grant(bench.beat().sequence, primary(1));
+    grant.high_water_mark.revision = Era(1).first_revision();
+    grant.lease = Millis(0);
+    grant.pledge_max = Millis(200);
+    bench.tell(AgentInput::Granted(grant));
+    for pledge in late {
+        bench.tell(pledge);
+    }
+    assert_eq!(write_right(&bench), WriteRight::Pledged(Millis(200)));
+    for pledge in pledges_for(&bench.pass(100)) {
+        bench.tell(pledge);
+    }
+    assert_eq!(write_right(&bench), WriteRight::Pledged(Millis(200)));
+}
+
+#[test]
 fn an_adopted_primary_writes_without_a_promotion_for_one_lease_only() {
     let mut bench = Bench::new();
     bench.see(Observation {

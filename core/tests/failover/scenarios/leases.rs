@@ -5,7 +5,7 @@ use crate::failover::world::{Place, Setup, World, policy, service};
 use crate::fixture::node_name;
 use tenure_core::decision::Fact;
 use tenure_core::{
-    Command, ControlLoss, LossPolicy, Millis, Policy, PrimaryPolicy, ServiceName, Severity,
+    Command, ControlLoss, Epoch, LossPolicy, Millis, Policy, PrimaryPolicy, ServiceName, Severity,
 };
 
 const LONG: Millis = Millis(6_000);
@@ -87,6 +87,38 @@ fn a_new_leader_waits_for_a_lease_that_was_removed() {
     is_replaced_late(world);
 }
 
+/// Promise 1. A primary without members renews its own lease. The leader does not know of that time, and the members
+/// that join later have pledged nothing.
+#[test]
+fn a_new_member_does_not_replace_a_primary_that_has_renewed_a_long_lease_alone() {
+    for restarts_agent in [false, true] {
+        let alone = PrimaryPolicy {
+            write_acks: 0,
+            ..policy(LossPolicy::Available)
+        };
+        let mut world = World::new(&Setup::of(510, 3, alone));
+        world.kill_agent(2);
+        world.kill_agent(3);
+        world.run_until(Millis(3_000), World::serves);
+        lengthen(&mut world, &service());
+        world.cut_from_servers(1);
+        world.set_lease(&service(), Millis(0));
+        world.run(Millis(3_500));
+        if restarts_agent {
+            world.kill_agent(1);
+            world.start_agent(1);
+        }
+        world.heal();
+        world.start_agent(2);
+        world.start_agent(3);
+        world.run_until(Millis(7_000), |it| it.assignment().in_sync.len() == 3);
+        assert_eq!(world.epoch(), 1);
+        world.isolate(1);
+        world.run_until(Millis(15_000), |it| it.epoch() > 1 && it.serves());
+        done(world);
+    }
+}
+
 #[test]
 fn the_lease_of_a_removed_service_is_remembered() {
     let mut world = world(504);
@@ -113,6 +145,24 @@ fn a_restore_from_before_the_lease_was_set_keeps_one_primary() {
     world.run_until(Millis(5_000), |it| it.state.era().0 == 1 && it.is_whole());
     world.isolate(1);
     world.run_until(Millis(10_000), |world| world.epoch() > 1 && world.serves());
+    done(world);
+}
+
+/// Promise 7. The primary has not heard of the shorter lease, so it goes on asking for long pledges.
+#[test]
+fn replicas_that_hear_of_a_shorter_lease_first_go_on_pledging() {
+    let mut world = world(511);
+    let backup = world.state.clone();
+    lengthen(&mut world, &service());
+    world.cut_from_servers(1);
+    (1..=3).for_each(|server| world.kill_server(server));
+    world.run(Millis(4_000));
+    world.restore(backup);
+    world.cut_from_servers(1);
+    world.run(Millis(15_000));
+    assert_eq!(world.believes(1, 0), Some(Epoch(1)));
+    world.heal();
+    world.run_until(Millis(5_000), World::is_whole);
     done(world);
 }
 

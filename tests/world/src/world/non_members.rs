@@ -222,6 +222,7 @@ impl World {
                 PrimaryState::Primary(epoch)
             },
             permits: Vec::new(),
+            has_uncovered_pledges: false,
             linked: false,
             data_intact: true,
             stalled: Millis(0),
