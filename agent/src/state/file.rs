@@ -80,8 +80,7 @@ impl StateFile {
         let kept = kept.filter(|_| is_this_boot);
         let count = u64::try_from(count).unwrap_or(u64::MAX);
         let bytes = count.saturating_mul(SERVICE_BYTES) + REST_BYTES;
-        let place = bytes.next_multiple_of(PAGE);
-        make_room(directory, place)?;
+        let place = make_room(directory, bytes.next_multiple_of(PAGE))?;
         let file = OpenOptions::new().write(true).open(&path);
         let file = Self {
             file: file.map_err(|why| StateError::disk("open", &path, why))?,
@@ -148,13 +147,16 @@ impl StateFile {
 }
 
 /// Gives the file its full size now. So the agent can still save its state when the disk is full. If the
-/// slots had another size, their content is copied.
-fn make_room(directory: &Directory, place: u64) -> Result<(), StateError> {
+/// slots were smaller than `place` bytes, their content is copied. Returns the length of a slot.
+///
+/// Larger slots stay as they are. To shrink them would cut off the second one, and would fail on a full disk.
+fn make_room(directory: &Directory, place: u64) -> Result<u64, StateError> {
     let path = directory.file(FILE);
     let whole = place.saturating_mul(2);
     let old = directory.read(FILE)?.unwrap_or_default();
-    if u64::try_from(old.len()) == Ok(whole) {
-        return Ok(());
+    let length = u64::try_from(old.len()).unwrap_or(u64::MAX);
+    if length >= whole && length.is_multiple_of(2 * PAGE) {
+        return Ok(length / 2);
     }
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     let mut bytes = Vec::with_capacity(size(whole));
@@ -168,7 +170,7 @@ fn make_room(directory: &Directory, place: u64) -> Result<(), StateError> {
     let file = file.map_err(|why| StateError::disk("open", &path, why))?;
     match fallocate(&file, FallocateFlags::empty(), 0, whole) {
         // Some file systems cannot reserve space. There, the written zeroes have to be enough.
-        Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => Ok(()),
+        Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => Ok(place),
         Err(why) => Err(StateError::disk("reserve disk space for", &path, why)),
     }
 }
@@ -435,13 +437,25 @@ mod tests {
         let names: Vec<String> = (0..200).map(|at| format!("service-{at}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let (removed, added) = names.split_at(100);
-        let room_for_all = open(&directory, &names).0.place;
-        open(&directory, removed)
-            .0
-            .write(&kept(1, removed))
-            .unwrap();
-        assert!(open(&directory, removed).0.place < room_for_all);
-        assert_eq!(open(&directory, added).0.place, room_for_all);
+        let (mut file, _) = open(&directory, removed);
+        file.write(&kept(1, removed)).unwrap();
+        assert_eq!(open(&directory, removed).0.place, file.place);
+        assert!(open(&directory, added).0.place >= 200 * SERVICE_BYTES);
+    }
+
+    #[test]
+    fn the_latest_record_survives_starts_with_fewer_services() {
+        for latest in [1, 2] {
+            let place = tempfile::tempdir().unwrap();
+            let directory = Directory::open(place.path()).unwrap();
+            let (mut file, _) = open(&directory, &["a", "b", "c", "d", "e"]);
+            for epoch in 1..=latest {
+                file.write(&kept(epoch, &["a"])).unwrap();
+            }
+            for _ in 0..2 {
+                assert_eq!(open(&directory, &["a"]).1, Some(kept(latest, &["a"])));
+            }
+        }
     }
 
     #[test]
