@@ -27,6 +27,7 @@ fn seeds_that_once_found_a_fault_pass() {
         19_616, // A replica whose agent got no grants confirmed writes, but the primary was said to fail.
         24_711, // A wall clock that was set back kept the anti-flap window open for 47 minutes.
         25_431, // A frozen primary repeated its position as a replica, and its own replicas then looked foreign.
+        1_799_038_523_335, // The last report of a dead agent outweighed the writes that the replicas received.
     ];
     check(Box::new(seeds.into_iter()), None);
 }

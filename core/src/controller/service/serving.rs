@@ -44,7 +44,9 @@ fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
     let may_go_on = (1..=silent.count()).contains(&acks_needed(view));
     let is_gone =
         view.reaching_primary().is_empty() && !view.missing_primary().is_empty() && !may_go_on;
-    let is_reported = view.ctx.state.unheard_health(view.name, primary) == Health::Failing;
+    // The agent may have repaired the store after its last report. Then the replicas receive writes again.
+    let is_reported = view.ctx.state.unheard_health(view.name, primary) == Health::Failing
+        && !view.others().any(|it| advances(view, it));
     match is_gone || is_reported || (lacks_replicas && view.primary().is_some()) {
         true => Writes::Failing,
         false => Writes::Unknown,

@@ -1,12 +1,13 @@
 //! The evidence table: each symptom of a primary, and the leader's response.
 
 use super::{begun, done, seamless, world};
-use crate::failover::world::{Place, Setup, World, service};
+use crate::failover::world::{Place, Setup, World, policy, service};
 use crate::fixture::node_name;
 use tenure_core::controller::BlockerKind;
 use tenure_core::decision::Blocker;
 use tenure_core::{
-    Cause, Completeness, Epoch, FenceProof, InstanceRole, LossPolicy, Millis, NodeId, Phase,
+    Cause, Completeness, Epoch, FenceProof, Health, InstanceRole, LossPolicy, Millis, NodeId,
+    Phase, PrimaryPolicy, Severity,
 };
 
 #[test]
@@ -254,4 +255,28 @@ fn stalls_of_half_a_second_move_nothing() {
     }
     assert_eq!(world.epoch(), 1, "{}", world.describe());
     done(world);
+}
+
+/// Promise 10. The agent's last act may have been to repair the store that it had reported as failing.
+#[test]
+fn the_last_report_of_a_failure_holds_until_replicas_receive_writes() {
+    for (is_repaired, expected) in [(false, Severity::Critical), (true, Severity::Unknown)] {
+        let available = PrimaryPolicy {
+            write_acks: 0,
+            ..policy(LossPolicy::Available)
+        };
+        let mut world = begun(&Setup::of(530, 3, available));
+        let store = world.store_mut(1);
+        (store.is_broken, store.fenced) = (true, true);
+        world.run_until(Millis(1_000), |it| {
+            let primary = it.state.instance(&service(), NodeId(1));
+            primary.is_some_and(|it| it.report.health == Health::Failing)
+        });
+        world.kill_agent(1);
+        world.run(Millis(50));
+        world.store_mut(1).fenced = !is_repaired;
+        world.run(Millis(2_500));
+        let found = world.findings_of(0).expect("there is a leader");
+        assert_eq!(Severity::worst(&found), expected, "{found:?}");
+    }
 }
