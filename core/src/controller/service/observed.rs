@@ -40,6 +40,9 @@ struct LastPosition {
     /// The epoch in which the instance was primary.
     epoch: Epoch,
     position: Position,
+    /// `position`, or a later one in a history that the primary began while it did not serve. The next position
+    /// inherits its ancestors from this one.
+    newest: Position,
     /// Whether the primary may have taken writes for any time since, because it has served without a position.
     is_outdated: bool,
 }
@@ -71,6 +74,9 @@ impl Observed {
         }
         let inherited = view.cluster.lease.inherited_until(view.ctx, None);
         let is_assigned = view.assignment.primary == Some(member);
+        if is_assigned {
+            self.note_history(view, &status.report.position);
+        }
         match status.primary_state {
             PrimaryState::Idle(_) if is_assigned && is_adopting(view) => {}
             PrimaryState::Idle(_) => {
@@ -126,13 +132,15 @@ impl Observed {
         }
         let earlier = self.last.take();
         let is_outdated = earlier.as_ref().is_some_and(|it| it.is_outdated);
-        let earlier = earlier.map(|it| it.position).unwrap_or_default();
-        if earlier.history() != position.history() {
+        if earlier.as_ref().and_then(|it| it.position.history()) != position.history() {
             self.trail.clear();
         }
+        let newest = earlier.map(|it| it.newest).unwrap_or_default();
+        let position = continued(view, position, &newest);
         self.last = Some(LastPosition {
             epoch,
-            position: position.continuing(&earlier, |it| links_a_replica(view, &earlier, it)),
+            newest: position.clone(),
+            position,
             // The agent of a primary that does not answer repeats the last position too.
             is_outdated: is_outdated && !is_read,
         });
@@ -143,6 +151,18 @@ impl Observed {
             }
             let heard_at = view.primary().map_or(view.now, |it| it.heard_at);
             self.trail.push_back((offset, heard_at));
+        }
+    }
+
+    /// Notes a history that a fenced primary has begun, as in a promotion that failed halfway. Redis names only one
+    /// ancestor, so its next position would otherwise have no history in common with its replicas.
+    fn note_history(&mut self, view: &View<'_>, position: &Position) {
+        let Some(last) = &mut self.last else {
+            return;
+        };
+        let mut ancestors = position.ancestry().iter();
+        if ancestors.any(|it| Some(&it.history) == last.newest.history()) {
+            last.newest = continued(view, position, &last.newest);
         }
     }
 
@@ -221,6 +241,11 @@ impl Observed {
             .as_ref()
             .filter(|it| it.epoch == view.assignment.epoch)
     }
+}
+
+/// A position of the primary, with the ancestors that an earlier one has named.
+fn continued(view: &View<'_>, position: &Position, earlier: &Position) -> Position {
+    position.continuing(earlier, |it| links_a_replica(view, earlier, it))
 }
 
 /// Whether this is the newest history that another instance has in common with the primary. The log also knows the

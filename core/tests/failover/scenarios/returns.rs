@@ -7,6 +7,7 @@ use crate::failover::{
 };
 use crate::fixture::node_name;
 use tenure_core::controller::BlockerKind;
+use tenure_core::store::FenceKind;
 use tenure_core::{
     Cause, FenceProof, Incarnation, LossPolicy, Millis, NodeId, PrimaryPolicy, Rejoin,
     decision::Evidence,
@@ -348,6 +349,32 @@ fn replicas_stay_comparable_however_often_their_primary_has_resumed() {
         world.run_until(Millis(10_000), |world| world.store(1).history != history);
     }
     assert_eq!(world.epoch(), 1);
+    world.thaw_store(4);
+    world.run_until(Millis(10_000), |world| world.moved_to(2));
+    assert_eq!(world.lost(), Vec::<u64>::new());
+}
+
+/// A promotion that fails halfway begins a history too, and the primary names it only while it is fenced.
+#[test]
+fn replicas_stay_comparable_after_a_history_that_never_served() {
+    let policy = PrimaryPolicy {
+        replicas: 3,
+        ..policy(LossPolicy::Never)
+    };
+    let mut world = begun(&Setup {
+        flavor: Flavor::Redis,
+        ..Setup::of(91, 4, policy)
+    });
+    world.cut_from_nodes(1);
+    world.freeze_store(4);
+    let is_fenced = |world: &World| world.store(1).fenced && world.believes(1, 0).is_none();
+    world.run_until(Millis(10_000), is_fenced);
+    let (history, epoch) = (world.new_history(), world.store(1).epoch);
+    world.store_mut(1).promote(epoch, 1, history);
+    world.store_mut(1).fence(FenceKind::Full);
+    world.run_until(Millis(10_000), |world| world.store(1).history != history);
+    world.run(Millis(300));
+    world.power_off(1);
     world.thaw_store(4);
     world.run_until(Millis(10_000), |world| world.moved_to(2));
     assert_eq!(world.lost(), Vec::<u64>::new());
