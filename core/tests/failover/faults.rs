@@ -29,6 +29,7 @@ fn seeds_that_once_found_a_fault_pass() {
         25_431, // A frozen primary repeated its position as a replica, and its own replicas then looked foreign.
         1_799_038_523_335, // The last report of a dead agent outweighed the writes that the replicas received.
         1_799_039_392_571, // A promotion that failed halfway began a history, and the replicas then looked foreign.
+        1_799_041_223_520, // The oracle counted a dropped copy as a survivor when the only other disk was replaced.
     ];
     check(Box::new(seeds.into_iter()), None);
 }

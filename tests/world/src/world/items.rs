@@ -13,7 +13,8 @@ use tenure_core::{
     StoredCopy,
     agent::AgentInput,
     copies::{
-        Catalog, Checksum, CopiesCommand, Item, ItemName, RebalanceStep, Removing, Reported, Stage,
+        Catalog, Checksum, CopiesCommand, CopyState, Item, ItemName, RebalanceStep, Removing,
+        Reported, Stage,
     },
 };
 
@@ -260,7 +261,7 @@ impl World {
         let gone: Vec<ItemName> = self
             .written()
             .into_iter()
-            .filter(|it| !self.exists(it))
+            .filter(|it| !self.is_kept(it))
             .map(|it| it.name)
             .collect();
         self.items.lost.extend(gone);
@@ -276,6 +277,16 @@ impl World {
         let has =
             |local_store: &LocalStore| local_store.has(&item.name, item.version) == item.checksum;
         self.items.local_stores.iter().any(has)
+    }
+
+    /// Whether a node has the current data of an item, other than in a copy that is dropped already. The order to delete
+    /// such a copy may be on its way, and cannot be taken back.
+    fn is_kept(&self, item: &Item) -> bool {
+        let mut local_stores = self.node_ids().zip(&self.items.local_stores);
+        local_stores.any(|(node, local_store)| {
+            local_store.has(&item.name, item.version) == item.checksum
+                && !item.copies.contains(&(NodeId(node), CopyState::Dropping))
+        })
     }
 
     pub(super) fn items_go_on(&mut self) {
