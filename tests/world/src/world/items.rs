@@ -244,6 +244,10 @@ impl World {
         if self.items.service.is_none() {
             return;
         }
+        // This disk is no excuse for an item whose last copy was dropped earlier.
+        let mut kept_before = self.written();
+        kept_before.retain(|it| self.is_kept(it));
+
         let directory = self.items.number();
         let local_store = self.items.local_store(node);
         (
@@ -261,7 +265,7 @@ impl World {
         let gone: Vec<ItemName> = self
             .written()
             .into_iter()
-            .filter(|it| !self.is_kept(it))
+            .filter(|it| !self.exists(it) || (kept_before.contains(it) && !self.is_kept(it)))
             .map(|it| it.name)
             .collect();
         self.items.lost.extend(gone);
