@@ -206,6 +206,16 @@ mod tests {
     }
 
     #[test]
+    fn a_cut_shortens_uncovered_time_but_does_not_cover_it() {
+        let mut pledges = Pledges::after_restart(Moment(6_000_000));
+        pledges.cut(Moment(1_000_000));
+        pledges.on_lease(Moment(999_999));
+        assert!(pledges.are_uncovered());
+        pledges.on_lease(Moment(1_000_000));
+        assert!(!pledges.are_uncovered());
+    }
+
+    #[test]
     fn rounds_that_cannot_succeed_are_dropped() {
         let mut pledges = Pledges::default();
         for round in 0..1_000 {

@@ -385,14 +385,15 @@ fn a_service_whose_pledge_has_ended_is_forgotten_and_may_be_promoted_at_once() {
 #[test]
 fn a_long_pledge_can_be_renewed_only_while_it_runs() {
     let long = Millis(3_000);
-    for (span, is_renewed) in [(2_000, true), (3_100, false)] {
+    for (micros_left, is_renewed) in [(1_000_000, true), (1, true), (0, false)] {
         let mut bench = Bench::new();
         let mut grant = bench.grant(bench.beat().sequence, standby(1));
         grant.pledge_max = long;
         bench.tell(AgentInput::Granted(grant));
         assert!(bench.pledges_for(1, other(), long));
-        bench.pass(span);
-        bench.direct(standby(1));
+        let end = bench.kept().services[&service()].pledged_until;
+        bench.now = Moment(end.0 - micros_left);
+        grant_for(&mut bench, Millis(1_000), standby(1));
         assert_eq!(bench.pledges_for(1, other(), long), is_renewed);
     }
 }
