@@ -23,7 +23,8 @@ sentinel_switch() {
     await sentinel_begins
     await sentinel_has_replaced "$old"
 }
-sentinel_upgrade() { on_each 'systemctl restart redis-sentinel'; }
+# Without the reset, systemd refuses the sixth start within 10 s, which a fast machine reaches.
+sentinel_upgrade() { on_each 'systemctl reset-failed redis-sentinel && systemctl restart redis-sentinel'; }
 
 stall_replicas() {
     local n replicas
