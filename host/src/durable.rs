@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
+use crate::pinned::Guarded;
+
 /// Replaces a file by one that only its owner can read, and makes missing directories. A file of root with the mode 0640
 /// stays readable for its group. The new file is durable when this returns.
 ///
@@ -12,6 +14,8 @@ use std::path::Path;
 /// The system's error. A retry is safe.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     create_private_directory(directory(path))?;
+    let guarded = Guarded::new(path)?;
+    let path = guarded.path();
     let new = path.with_added_extension("new");
     // A planted file or link at this path must not receive a secret.
     let _missing = fs::remove_file(&new);
@@ -54,5 +58,19 @@ fn directory(path: &Path) -> &Path {
 /// # Errors
 /// The system's error. A retry is safe.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
+    if path.is_dir() {
+        return Ok(());
+    }
+    // One at a time, or root would create them behind a link of another user.
+    if let Some(parent) = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+    {
+        create_private_directory(parent)?;
+    }
+    let guarded = Guarded::new(path)?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(guarded.path())
 }

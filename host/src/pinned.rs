@@ -10,7 +10,8 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::OFlags;
+use rustix::fs::{Gid, Mode, OFlags, Uid};
+use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
 /// As in Linux.
 const LINKS_MAX: usize = 40;
@@ -53,8 +54,8 @@ impl Pinned {
             }
             if !may_follow(&found, &here.directory.metadata()?) {
                 let why = format!(
-                    "{} is a symbolic link that the user {} controls, and root does not follow it. Give the link to root \
-                     with `chown -h`",
+                    "{} is a symbolic link that the user {} controls, and root does not follow it. If \
+                     you have made it yourself, give the link to root with `chown -h`",
                     here.name.display(),
                     found.uid()
                 );
@@ -116,6 +117,114 @@ impl Pinned {
         }
         Ok(file)
     }
+
+    /// Does `work` on this entry with only the rights of the user and the group of `owner`, so that
+    /// whatever that user swaps in meanwhile gains nothing. Root keeps its rights in a directory
+    /// that only root can change, where nothing can be swapped. Other users keep theirs everywhere.
+    ///
+    /// # Errors
+    /// That of `work`, or the system's error if it refuses the change of user.
+    pub fn as_owner<T: Send>(
+        &self,
+        owner: &Metadata,
+        work: impl FnOnce() -> io::Result<T> + Send,
+    ) -> io::Result<T> {
+        if !is_root() || owner.uid() == 0 || only_root_writes(&self.directory.metadata()?) {
+            return work();
+        }
+        // Linux keeps these ids for each thread. The real ones stay, or the user could send
+        // signals.
+        let as_user = || {
+            set_thread_groups(&[])?;
+            set_thread_res_gid(None, Gid::from_raw(owner.gid()), None)?;
+            set_thread_res_uid(None, Uid::from_raw(owner.uid()), None)?;
+            work()
+        };
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().spawn_scoped(scope, as_user)?;
+            thread
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+}
+
+/// A path to a name, whose directories no other user can redirect while this value lives.
+#[derive(Debug)]
+pub struct Guarded {
+    path: PathBuf,
+    _directory: Option<Pinned>,
+}
+
+impl Guarded {
+    /// Pins the directory if this is root and another user can change the way to it, as the agent's
+    /// user can in its state directory. Otherwise the path stays as it is.
+    ///
+    /// # Errors
+    /// As for [`Pinned::entry`].
+    pub fn new(path: &Path) -> io::Result<Self> {
+        let pinned = is_exposed(path).then(|| Pinned::entry(path)).transpose()?;
+        Ok(Self {
+            path: pinned
+                .as_ref()
+                .map_or_else(|| path.to_owned(), Pinned::path),
+            _directory: pinned,
+        })
+    }
+
+    /// As [`Pinned::path`].
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+/// Opens a file for reading: with [`open`] if this is root and another user can change the way to
+/// it, and otherwise as any program does, so that it may be a pipe.
+///
+/// # Errors
+/// As for [`open`].
+pub fn open_guarded(path: &Path) -> io::Result<File> {
+    if is_exposed(path) {
+        open(path)
+    } else {
+        File::open(path)
+    }
+}
+
+/// Whether this is root, and another user can change what the path leads to.
+fn is_exposed(path: &Path) -> bool {
+    let is_safe = |path: PathBuf| path.parent().is_none_or(is_roots_alone);
+    is_root() && !std::path::absolute(path).is_ok_and(is_safe)
+}
+
+/// Whether only root can change this file or directory, and every directory and link on the way to
+/// it. False if it does not exist.
+#[must_use]
+pub fn is_roots_alone(path: &Path) -> bool {
+    std::path::absolute(path).is_ok_and(|path| is_roots_within(&path, LINKS_MAX))
+}
+
+fn is_roots_within(path: &Path, links_left: usize) -> bool {
+    let is_roots = |step: &Path| {
+        let found = step
+            .symlink_metadata()
+            .ok()
+            .filter(|found| found.uid() == 0)?;
+        if found.is_symlink() {
+            let target = step.parent()?.join(fs::read_link(step).ok()?);
+            return Some(is_roots_within(&target, links_left.checked_sub(1)?));
+        }
+        // In a directory such as /tmp, nobody else can replace the next step, which is root's.
+        let is_sticky = found.is_dir() && Mode::from_raw_mode(found.mode()).contains(Mode::SVTX);
+        Some(only_root_writes(&found) || (is_sticky && step != path))
+    };
+    // From the top, because only then can no step change after it was checked.
+    let steps = Vec::from_iter(path.ancestors());
+    steps
+        .into_iter()
+        .rev()
+        .all(|step| is_roots(step) == Some(true))
 }
 
 /// Opens a regular file for reading.
@@ -147,8 +256,15 @@ fn handle(path: &Path) -> io::Result<File> {
 }
 
 fn may_follow(link: &Metadata, directory: &Metadata) -> bool {
-    let only_root_writes = directory.uid() == 0 && directory.mode() & 0o022 == 0;
-    !rustix::process::geteuid().is_root() || link.uid() == 0 || only_root_writes
+    !is_root() || link.uid() == 0 || only_root_writes(directory)
+}
+
+fn only_root_writes(entry: &Metadata) -> bool {
+    entry.uid() == 0 && entry.mode() & 0o022 == 0
+}
+
+fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
 }
 
 #[cfg(test)]
@@ -190,5 +306,21 @@ mod tests {
         }
         let refused = open(&link.join("passwd")).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::PermissionDenied);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn work_in_the_directory_of_another_user_has_only_that_users_rights() {
+        let top = tempfile::tempdir().unwrap();
+        let file = top.path().join("roots");
+        fs::write(&file, "").unwrap();
+        assert!(is_roots_alone(&file));
+        lchown(top.path(), Some(65_534), Some(65_534)).unwrap();
+        assert!(!is_roots_alone(&file));
+        let pinned = Pinned::entry(&file).unwrap();
+        let write = || pinned.open(File::options().write(true));
+        let refused = pinned.as_owner(&top.path().metadata().unwrap(), write);
+        assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+        assert!(write().is_ok());
     }
 }

@@ -1,6 +1,5 @@
 //! Files that hold a secret.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -15,7 +14,7 @@ const BYTES_MAX: u64 = 1 << 20;
 /// The system's error, or `PermissionDenied` with the `chmod` that helps. Each names the file.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let read = || {
-        let file = File::open(path)?;
+        let file = crate::pinned::open_guarded(path)?;
         let found = file.metadata()?;
         let forbidden = if found.uid() == 0 { 0o037 } else { 0o077 };
         if found.mode() & forbidden != 0 {

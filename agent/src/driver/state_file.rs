@@ -32,11 +32,12 @@ enum Unreadable {
 
 /// None if there is no such file.
 fn read<M: DeserializeOwned>(path: &Path) -> Result<Option<M>, Unreadable> {
-    let bytes = match std::fs::read(path) {
+    // Root reads the file for a release, and the agent's user can put anything in its place.
+    let file = match tenure_host::pinned::open_guarded(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        bytes => bytes?,
+        file => std::io::BufReader::new(file?),
     };
-    let found: Versioned<serde_json::Value> = serde_json::from_slice(&bytes)?;
+    let found: Versioned<serde_json::Value> = serde_json::from_reader(file)?;
     if found.version != VERSION {
         return Err(Unreadable::Version(found.version));
     }

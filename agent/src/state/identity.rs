@@ -1,8 +1,6 @@
 //! The agent's identity: its node's id and incarnation, and the boot of the machine in which that incarnation
 //! began.
 
-use std::fs;
-
 use serde::{Deserialize, Serialize};
 use tenure_core::{Incarnation, Member, Millis, NodeId};
 
@@ -79,7 +77,7 @@ impl Identity {
     /// The node's id in the directory `state_dir`, also while an agent runs. None if no identity can be read there.
     pub(crate) fn id_in(state_dir: &std::path::Path) -> Option<NodeId> {
         let path = state_dir.join(FILE);
-        match envelope::decode::<Self>(&path, KIND, &fs::read(&path).ok()?) {
+        match envelope::decode::<Self>(&path, KIND, &tenure_host::secret::read(&path).ok()?) {
             Ok(Decoded::Complete(identity)) => Some(identity.id),
             Ok(Decoded::Blank) | Err(_) => None,
         }
@@ -109,6 +107,7 @@ pub(crate) fn boot_id() -> Result<String, StateError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     fn identity() -> Identity {
         Identity {

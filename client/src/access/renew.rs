@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tenure_core::access::Principal;
 use tenure_host::file_lock::FileLock;
+use tenure_host::pinned::{self, Guarded};
 use tenure_identity::{CredentialsFile, PrivateKey, Succession};
 use tenure_proto::v1;
 use tokio::time::sleep;
@@ -153,7 +154,8 @@ fn with_new_trust(
 /// Locks the credentials file. Two concurrent renewals could leave it with a key that the cluster has replaced.
 fn lock_file(file: &Path) -> io::Result<FileLock> {
     let error = |why: &str| io::Error::other(format!("{} {why}", file.display()));
-    let found = fs::symlink_metadata(file)?;
+    let guarded = Guarded::new(file)?;
+    let found = fs::symlink_metadata(guarded.path())?;
     if found.permissions().readonly() || found.is_symlink() {
         return Err(error(
             "is read-only or a symbolic link, so its key cannot be renewed. Use a regular, writable file, or replace \
@@ -161,11 +163,11 @@ fn lock_file(file: &Path) -> io::Result<FileLock> {
         ));
     }
     // The file is replaced during the renewal, so a lock on it would not last.
-    let lock = tenure_host::secret::beside(file, "lock");
+    let lock = tenure_host::secret::beside(guarded.path(), "lock");
     // If root creates the lock file, the credentials file's owner must still be able to open it.
     let create = |_| {
         File::create_new(&lock).and_then(|new| fchown(&new, Some(found.uid()), None).map(|()| new))
     };
-    let lock = File::open(&lock).or_else(create)?;
+    let lock = pinned::open_guarded(&lock).or_else(create)?;
     FileLock::acquire(lock).map_err(|_| error("is being renewed by another process"))
 }
