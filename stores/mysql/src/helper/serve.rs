@@ -13,7 +13,7 @@ use tokio::io::BufReader;
 use tokio::net::UnixStream;
 
 use super::{Task, read_line, receive, send_chunks, send_outcome};
-use crate::read::copy_record::COPY_SAYS;
+use crate::read::copy_record::{COPY_SAYS, beside};
 use crate::run::copy::{Running, StreamEnd, receive_backup};
 use crate::run::swap::{self, Layout, Owner};
 
@@ -42,8 +42,7 @@ pub async fn serve_helper(config: &Path, stream: UnixStream) -> io::Result<()> {
 
 async fn carry_out(file: &Path, stream: &mut BufReader<UnixStream>) -> Result<(), StoreError> {
     let task = read_line(&mut *stream).await?;
-    let file =
-        std::fs::File::open(file).map_err(|why| StoreError::file("cannot read", file, why))?;
+    let file = open_config(file)?;
     let config: Config = toml::from_str(&io::read_to_string(&file)?).map_err(io::Error::other)?;
     // The helper of an agent that was restarted may still be at work.
     let lock = || {
@@ -100,6 +99,7 @@ async fn carry_out(file: &Path, stream: &mut BufReader<UnixStream>) -> Result<()
         }
         Task::UndoSwap(aside) => {
             let _locked = lock()?;
+            config.owner_of(&beside(datadir, aside.ending()))?;
             swap::undo_half_a_swap(datadir, aside, access)?;
             config.systemctl("start").await
         }
@@ -107,12 +107,29 @@ async fn carry_out(file: &Path, stream: &mut BufReader<UnixStream>) -> Result<()
     }
 }
 
+/// Whoever can change this file chooses the unit that root stops, and the user as which it runs
+/// programs.
+fn open_config(path: &Path) -> Result<std::fs::File, StoreError> {
+    let file = pinned::open(path).map_err(|why| StoreError::file("cannot read", path, why))?;
+    if !pinned::is_roots_alone(path) {
+        return Err(StoreError::Blocked(format!(
+            "the helper refuses {}, because users other than root can change it. Run `tenure check` as root",
+            path.display()
+        )));
+    }
+    Ok(file)
+}
+
 impl Config {
-    /// The server itself has named the data directory. It must not be able to name that of another user.
     fn owner(&self) -> Result<Owner, StoreError> {
-        let owner = Owner::of(&self.layout.datadir)?;
+        self.owner_of(&self.layout.datadir)
+    }
+
+    /// The server itself has named the data directory. It must not be able to name that of another user.
+    fn owner_of(&self, datadir: &Path) -> Result<Owner, StoreError> {
+        let owner = Owner::of(datadir)?;
         if owner.user != self.user {
-            let datadir = self.layout.datadir.display();
+            let datadir = datadir.display();
             return Err(StoreError::Blocked(format!(
                 "{datadir} does not belong to the database's user"
             )));
@@ -149,6 +166,32 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_helper_refuses_a_configuration_that_another_user_can_change() {
+        use std::os::unix::fs::PermissionsExt as _;
+        use tokio::io::AsyncWriteExt as _;
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("helper.toml");
+        let (datadir, user) = (
+            directory.path().display(),
+            rustix::process::geteuid().as_raw(),
+        );
+        let text = format!(
+            "unit='u'\nuser={user}\nsocket='s'\ndatadir='{datadir}'\nlogs='l'\nlog_index='i'"
+        );
+        std::fs::write(&file, text).unwrap();
+        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o660)).unwrap();
+        let (mut agent, helper) = UnixStream::pair().unwrap();
+        let task = crate::helper::line(&Task::ForgetCopy).unwrap();
+        agent.write_all(&task).await.unwrap();
+        serve_helper(&file, helper).await.unwrap();
+        let refused = receive(agent, tokio::io::sink()).await.unwrap_err();
+        assert!(
+            refused.to_string().contains("users other than root"),
+            "{refused}"
+        );
+    }
 
     #[test]
     fn the_helper_reads_only_the_logs_of_its_own_user() {
