@@ -12,6 +12,7 @@ mod pledges;
 mod raw;
 mod released;
 mod restores;
+mod root;
 mod servers;
 mod serving;
 mod shown;

@@ -14,6 +14,12 @@ pub struct AgentFile {
     document: DocumentMut,
 }
 
+/// How this machine reaches its instance of a database.
+pub struct DatabaseAddress<'a> {
+    pub driver: &'a str,
+    pub endpoint: &'a str,
+}
+
 fn text<'a>(table: &'a Table, key: &str) -> Option<&'a str> {
     table.get(key)?.as_str()
 }
@@ -82,6 +88,17 @@ impl AgentFile {
             .filter(|it| text(it, "driver").is_some_and(|it| DATABASES.contains(&it)));
         all.filter_map(|it| text(it, "name")?.parse().ok())
             .collect()
+    }
+
+    /// None for a service that is not a database.
+    pub fn login(&self, service: &ServiceName) -> Option<DatabaseAddress<'_>> {
+        let own = self
+            .tables("services")
+            .find(|table| text(table, "name") == Some(service.as_str()))?;
+        let driver = text(own, "driver").filter(|driver| DATABASES.contains(driver))?;
+        let setting = || own.get("settings")?.get("endpoint")?.as_str();
+        let endpoint = setting().or_else(|| text(own, "endpoint"))?;
+        Some(DatabaseAddress { driver, endpoint })
     }
 
     pub fn add_service(&mut self, service: &ServiceName, driver: &str, endpoint: &str) {

@@ -1,13 +1,28 @@
 //! Where this machine keeps the files of Tenure, and which credentials file a command uses.
 
 use crate::{args::Global, exit::CommandError};
-use std::{os::unix::fs::MetadataExt, path::PathBuf, time::Duration};
+use std::{
+    fs, io,
+    os::unix::fs::{MetadataExt, PermissionsExt as _, fchown},
+    path::{Path, PathBuf},
+    time::Duration,
+};
 use tenure_client::Credentials;
 use tenure_core::{Endpoint, NodeName};
 use tokio::time::{Instant, sleep};
 
 /// The configuration of root, and of the package's units.
 pub const SYSTEM_CONFIG: &str = "/etc/tenure";
+
+/// Who uses a file in [`Home::config`]. Both kinds belong to root, because root acts on what they
+/// say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConfigUse {
+    /// The units read it, through its group.
+    Units,
+    /// `tenure adopt` has written it for what runs as root.
+    Root,
+}
 
 /// The directories that `init` and `join` write to.
 pub struct Home {
@@ -70,7 +85,7 @@ impl Home {
     }
 
     /// Refuses to run a process by hand as root with the file of its unit.
-    pub fn refuse_root(&self, process: &str, file: &std::path::Path) -> Result<(), CommandError> {
+    pub fn refuse_root(&self, process: &str, file: &Path) -> Result<(), CommandError> {
         let is_by_hand = std::env::var_os("NOTIFY_SOCKET").is_none();
         if crate::units::Units::find(self).is_none()
             || !is_by_hand
@@ -104,7 +119,29 @@ impl Home {
         rustix::process::geteuid().is_root() && self.owner().is_some_and(|it| it != 0)
     }
 
-    /// Gives what root has written to [`Self::owner`], so that the units can read it. A person's credentials file stays private.
+    /// The files in [`Self::config`] that Tenure's units or root rely on. There are none if the
+    /// owner of the data has the configuration too, as with `TENURE_DIR`.
+    pub fn config_files(&self) -> Vec<(PathBuf, ConfigUse)> {
+        let with_use = |path: PathBuf| {
+            let name = path.file_name()?.to_str()?;
+            let ends = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
+            // Behind a link, a password is in a place that the operator looks after.
+            let is_password = ends(&[".password"]) && !path.is_symlink();
+            if path == self.server() || path == self.agent() || is_password {
+                return Some((path, ConfigUse::Units));
+            }
+            let is_roots = name == crate::adoption::FILE || ends(&[".helper.toml", ".stop.cnf"]);
+            is_roots.then_some((path, ConfigUse::Root))
+        };
+        if self.config == self.data {
+            return Vec::new();
+        }
+        let entries = fs::read_dir(&self.config).into_iter().flatten().flatten();
+        entries.filter_map(|entry| with_use(entry.path())).collect()
+    }
+
+    /// Gives the data that root has written to [`Self::owner`], and lets that user read the
+    /// configuration. A person's credentials file stays private.
     ///
     /// # Errors
     /// When `chown` fails; a retry is safe.
@@ -112,43 +149,64 @@ impl Home {
         if !self.is_of_units() {
             return Ok(());
         }
-        let files = std::fs::read_dir(&self.config)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|it| it.path());
-        let is_ours = |it: &PathBuf| {
-            *it == self.server() || it.extension().is_some_and(|it| it == "password")
-        };
-        // The owner may swap a directory for a link meanwhile. `chown` does not follow it, and a walk of our own would.
-        let mut chown = std::process::Command::new("chown");
-        chown
-            .args(["-R", "-h", "--from=0", "--reference"])
-            .args([&self.data, &self.data]);
         let failed = |why: &dyn std::fmt::Display| {
             CommandError::local(format!(
-                "the files were written, but still belong to root, because chown failed ({why}). Give them to the \
-                 owner of {}",
+                "the files were written, but the owner of {} cannot use them yet ({why}). Run `tenure check`",
                 self.data.display()
             ))
         };
-        self.share_agent_file().map_err(|why| failed(&why))?;
-        match chown.args(files.filter(is_ours)).status() {
+        for (file, _) in self
+            .config_files()
+            .iter()
+            .filter(|(_, used_by)| *used_by == ConfigUse::Units)
+        {
+            self.share(file)
+                .map_err(|why| failed(&tenure_host::secret::named(file, &why)))?;
+        }
+        // The owner may swap a directory for a link meanwhile. `find` does not follow it, and a
+        // walk of our own would. A hard link may be any file of root, and root follows only its own
+        // symbolic links.
+        let mut find = std::process::Command::new("find");
+        find.env("PATH", "/usr/bin:/bin")
+            .current_dir("/")
+            .arg("-H")
+            .arg(&self.data);
+        find.args("-ignore_readdir_race -uid 0 ( -type d -o ! -type l -links 1 )".split(' '));
+        find.args("-execdir chown -h --from=0 --reference".split(' '))
+            .arg(&self.data);
+        match find.args(["{}", "+"]).status() {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => Err(failed(&status)),
             Err(why) => Err(failed(&why)),
         }
     }
 
-    /// `tenure service leave` reads this file as root, and sends the passwords that it names. So the agent may only read it.
-    fn share_agent_file(&self) -> std::io::Result<()> {
-        use std::os::unix::fs::PermissionsExt as _;
-        let file = self.agent();
-        if !file.exists() {
-            return Ok(());
+    /// Root's commands go by the paths and passwords in these files. So the units may only read
+    /// them.
+    fn share(&self, path: &Path) -> io::Result<()> {
+        let file = tenure_host::pinned::open(path)?;
+        fchown(&file, Some(0), Some(self.data.metadata()?.gid()))?;
+        file.set_permissions(fs::Permissions::from_mode(0o640))
+    }
+
+    /// If `directory` is among the data of [`Self::owner`], root has only that user's rights until
+    /// the result is dropped. Otherwise any link that the user has put there would lead root
+    /// astray.
+    pub fn act_as_owner(&self, directory: &Path) -> Result<Option<ActingAsOwner>, CommandError> {
+        if !self.is_of_units() || !directory.starts_with(&self.data) {
+            return Ok(None);
         }
-        std::os::unix::fs::chown(&file, Some(0), Some(self.data.metadata()?.gid()))?;
-        std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o640))
+        self.hand_over()?;
+        let acting = self
+            .data
+            .metadata()
+            .and_then(|owner| ActingAsOwner::begin(&owner));
+        acting.map(Some).map_err(|why| {
+            CommandError::local(format!(
+                "cannot act as the owner of {}: {why}",
+                self.data.display()
+            ))
+        })
     }
 
     /// The person's credentials file, or else the server's, or else the node's.
@@ -170,6 +228,44 @@ impl Home {
         there(self.credentials())
             .or_else(of_server)
             .or_else(of_node)
+    }
+}
+
+/// While this exists, all threads have the rights of another user.
+pub struct ActingAsOwner {
+    /// The group to return to.
+    group: u32,
+}
+
+#[expect(unsafe_code, reason = "rustix changes the user of only one thread")]
+impl ActingAsOwner {
+    fn begin(owner: &fs::Metadata) -> io::Result<Self> {
+        let acting = Self {
+            group: rustix::process::getegid().as_raw(),
+        };
+        // SAFETY: An empty list of groups is not read, and the other calls take only numbers.
+        let has_changed = unsafe {
+            libc::setgroups(0, std::ptr::null()) == 0
+                && libc::setegid(owner.gid()) == 0
+                && libc::seteuid(owner.uid()) == 0
+        };
+        if has_changed {
+            Ok(acting)
+        } else {
+            Err(io::Error::last_os_error())
+        }
+    }
+}
+
+#[expect(unsafe_code, reason = "rustix changes the user of only one thread")]
+impl Drop for ActingAsOwner {
+    fn drop(&mut self) {
+        // SAFETY: Both calls take only numbers. If they fail, the command goes on with fewer
+        // rights.
+        unsafe {
+            libc::seteuid(0);
+            libc::setegid(self.group);
+        }
     }
 }
 

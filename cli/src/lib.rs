@@ -2,6 +2,7 @@
 //!
 //! Cargo compiles a binary only after all its dependencies are done. As a library, this code compiles beside the server.
 
+mod adoption;
 mod agent;
 mod agent_file;
 mod args;
@@ -11,6 +12,7 @@ mod daemon;
 mod dev;
 mod exit;
 mod home;
+mod listener;
 mod output;
 #[cfg(test)]
 mod pages_tests;

@@ -23,7 +23,7 @@ const OPTION_DIRECTORIES: [&str; 3] = [
 ];
 const OPTION_FILE: &str = "zz-tenure.cnf";
 const HEADING: &str = "# Written by `tenure adopt`, and removed by `tenure service leave`.";
-const PUBLIC: u32 = 0o644;
+pub const PUBLIC: u32 = 0o644;
 const PRIVATE: u32 = 0o600;
 
 /// Proof that this is root, on a machine where systemd runs the package.
@@ -101,7 +101,14 @@ impl Units {
                 .ok_or(io::ErrorKind::InvalidFilename)?;
             let own = Pinned::entry(owns)?;
             let file = own.open(File::options().read(true))?;
-            let is_new = file.metadata()?.uid() != self.user;
+            let found = file.metadata()?;
+            // The store's user can give this name to a file of somebody else.
+            if found.nlink() != 1 || found.mode() & 0o004 == 0 {
+                return Err(io::Error::other(
+                    "it is private or a hard link, so Tenure has not written it. Move it away",
+                ));
+            }
+            let is_new = found.uid() != self.user;
             fchown(&file, Some(self.user), None)?;
             let needed = [
                 (own.directory().metadata()?, 0o001),
@@ -268,13 +275,26 @@ fn option_file() -> Option<PathBuf> {
 
 /// Returns whether the file had to change.
 fn write(path: &Path, text: &str, mode: u32) -> Result<bool, CommandError> {
-    let text = format!("{HEADING}\n{text}");
-    if pinned::read_text(path, 1 << 20).is_ok_and(|it| it == text) {
+    write_own(path, &format!("{HEADING}\n{text}"), mode)
+}
+
+/// Writes a file that only this user may change, also in place of one that was given to another.
+/// Returns whether the file had to change.
+pub fn write_own(path: &Path, text: &str, mode: u32) -> Result<bool, CommandError> {
+    let user = rustix::process::geteuid().as_raw();
+    let is_own = path
+        .symlink_metadata()
+        .is_ok_and(|found| found.uid() == user && found.mode() & 0o022 == 0);
+    if is_own && pinned::read_text(path, 1 << 20).is_ok_and(|present| present == text) {
         return Ok(false);
     }
     let write = || {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         let pinned = Pinned::entry(path)?;
+        if !is_own {
+            // Its successor would get the same owner.
+            let _missing = fs::remove_file(pinned.path());
+        }
         tenure_host::durable::write(&pinned.path(), text.as_bytes())?;
         pinned
             .open(File::options().read(true))?

@@ -26,7 +26,8 @@ pub struct Credentials(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     path: PathBuf,
-    /// Whether the key is that of an ephemeral node. It exists only in memory, and `path` has the key of its sponsor.
+    /// Whether `path` is neither read again nor written. For an ephemeral node, it has the
+    /// sponsor's key.
     is_in_memory: bool,
     tls_identity: TlsIdentity,
     /// The bytes of the file when it was last read. Locked while the file is read or written.
@@ -52,9 +53,13 @@ impl Credentials {
     /// [`Error::Invalid`] when the file is missing, damaged, or open to other users.
     pub fn load(path: impl Into<PathBuf>) -> Result<Self, Error> {
         let path = path.into();
-        let tls_identity = CredentialsFile::read(&path)
-            .and_then(TlsIdentity::new)
-            .map_err(local)?;
+        let file = CredentialsFile::read(&path).map_err(local)?;
+        Self::of_file(path, file)
+    }
+
+    /// The credentials that `path` has, without reading it.
+    pub(crate) fn of_file(path: PathBuf, file: CredentialsFile) -> Result<Self, Error> {
+        let tls_identity = TlsIdentity::new(file).map_err(local)?;
         Ok(Self(Arc::new(Inner {
             path,
             is_in_memory: false,
@@ -64,8 +69,23 @@ impl Credentials {
         })))
     }
 
-    /// The credentials of an ephemeral node that has joined with these.
-    pub(crate) fn sponsored(&self, own: CredentialsFile) -> Result<Self, Error> {
+    /// The same identity, but it trusts only these CAs and their successors, whatever its file says
+    /// now or later. `cas_pem` is an earlier result of [`Self::cas_pem`].
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the text has no certificate.
+    pub fn trusting(&self, cas_pem: &str) -> Result<Self, Error> {
+        self.in_memory(
+            self.tls_identity()
+                .file()
+                .trusting(cas_pem)
+                .map_err(local)?,
+        )
+    }
+
+    /// Credentials that follow no file, such as those of an ephemeral node that has joined with
+    /// these.
+    pub(crate) fn in_memory(&self, own: CredentialsFile) -> Result<Self, Error> {
         Ok(Self(Arc::new(Inner {
             path: self.0.path.clone(),
             is_in_memory: true,

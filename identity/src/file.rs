@@ -87,6 +87,19 @@ impl CredentialsFile {
         pem(&self.cas)
     }
 
+    /// The same identity, but it trusts only the CAs in a text that [`Self::cas_pem`] has returned.
+    ///
+    /// # Errors
+    /// The text is damaged.
+    pub fn trusting(self, cas_pem: &str) -> io::Result<Self> {
+        let cas = CertificateDer::pem_slice_iter(cas_pem.as_bytes());
+        let cas = cas.map(|der| der.map(|der| der.to_vec()));
+        Ok(Self {
+            cas: cas.collect::<Result<_, _>>().map_err(invalid)?,
+            ..self
+        })
+    }
+
     /// Reads a file.
     ///
     /// # Errors

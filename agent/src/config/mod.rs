@@ -286,6 +286,21 @@ impl AgentConfig {
         crate::join::client(self, crate::join::credentials(self)?)
     }
 
+    /// As [`Self::client`], but it trusts only these CAs and their successors, and not those in the
+    /// credentials file, which the agent's user can replace. None stands for an open cluster.
+    ///
+    /// # Errors
+    /// The credentials file cannot be used. A retry is safe.
+    pub fn client_trusting(
+        &self,
+        cas_pem: Option<&str>,
+    ) -> Result<tenure_client::Client, crate::Error> {
+        let trusting =
+            |cas_pem| tenure_client::Credentials::load(self.credentials_file())?.trusting(cas_pem);
+        let credentials = cas_pem.map(trusting).transpose();
+        crate::join::client(self, credentials.map_err(crate::Error::Credentials)?)
+    }
+
     /// The directory in which the driver of a service keeps its state.
     #[must_use]
     pub fn directory_of(&self, service: &ServiceName) -> Option<PathBuf> {

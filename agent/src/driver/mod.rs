@@ -34,7 +34,7 @@ pub use long_step::{LongStep, LongStepState, StepProgress};
 pub use profile::{ClockReading, Profile};
 pub use session::{Forward, Interruption, Opaque, Session, SessionActivity};
 pub use settings::SettingsError;
-pub use tools::{DESERTED, Inspection, InspectionFinding, OperatorTools, Prepared};
+pub use tools::{DESERTED, Inspection, InspectionFinding, OperatorTools, Prepared, StoreFile};
 
 use std::future::Future;
 use std::path::PathBuf;

@@ -1,6 +1,7 @@
 //! What the commands of an operator need of a store: `tenure adopt`, `check`, `rehearse` and `leave`. No agent has to run
 //! for them.
 
+use serde::{Deserialize, Serialize};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch, Severity};
 
@@ -44,6 +45,10 @@ pub trait OperatorTools: Send + Sync {
         access: &'a WriteAccess,
     ) -> DriverFuture<'a, Result<Prepared, StoreError>>;
 
+    /// From now on, changes no configuration of the store but the one that [`Self::prepare`] has
+    /// returned at the adoption, whichever the store names. None allows none.
+    fn confine_to(&mut self, _configuration: Option<StoreFile>) {}
+
     /// Checks that [`Self::release`] could begin. It changes nothing, and may run beside an agent.
     ///
     /// # Errors
@@ -66,12 +71,21 @@ pub trait OperatorTools: Send + Sync {
 pub struct Prepared {
     /// A sentence on what has changed. None if everything was prepared already.
     pub change: Option<String>,
-    /// A file of the store that the agent must be able to read.
-    pub reads: Option<std::path::PathBuf>,
+    /// The store's configuration, which the agent must be able to read.
+    pub reads: Option<StoreFile>,
     /// A file that must belong to the agent.
     pub owns: Option<std::path::PathBuf>,
     /// The configuration of the helper that works on the store's data files for the agent.
     pub helper: Option<toml::Table>,
+}
+
+/// A file of a store, and whose it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreFile {
+    /// The path, as the store names it.
+    pub path: std::path::PathBuf,
+    /// The id of the user who owns the file.
+    pub owner: u32,
 }
 
 /// What an instance says of itself, and what it lacks. Reading it changes nothing.

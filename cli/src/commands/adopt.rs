@@ -8,16 +8,19 @@ mod service;
 
 use super::{Context, check::Checked, join::Setup};
 use crate::{
+    adoption::{AdoptedDatabase, AdoptionRecord},
     agent,
     agent_file::AgentFile,
     exit::{CommandError, Exit},
+    listener,
 };
 use clap::Args;
 use std::{net::SocketAddr, path::PathBuf};
 use tenure_agent::{
     AgentConfig, Launch,
-    driver::{self, Inspection, InspectionFinding, InstanceAt, OperatorTools},
+    driver::{self, Inspection, InspectionFinding, InstanceAt, OperatorTools, StoreFile},
 };
+use tenure_client::Credentials;
 use tenure_core::{Endpoint, ServiceName, Severity};
 
 /// What to adopt.
@@ -32,6 +35,9 @@ adopted, it starts the service on that primary. The databases keep running throu
 
 The password of Redis is read from its usual configuration file. For MariaDB and MySQL, choose a
 password for the agent's account, the same on each node, and pass it with --password-file.
+
+A process gets no password unless it belongs to root, to you, or to the database's usual user, such
+as redis or mysql. If your database runs as another user, name that user with --user.
 
 The exit code is 1 if something must be fixed first. It is always safe to run the command again.
 
@@ -49,6 +55,9 @@ pub struct AdoptArgs {
     /// Kind of database on that port, if its process is not visible, such as in a container
     #[arg(long, requires = "port", value_parser = ["redis", "mysql"])]
     driver: Option<String>,
+    /// Trust the process on that port if it runs as this user, given by name or id
+    #[arg(long, requires = "port", value_parser = listener::parse_user)]
+    user: Option<u32>,
     /// Name of the service that the database belongs to [default: redis-server or mysql-server]
     #[arg(long, value_name = "NAME", requires = "port")]
     service: Option<ServiceName>,
@@ -72,11 +81,20 @@ impl AdoptArgs {
     }
 }
 
+/// A listener that may get passwords.
+struct Candidate<'a> {
+    driver: &'a str,
+    address: SocketAddr,
+    user: Option<u32>,
+}
+
 /// A store of this machine.
 struct Store {
     service: ServiceName,
     driver: String,
     address: SocketAddr,
+    /// The user who listens at that address.
+    user: Option<u32>,
     /// The password that works, or else the first that was tried.
     password: Option<String>,
     tools: Box<dyn OperatorTools>,
@@ -122,14 +140,17 @@ pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), C
         None => find::stores(ip, args.port)?,
     };
     let mut adopted = Vec::new();
-    for (driver, address) in stores {
+    for candidate in trusted(stores, args, setup).await? {
+        let Candidate {
+            driver, address, ..
+        } = candidate;
         let usual = || ServiceName::new(&format!("{driver}-server")).map_err(CommandError::invalid);
         let at = InstanceAt {
             service: args.service.clone().map_or_else(usual, Ok)?,
             endpoint: Endpoint::new(&address.to_string()).map_err(CommandError::invalid)?,
             directory: config(setup)?.state_dir().join("adopt"),
         };
-        match log_in(driver, address, &at, given.clone(), setup).await? {
+        match log_in(&candidate, &at, given.clone(), setup).await? {
             Ok(store) => adopted.extend(one(store, args, setup).await?),
             Err(what) => setup.report.checks.push(Checked::new(
                 Severity::Critical,
@@ -144,6 +165,68 @@ pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), C
         setup.report.next.insert(0, next.to_owned());
     }
     service::hand_over(adopted, args, setup).await
+}
+
+/// The stores whose owner can be trusted. Each other one is reported, but it fails the command only
+/// if none is left, because any user can start one.
+async fn trusted<'a>(
+    stores: Vec<(&'a str, SocketAddr)>,
+    args: &AdoptArgs,
+    setup: &mut Setup<'_>,
+) -> Result<Vec<Candidate<'a>>, CommandError> {
+    let (config, file) = (config(setup)?, AgentFile::read(&setup.home.agent())?);
+    let record = AdoptionRecord::read(&setup.home.agent()).unwrap_or_default();
+    let (mut candidates, mut refused) = (Vec::new(), Vec::new());
+    for (driver, address) in stores {
+        let endpoint = Endpoint::new(&address.to_string()).map_err(CommandError::invalid)?;
+        let listed = config.service_at(&endpoint);
+        let accepted = args.user.or_else(|| record.user_of(listed?));
+        let trust = listener::TrustedUsers { driver, accepted };
+        let checking = async {
+            if let Some(login) = listed.and_then(|service| file.login(service)) {
+                listener::check(login.endpoint, trust).await?;
+            }
+            listener::trusted_user(address, trust).await
+        };
+        match checking.await {
+            Ok(user) => candidates.push(Candidate {
+                driver,
+                address,
+                user,
+            }),
+            Err(why) => refused.push((address, why)),
+        }
+    }
+    let severity = if candidates.is_empty() {
+        Severity::Critical
+    } else {
+        Severity::Warning
+    };
+    let finding = |(address, why): (SocketAddr, _)| {
+        Checked::new(severity, format!("port {}", address.port()), why)
+    };
+    setup.report.checks.extend(refused.into_iter().map(finding));
+    Ok(candidates)
+}
+
+/// Records what a release by root may rely on. The CAs stay those of the join, because the agent's
+/// user can have replaced the credentials file since.
+fn record(
+    store: &Store,
+    configuration: Option<StoreFile>,
+    setup: &Setup<'_>,
+) -> Result<(), CommandError> {
+    let credentials = Credentials::load(config(setup)?.credentials_file()).ok();
+    AdoptionRecord::change(&setup.home.agent(), |record| {
+        if record.cas.is_none() {
+            record.cas = credentials.as_ref().map(Credentials::cas_pem);
+        }
+        let database = AdoptedDatabase {
+            user: store.user,
+            configuration,
+        };
+        record.databases.insert(store.service.clone(), database);
+    })
 }
 
 /// None if the store lacks something.
@@ -239,8 +322,11 @@ fn password_file(service: &ServiceName, setup: &Setup<'_>) -> PathBuf {
 /// Inspects a store with the agent's settings for it, or else with each password that is known. The inner error says why
 /// there is nothing to try.
 async fn log_in(
-    driver: &str,
-    address: SocketAddr,
+    &Candidate {
+        driver,
+        address,
+        user,
+    }: &Candidate<'_>,
     at: &InstanceAt,
     given: Option<String>,
     setup: &Setup<'_>,
@@ -288,6 +374,7 @@ async fn log_in(
             service: service.clone(),
             driver: driver.to_owned(),
             address,
+            user,
             password,
             tools,
             found,

@@ -222,9 +222,13 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     };
     let actor = actor(context);
     let (server, is_secure) = (config.server(), config.is_secure() || keys.is_new);
+    let data_dir = config.data_dir().to_owned();
+    // Only root may be able to read the keys in another directory.
+    let as_owner = home.act_as_owner(keys.file.as_deref().unwrap_or(&data_dir))?;
     let recovery = RestorePlan::plan(config, backup, &keys, actor)
         .await
         .map_err(CommandError::fatal)?;
+    drop(as_owner);
     plan.push(format!(
         "Server {server} at {} becomes the only server. Whatever is in its data directory now is kept in {}.",
         recovery.api(),
@@ -236,7 +240,9 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
         output::remark("Nothing was changed.");
         return Ok(Exit::Warning);
     }
+    let as_owner = home.act_as_owner(&data_dir)?;
     recovery.carry_out().await.map_err(CommandError::fatal)?;
+    drop(as_owner);
     // Half a file would make the next attempt fail, so it is replaced in one step.
     let written = text.map(|it| tenure_host::secret::write(&file, it.as_bytes()));
     written.transpose().map_err(CommandError::local)?;
@@ -287,9 +293,12 @@ async fn open_source(
         is_new: args.new_ca || (config.is_none() && is_topology(source)),
     };
     let backup = match is_directory {
-        true => Backup::of_directory(source)
-            .await
-            .map_err(CommandError::fatal)?,
+        true => {
+            let _as_owner = Home::find().act_as_owner(source)?;
+            Backup::of_directory(source)
+                .await
+                .map_err(CommandError::fatal)?
+        }
         false => read_file(source, cluster)?,
     };
     Ok((backup, keys))

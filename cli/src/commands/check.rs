@@ -5,8 +5,11 @@ mod network;
 
 use super::Context;
 use crate::{
+    adoption::AdoptionRecord,
+    agent_file::AgentFile,
     exit::{CommandError, Exit},
     home::Home,
+    listener,
     output::lines,
 };
 use clap::Args;
@@ -137,13 +140,13 @@ pub(super) async fn all(context: &Context) -> Vec<Checked> {
     }
     let state = network::all(context, server.as_ref(), agent.as_ref(), &mut found).await;
     if let Some(config) = agent {
-        found.extend(stores(config, &state).await);
+        found.extend(stores(&home, config, &state).await);
     }
     found
 }
 
 /// Reads this node's instances, and logs in at the others of their services, as the agent does in a failover.
-async fn stores(config: tenure_agent::AgentConfig, state: &State) -> Vec<Checked> {
+async fn stores(home: &Home, config: tenure_agent::AgentConfig, state: &State) -> Vec<Checked> {
     let (own, mut found) = (config.node().clone(), Vec::new());
     if config.pledge_address().is_none()
         && config
@@ -160,8 +163,16 @@ async fn stores(config: tenure_agent::AgentConfig, state: &State) -> Vec<Checked
         Ok(all_tools) => all_tools,
         Err(why) => return vec![Checked::new(Severity::Critical, "services", why)],
     };
+    let record = AdoptionRecord::read(&home.agent()).unwrap_or_default();
+    let file = match AgentFile::read(&home.agent()) {
+        Ok(file) => file,
+        Err(why) => return vec![Checked::new(Severity::Critical, "services", why)],
+    };
     for (name, mut tools) in all_tools {
-        let here = tools.inspect(None).await;
+        let here = match listener::check_service(&file, &record, &name).await {
+            Ok(()) => tools.inspect(None).await,
+            Err(why) => InspectionFinding::critical(why).into(),
+        };
         found.extend(Checked::of_instance(name.as_str(), here));
         for other in state
             .instances(&name)

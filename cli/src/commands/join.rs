@@ -4,6 +4,7 @@ use super::address::{self, Address};
 use super::adopt::{self, AdoptArgs};
 use super::{Context, setup::Report};
 use crate::{
+    adoption::AdoptionRecord,
     exit::{CommandError, Exit},
     home::Home,
     units::Units,
@@ -445,7 +446,7 @@ impl<'a> Setup<'a> {
         self.adopt_or_start(&args.further).await
     }
 
-    /// Writes `agent.toml`, unless the machine has one.
+    /// Writes `agent.toml`, unless the machine has one, and records the cluster's CAs.
     fn configure_agent(
         &mut self,
         credentials: &Credentials,
@@ -465,6 +466,7 @@ impl<'a> Setup<'a> {
             );
             create(&file, &text)?;
         }
+        AdoptionRecord::change(&file, |record| record.cas = Some(credentials.cas_pem()))?;
         self.report.set_up(
             format!("node {name} of {cluster}"),
             credentials.path().to_owned(),

@@ -74,8 +74,8 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
         Home::find().refuse_root("server", &file)?;
     }
     if let Some(Copied::Moved) = args.accept_directory {
+        let _as_owner = Home::find().act_as_owner(config.data_dir())?;
         Server::accept_directory(&config).map_err(CommandError::fatal)?;
-        Home::find().hand_over()?;
         let directory = config.data_dir().display();
         output::remark(&format!(
             "Accepted {directory} as this server's data directory. You can start the server now."

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tenure_core::access::AccessRole;
 use tenure_core::{Endpoint, NodeId, NodeName, ServiceName};
-use tenure_host::secret;
+use tenure_host::{pinned::Guarded, secret};
 use tenure_identity::{JoinToken, PrivateKey};
 use tenure_proto::net::Security;
 use tenure_proto::v1;
@@ -115,12 +115,16 @@ impl Invitation {
         )?);
         let issued = Access { shared }.ask(Repeat::Harmless, request).await?;
         let name = issued.name.clone();
-        let path = on_disk(move || {
-            issued.into_file(key).write(&path)?;
-            std::fs::remove_file(waiting).map(|()| path)
-        });
+        let (path, file) = on_disk(move || {
+            let file = issued.into_file(key);
+            file.write(&path)?;
+            std::fs::remove_file(Guarded::new(&waiting)?.path())?;
+            Ok((path, file))
+        })
+        .await?;
         Ok(Enrolled {
-            credentials: Credentials::load(path.await?)?,
+            // The owner of the directory may have replaced the file already, and with it the CAs.
+            credentials: Credentials::of_file(path, file)?,
             name,
         })
     }
@@ -154,7 +158,7 @@ impl Access {
                 answer => break answer?,
             }
         };
-        let own = shared.sponsored(issued.into_file(key))?;
+        let own = shared.in_memory(issued.into_file(key))?;
         let servers = self.shared.servers.all();
         Client::new(
             servers.iter().map(|it| it.api().to_owned()),

@@ -167,7 +167,7 @@ fn runs_as_owner_of(id: i32, port: u16) -> bool {
     let Ok(status) = Process::new(id).and_then(|it| it.status()) else {
         return false;
     };
-    let is_its_own = |it: &Socket| it.address.port() == port && it.user == status.euid;
+    let is_its_own = |it: &ListeningSocket| it.address.port() == port && it.user == status.euid;
     status.euid != 0 && listening("self").values().any(is_its_own)
 }
 
@@ -261,8 +261,24 @@ pub fn listeners() -> Vec<Listening> {
     all.filter_map(of_process).collect()
 }
 
+/// The sockets that listen at a port in this process's network. Every user sees all of them.
+#[must_use]
+pub fn sockets_at(port: u16) -> Vec<ListeningSocket> {
+    let all = listening("self").into_values();
+    all.filter(|socket| socket.address.port() == port).collect()
+}
+
+/// The user as which a process runs, if `is_expected` accepts the name of its program.
+pub fn user_of(id: i32, is_expected: impl FnOnce(&str) -> bool) -> Option<u32> {
+    let status = Process::new(id).ok()?.status().ok()?;
+    is_expected(&status.name).then_some(status.euid)
+}
+
 /// The addresses of those `sockets` that a process holds.
-fn held(process: &Process, sockets: &BTreeMap<u64, Socket>) -> impl Iterator<Item = SocketAddr> {
+fn held(
+    process: &Process,
+    sockets: &BTreeMap<u64, ListeningSocket>,
+) -> impl Iterator<Item = SocketAddr> {
     let descriptors = process.fd().into_iter().flatten().flatten();
     descriptors.filter_map(|descriptor| {
         let FDTarget::Socket(inode) = descriptor.target else {
@@ -272,21 +288,25 @@ fn held(process: &Process, sockets: &BTreeMap<u64, Socket>) -> impl Iterator<Ite
     })
 }
 
-struct Socket {
-    address: SocketAddr,
-    user: u32,
+/// A socket that listens for TCP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ListeningSocket {
+    /// Where it listens.
+    pub address: SocketAddr,
+    /// The user who has opened it. Unlike the name of a program, nobody can choose this.
+    pub user: u32,
 }
 
 /// The listening sockets in a process's network, by inode.
 ///
 /// Linux lists listening sockets first, so this stops at the first socket in another state. `procfs` would read a row for
 /// every connection, and a failover would wait for that.
-fn listening(process: &str) -> BTreeMap<u64, Socket> {
+fn listening(process: &str) -> BTreeMap<u64, ListeningSocket> {
     const LISTEN: &str = "0A";
     let row = |line: String| {
         let fields = Vec::from_iter(line.split_whitespace());
         fields.get(3).filter(|it| **it == LISTEN)?;
-        let socket = Socket {
+        let socket = ListeningSocket {
             address: address(fields.get(1)?)?,
             user: fields.get(7)?.parse().ok()?,
         };

@@ -113,9 +113,10 @@ pub(super) async fn prepare(
                 "after a restart without its agent, this instance may take writes, because {why}"
             );
             store.found.lacks.push(InspectionFinding::warning(what));
-            return Ok(());
+            return super::record(store, None, setup);
         }
     };
+    super::record(store, prepared.reads.clone(), setup)?;
     prepared
         .change
         .iter()
@@ -123,7 +124,7 @@ pub(super) async fn prepare(
     let Some(units) = setup.units else {
         return Ok(());
     };
-    if let Some((reads, owns)) = prepared.reads.zip(prepared.owns)
+    if let Some((reads, owns)) = prepared.reads.map(|file| file.path).zip(prepared.owns)
         && units.grant_files(&store.service, &reads, &owns)?
     {
         setup.report.changed(format!(

@@ -1,7 +1,7 @@
 //! Checks of this machine's files, ports and disks.
 
 use super::Checked;
-use crate::home::Home;
+use crate::home::{ConfigUse, Home, SYSTEM_CONFIG};
 use std::{
     fmt::Display,
     fs,
@@ -18,6 +18,7 @@ use tenure_core::{
     Severity::{self, Critical, Unknown},
     wording::size,
 };
+use tenure_host::pinned::is_roots_alone;
 
 /// How deep the check of owners looks below the data directory. Deeper files are items, and may be millions.
 const DEPTH: usize = 3;
@@ -44,39 +45,81 @@ pub(super) fn config<T, E: Display>(
     loaded.ok()
 }
 
-/// Finds a file that the user of the units cannot use, as after a start by hand as root.
-pub(super) fn owners(home: &Home) -> Option<Checked> {
-    let owner = home.owner().filter(|it| *it != 0)?;
+/// Finds files that root relies on but others can change, and files that the user of the units
+/// cannot use, as after a start by hand as root.
+pub(super) fn owners(home: &Home) -> Vec<Checked> {
+    let Some(units) = home.data.metadata().ok().filter(|data| data.uid() != 0) else {
+        return Vec::new();
+    };
+    let (files, mut found) = (home.config_files(), Vec::new());
+    // A user who runs Tenure from a home directory owns the configuration too.
+    let is_system = home.config == Path::new(SYSTEM_CONFIG);
+    if is_system && !is_roots_alone(&home.config) {
+        let what = format!(
+            "users other than root can replace the files here, on which root acts. Run `chown root {0} && chmod \
+             go-w {0}`",
+            home.config.display()
+        );
+        found.push(Checked::new(Critical, home.config.display(), what));
+    } else if is_system {
+        found.extend(
+            files
+                .iter()
+                .filter_map(|(file, used_by)| config_owner(file, *used_by, units.gid())),
+        );
+    }
+    found.extend(data_owner(home, units.uid()));
+    found
+}
+
+fn config_owner(path: &Path, used_by: ConfigUse, group: u32) -> Option<Checked> {
+    let (found, file) = (path.metadata().ok()?, path.display());
+    let is_readable =
+        found.mode() & 0o004 != 0 || (found.gid() == group && found.mode() & 0o040 != 0);
+    let share = format!("`chown root:{group} {file} && chmod 640 {file}`");
+    let what = match (used_by, is_roots_alone(path)) {
+        (ConfigUse::Root, true) => return None,
+        (ConfigUse::Root, false) => {
+            "users other than root can change this file, on which root acts. Run `tenure adopt`, which writes it anew".to_owned()
+        }
+        (ConfigUse::Units, true) if is_readable => return None,
+        (ConfigUse::Units, true) => format!("the user of Tenure's units cannot read this file. Run {share}"),
+        // Root's commands only send it, as the agent does.
+        (ConfigUse::Units, false) if path.extension()? == "password" => return None,
+        (ConfigUse::Units, false) => format!(
+            "users other than root can change this file, on which root acts. Check its content, and run {share}"
+        ),
+    };
+    Some(Checked::new(Critical, file, what))
+}
+
+/// The owner of the data chooses the names and links in there. So this follows no link, and the
+/// advice contains no name.
+fn data_owner(home: &Home, owner: u32) -> Option<Checked> {
     let inside = |directory: &PathBuf| {
+        let is_real = *directory == home.data || !directory.is_symlink();
+        let entries = fs::read_dir(directory).ok().filter(|_| is_real);
         Vec::from_iter(
-            fs::read_dir(directory)
+            entries
                 .into_iter()
                 .flatten()
                 .flatten()
-                .map(|it| it.path()),
+                .map(|entry| entry.path()),
         )
     };
-    let is_foreign = |path: &PathBuf| path.symlink_metadata().is_ok_and(|it| it.uid() != owner);
-    let is_closed =
-        |path: &PathBuf| is_foreign(path) && path.metadata().is_ok_and(|it| it.mode() & 0o044 == 0);
-    let is_read = |it: &PathBuf| {
-        it.extension()
-            .is_some_and(|it| it == "toml" || it == "password")
+    let is_closed = |path: &PathBuf| {
+        let found = path.symlink_metadata();
+        found.is_ok_and(|found| found.uid() != owner && found.mode() & 0o044 == 0)
     };
     let mut level = vec![home.data.clone()];
-    let below = (0..DEPTH).flat_map(|_| {
+    let mut below = (0..DEPTH).flat_map(|_| {
         level = level.iter().flat_map(inside).collect();
         level.clone()
     });
-    let closed = inside(&home.config)
-        .into_iter()
-        .filter(|it| is_read(it) && is_closed(it));
-    let mut data = below.filter(|it| is_closed(it) && *it != home.credentials());
-    let path = closed.into_iter().next().or_else(|| data.next())?;
+    let path = below.find(|path| is_closed(path) && *path != home.credentials())?;
     let what = format!(
-        "Tenure runs as the owner of {0}, who cannot read this file. Run `chown -R --reference={0} {1}`",
-        home.data.display(),
-        path.display()
+        "Tenure runs as the owner of {0}, who cannot read this file. Run `chown -R --reference={0} {0}/`",
+        home.data.display()
     );
     Some(Checked::new(Critical, path.display(), what))
 }

@@ -1,15 +1,24 @@
 //! Gives this machine's databases back.
 
-use crate::{agent, agent_file::AgentFile, exit::CommandError, home::Home, units::Units};
+use crate::{
+    adoption::AdoptionRecord, agent, agent_file::AgentFile, exit::CommandError, home::Home,
+    listener, units::Units,
+};
 use std::{
     fs,
     path::{Path, PathBuf},
     time::Duration,
 };
-use tenure_agent::{AgentConfig, Launch, ProxyRequest, driver::Inspection};
+use tenure_agent::{
+    AgentConfig, Launch, ProxyRequest,
+    driver::{Inspection, OperatorTools},
+};
 use tenure_client::{ops::OpsErrorKind, store::WriteAccess};
 use tenure_core::{ServiceName, State};
-use tenure_host::{file_lock::FileLock, pinned::Pinned};
+use tenure_host::{
+    file_lock::FileLock,
+    pinned::{Pinned, is_roots_alone},
+};
 use tokio::time::{Instant, sleep};
 
 /// How long a replica waits for its primary to leave, and one run of this command for another.
@@ -21,6 +30,7 @@ const NOTE_ATTEMPTS: usize = 5;
 /// On whose word a database is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Authority {
+    /// The agent has asked for the release, so it counts only if the servers confirm it.
     Cluster,
     /// It counts unless the servers say that they still manage the service.
     Operator,
@@ -36,6 +46,16 @@ fn blocked(service: &ServiceName, why: impl std::fmt::Display) -> CommandError {
     CommandError::new(
         OpsErrorKind::Blocked,
         format!("{service} cannot leave this machine: {why}"),
+    )
+}
+
+fn unconfirmed(why: impl std::fmt::Display) -> CommandError {
+    CommandError::new(
+        OpsErrorKind::Blocked,
+        format!(
+            "root releases no database at the agent's request, because {why}. If you have ordered the release, \
+             run `tenure service leave --local` as root on this machine"
+        ),
     )
 }
 
@@ -65,31 +85,17 @@ impl Node {
         }
         let _locked = self.lock().await?;
         let config = agent::load(&self.file).map_err(CommandError::invalid)?;
-        let state = cluster_state(&config).await;
-        let mut waiting = self.databases()?;
-        let is_ordered =
-            |service: &ServiceName| state.as_ref().is_some_and(|it| it.is_leaving(service));
-        let has_primary = |service| {
-            state
-                .as_ref()
-                .and_then(|it| it.assignment(service)?.primary)
-                .is_some()
+        let (state, mut waiting) = match authority {
+            Authority::Cluster => self.ordered(&config).await?,
+            Authority::Operator => self.permitted(&config).await?,
         };
-        if authority == Authority::Cluster {
-            waiting.retain(is_ordered);
-        } else if let Some(service) = waiting.iter().find(|it| has_primary(it) && !is_ordered(it)) {
-            return Err(blocked(
-                service,
-                "the servers still manage it, and would fail over. Run `tenure service leave` without --local",
-            ));
-        }
         let (until, mut said) = (Instant::now() + WAIT_FOR, Vec::new());
         let mut tools = Launch::new(config.clone())
             .tools()
             .map_err(CommandError::invalid)?;
         // The services take turns, because another node may be waiting for a primary here.
         while let Some((service, mut own)) = waiting.pop().and_then(|it| tools.remove_entry(&it)) {
-            match own.check_release().await {
+            match self.check_release(&service, own.as_mut()).await {
                 Ok(()) => {
                     let _without_agent = let_go(&config, &service).await?;
                     let found = own.inspect(None).await;
@@ -107,8 +113,9 @@ impl Node {
                 }
                 Err(why) if Instant::now() >= until => {
                     self.tell_cluster(&config).await?;
-                    return Err(blocked(&service, why)
-                        .and("To go on without that, run `tenure service leave --abandon`."));
+                    return Err(
+                        why.and("To go on without that, run `tenure service leave --abandon`.")
+                    );
                 }
                 Err(_) => {
                     waiting.insert(0, service.clone());
@@ -121,6 +128,103 @@ impl Node {
             self.tell_cluster(&config).await?;
         }
         Ok(said)
+    }
+
+    /// The databases that the servers have ordered to leave, and the state that says so.
+    async fn ordered(
+        &self,
+        config: &AgentConfig,
+    ) -> Result<(Option<State>, Vec<ServiceName>), CommandError> {
+        let record = self.record_for_order(config)?;
+        let client = match &record {
+            Some(record) => config.client_trusting(record.cas.as_deref()),
+            None => config.client(),
+        };
+        let state = client.map_err(unconfirmed)?.ops().leaving_state().await;
+        let state = state
+            .map_err(|why| unconfirmed(format!("the servers do not confirm the order ({why})")))?;
+        let mut services = self.databases()?;
+        services.retain(|service| state.is_leaving(service));
+        let is_unknown = |service: &&ServiceName| {
+            record
+                .as_ref()
+                .is_some_and(|record| !record.databases.contains_key(*service))
+        };
+        match services.iter().find(is_unknown) {
+            Some(service) => Err(unconfirmed(format!(
+                "`tenure adopt` has not recorded {service}"
+            ))),
+            None => Ok((Some(state), services)),
+        }
+    }
+
+    /// What root has recorded. None if the agent has no fewer rights than this process, so that it
+    /// has nothing to gain by a lie.
+    fn record_for_order(
+        &self,
+        config: &AgentConfig,
+    ) -> Result<Option<AdoptionRecord>, CommandError> {
+        if !rustix::process::geteuid().is_root() {
+            return Ok(None);
+        }
+        if !is_roots_alone(&self.file) {
+            let file = self.file.display();
+            return Err(unconfirmed(format!(
+                "users other than root can change {file}"
+            )));
+        }
+        let credentials = config.credentials_file();
+        if is_roots_alone(config.state_dir())
+            && (is_roots_alone(&credentials) || credentials.starts_with(config.state_dir()))
+        {
+            return Ok(None);
+        }
+        AdoptionRecord::read(&self.file)
+            .map(Some)
+            .map_err(unconfirmed)
+    }
+
+    /// All databases, unless the servers still manage one. The state is None if they do not answer.
+    async fn permitted(
+        &self,
+        config: &AgentConfig,
+    ) -> Result<(Option<State>, Vec<ServiceName>), CommandError> {
+        let (state, services) = (cluster_state(config).await, self.databases()?);
+        let is_managed = |service: &&ServiceName| {
+            state.as_ref().is_some_and(|state| {
+                let primary = state
+                    .assignment(service)
+                    .and_then(|assignment| assignment.primary);
+                primary.is_some() && !state.is_leaving(service)
+            })
+        };
+        match services.iter().find(is_managed) {
+            Some(service) => Err(blocked(
+                service,
+                "the servers still manage it, and would fail over. Run `tenure service leave` without --local",
+            )),
+            None => Ok((state, services)),
+        }
+    }
+
+    /// Holds the tools to what the adoption has recorded, and checks that the release could begin.
+    async fn check_release(
+        &self,
+        service: &ServiceName,
+        tools: &mut dyn OperatorTools,
+    ) -> Result<(), CommandError> {
+        let record = AdoptionRecord::read(&self.file).unwrap_or_default();
+        if let Some(adopted) = record.databases.get(service) {
+            tools.confine_to(adopted.configuration.clone());
+        }
+        let file = AgentFile::read(&self.file)?;
+        listener::check_service(&file, &record, service)
+            .await
+            .map_err(|why| blocked(service, why))?;
+        tools
+            .check_release()
+            .await
+            .map_err(|why| blocked(service, why))
     }
 
     pub(super) async fn abandon(&self) -> Result<Vec<String>, CommandError> {
@@ -188,6 +292,9 @@ impl Node {
         let mut file = AgentFile::read(&self.file)?;
         file.remove_service(service);
         file.save()?;
+        if AdoptionRecord::read(&self.file).is_ok() {
+            AdoptionRecord::change(&self.file, |record| drop(record.databases.remove(service)))?;
+        }
         // With its journal, a later agent would take the instance for one that it manages.
         if let Some(Ok(inside)) = config
             .directory_of(service)

@@ -34,6 +34,18 @@ pub(crate) enum FileError {
     Unreadable(PathBuf, #[source] io::Error),
     #[error("{} cannot be changed ({})", .0.display(), .1)]
     Unchangeable(PathBuf, #[source] io::Error),
+    #[error(
+        "Redis names {} as its configuration, but does not own that file. If it is the right one, end it with the line \
+         `{}`, and run `tenure adopt` before Redis restarts",
+        .0.file.display(), .0.include_line()
+    )]
+    Foreign(Place),
+    #[error(
+        "Redis names {} as its configuration, but `tenure adopt` has recorded another file or owner. If it is the \
+         right one, run `tenure adopt` again",
+        .0.display()
+    )]
+    NotAdopted(PathBuf),
     #[error("{} lacks the fence, which the agent is about to write", .0.display())]
     Empty(PathBuf),
     #[error("{} does not end with the line `{}`. Put it there, and into any template (see docs/guides/redis.md)", .0.file.display(), .0.include_line())]
@@ -47,6 +59,8 @@ pub(crate) struct Place {
     pub(crate) file: PathBuf,
     /// None if Redis does not run on this machine.
     pub(crate) process: Option<i32>,
+    /// The port at which Redis has named both.
+    pub(crate) port: u16,
 }
 
 impl Place {

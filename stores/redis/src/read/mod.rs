@@ -450,6 +450,7 @@ impl Redis {
         config_file::Place {
             file: facts.own.process.file.clone().into(),
             process: self.checks.process.flatten(),
+            port: self.connections.connector.port(),
         }
     }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tenure_agent::driver::health::ProbeWriter as _;
 use tenure_agent::driver::{
     DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile, SettingsError,
-    net::ConnectionError, process::pid::is_local,
+    StoreFile, net::ConnectionError, process::pid::is_local,
 };
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
@@ -21,7 +21,7 @@ use crate::connection::connections::Connections;
 use crate::facts::info::Process;
 use crate::facts::notes::Notes;
 use crate::read::config_file::Place;
-use crate::run::config_file;
+use crate::run::config_file::{self, Editable};
 use crate::run::probe::KeyWriter;
 use crate::settings::{OnRestart, Settings};
 use release::Release;
@@ -29,6 +29,7 @@ use release::Release;
 struct Tools {
     instance: InstanceAt,
     settings: Settings,
+    editable: Editable,
 }
 
 pub(crate) fn make(
@@ -36,7 +37,11 @@ pub(crate) fn make(
     table: toml::Table,
 ) -> Result<Box<dyn OperatorTools>, SettingsError> {
     let settings = Settings::parse(&instance, table)?;
-    Ok(Box::new(Tools { instance, settings }))
+    Ok(Box::new(Tools {
+        instance,
+        settings,
+        editable: Editable::RedisOwn,
+    }))
 }
 
 impl OperatorTools for Tools {
@@ -86,7 +91,7 @@ impl OperatorTools for Tools {
                 return Ok(Prepared::default());
             }
             let place = config_place(&self.releasing().status().await?.process, &self.settings);
-            let has_changed = config_file::prepare(&place, access)
+            let (configuration, has_changed) = config_file::prepare(&place, access)
                 .map_err(|why| StoreError::Blocked(why.to_string()))?;
             Ok(Prepared {
                 change: has_changed.then(|| {
@@ -98,10 +103,14 @@ impl OperatorTools for Tools {
                     )
                 }),
                 owns: Some(place.fence_file()),
-                reads: Some(place.file),
+                reads: Some(configuration),
                 helper: None,
             })
         })
+    }
+
+    fn confine_to(&mut self, configuration: Option<StoreFile>) {
+        self.editable = Editable::Adopted(configuration);
     }
 
     fn check_release(&mut self) -> DriverFuture<'_, Result<(), StoreError>> {
@@ -122,6 +131,7 @@ impl Tools {
         Release {
             instance: &self.instance,
             settings: &self.settings,
+            editable: &self.editable,
             notes: journal.notes().clone(),
             connections: Connections::new(Connector::new(&self.settings), inspect::WITHIN),
         }
@@ -135,5 +145,6 @@ fn config_place(process: &Process, settings: &Settings) -> Place {
         process: process
             .id
             .filter(|id| is_local(*id, port, process.uptime_s)),
+        port,
     }
 }

@@ -20,7 +20,7 @@ use crate::facts::notes::{CHANGED, Notes};
 use crate::facts::status::Status;
 use crate::read::config_file::FileError;
 use crate::read::status;
-use crate::run::config_file::{self, Released};
+use crate::run::config_file::{self, Editable, Released};
 use crate::settings::{OnRestart, Settings};
 
 /// Redis tries to connect once a second.
@@ -31,6 +31,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub(crate) struct Release<'a> {
     pub(crate) instance: &'a InstanceAt,
     pub(crate) settings: &'a Settings,
+    pub(crate) editable: &'a Editable,
     pub(crate) notes: Notes,
     pub(crate) connections: Connections,
 }
@@ -259,7 +260,7 @@ impl Release<'_> {
             &own.process.file,
         );
         let cleaned = match self.settings.on_restart {
-            OnRestart::Fence => config_file::clean(&place, released, access),
+            OnRestart::Fence => config_file::clean(&place, self.editable, released, access),
             OnRestart::Leave => Err(FileError::Elsewhere),
         };
         match cleaned {
@@ -267,7 +268,7 @@ impl Release<'_> {
             Ok(true) => Ok(Some(format!(
                 "{file} now has the instance's present role and login. Make the same change in any template of that file"
             ))),
-            Err(FileError::Missing | FileError::Elsewhere) => Ok(released.map(|_| {
+            Err(FileError::Missing | FileError::Elsewhere | FileError::Foreign(_)) => Ok(released.map(|_| {
                 "Tenure has not changed how Redis starts. Give its configuration the present role, and remove any fence \
                  from it".to_owned()
             })),
