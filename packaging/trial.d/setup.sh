@@ -61,6 +61,7 @@ same_host_name() {
     on 2 "tenure join $token --address db-2 --adopt --name db-2"
     on 3 "tenure join $token --address db-3 --adopt"
     await is_settled
+    report_check 'with host names'
     report 'with --name, the first db-1 asks for the primary' \
         "$(attempt 1 "tenure --credentials /var/lib/tenure/agent/credentials.pem primary $service")" '^exit 0.*10\.0\.0\.1'
 }

@@ -45,6 +45,15 @@ adopt() {
     stop_writer
     commands=$(for n in 1 2 3; do grep -c "^db-$n# " "$top/session"; done | paste -sd +)
     report adoption "$commands commands, $counts" '^3\+2\+2 .* 0 refused, 0 lost'
+    report_check 'after the adoption'
+}
+
+# The guide's next step. A busy host makes disks and round trips slow, which is a warning.
+report_check() {
+    local findings
+    findings=$(for n in 1 2 3; do on $n 'tenure check' 2>&1 || true; done |
+        grep -vE '^OK|^WARNING .*(an fsync|a round trip) takes' | paste -sd ' ' || true)
+    report "tenure check $1" "${findings:-no findings}" '^no findings$'
 }
 
 configuration() {
@@ -138,6 +147,7 @@ lose_two_servers() {
     follow 'After two servers are lost'
     stop_writer
     report 'two servers lost, restored' "$counts" ' 0 refused, 0 lost'
+    report_check 'after the restore'
 }
 
 # The writer stays in touch with the old primary. For Redis, a second one shows what happens without the proxy.
