@@ -14,7 +14,7 @@ use testkit::redis::link::Info;
 use testkit::store::Store as _;
 use testkit::wait::Wait;
 
-use super::deployment::{DURABLE, Deployment, Plan, ask, ask_all, node, service};
+use super::deployment::{Deployment, Plan, ask, ask_all, node, service};
 use crate::stores::deployment::ALL;
 
 const SNAPSHOTS: &str = "save 3600 1";
@@ -48,24 +48,19 @@ impl Deployment {
     }
 }
 
-/// Restarts all stores under load, and checks that writes go on and that nothing is lost.
-async fn after_a_restart_of_all(settings: &'static str, order: [u64; 3]) -> Deployment {
-    let mut deployment = Deployment::of(Plan::with(settings)).await;
-    let load = deployment.busy().await;
-    deployment.settled().await;
-    deployment.shut_down(order).await;
-    deployment.start_stores();
-    load.acknowledged(100).await;
-    deployment.whole().await;
-    deployment.nothing_lost(load).await;
-    deployment
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn an_orderly_restart_of_all_from_snapshots_needs_no_operator() {
     for order in [REPLICAS_FIRST, ALL] {
-        after_a_restart_of_all(SNAPSHOTS, order).await.stop().await;
+        let mut deployment = Deployment::of(Plan::with(SNAPSHOTS)).await;
+        let load = deployment.busy().await;
+        deployment.settled().await;
+        deployment.shut_down(order).await;
+        deployment.start_stores();
+        load.acknowledged(100).await;
+        deployment.whole().await;
+        deployment.nothing_lost(load).await;
+        deployment.stop().await;
     }
 }
 
@@ -88,16 +83,6 @@ async fn a_second_restart_right_after_the_first_needs_no_operator() {
     load.acknowledged(100).await;
     deployment.whole().await;
     deployment.finish(load).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs redis-server"]
-async fn an_orderly_restart_of_all_from_append_only_files_saves_nothing() {
-    let deployment = after_a_restart_of_all(DURABLE, REPLICAS_FIRST).await;
-    for id in ALL {
-        assert_eq!(deployment.saved(id), Vec::<PathBuf>::new());
-    }
-    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

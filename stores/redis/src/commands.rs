@@ -156,8 +156,7 @@ pub(crate) fn has_probe_key(service: &ServiceName) -> Query {
     Query::of(&["EXISTS", &probe_key(service)])
 }
 
-/// Reads the latest test write that an instance has. It dates the loss in a failover, and shows the epoch of a primary.
-/// Needs `+get`.
+/// Reads the latest test write that an instance has. It dates the loss in a failover. Needs `+get`.
 pub(crate) fn get_probe_key(service: &ServiceName) -> Query {
     Query::of(&["GET", &probe_key(service)])
 }

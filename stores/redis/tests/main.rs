@@ -7,6 +7,7 @@
 
 mod barriers;
 mod client;
+mod disks;
 mod exits;
 mod fenced;
 mod fences;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use tempfile::TempDir;
 use tenure_free_ports::free_port;
 
@@ -21,6 +21,8 @@ pub struct Server {
     arguments: Vec<String>,
     password: Option<String>,
     file: Option<String>,
+    /// What precedes the command line.
+    wrapper: &'static [&'static str],
     child: Option<Child>,
 }
 
@@ -50,6 +52,7 @@ impl Server {
             arguments: arguments.iter().map(|it| (*it).to_owned()).collect(),
             password: None,
             file: None,
+            wrapper: &[],
             child: None,
         }
     }
@@ -62,6 +65,23 @@ impl Server {
             .extend(["--requirepass".to_owned(), password.to_owned()]);
         server.launch();
         server
+    }
+
+    /// A server that outlives the signal with which Linux enforces [`Self::limit_files`].
+    pub fn with_small_disk(arguments: &[&str]) -> Self {
+        let mut server = Self::stopped(arguments);
+        server.wrapper = &["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"];
+        server.launch();
+        server
+    }
+
+    /// Makes this process's writes beyond a size fail, as on a full disk. A mount would need root.
+    pub fn limit_files(&self, bytes: u64) {
+        let limit = Rlimit {
+            current: Some(bytes),
+            maximum: Some(bytes),
+        };
+        prlimit(Some(self.pid()), Resource::Fsize, limit).unwrap();
     }
 
     /// Uses this configuration file from the next start on.
@@ -111,7 +131,8 @@ impl Server {
             assert!(Instant::now() < until, "port {} is not free", self.port);
             std::thread::sleep(Duration::from_millis(1));
         }
-        let words = self.command();
+        let wrapper = self.wrapper.iter().map(|word| (*word).to_owned());
+        let words = Vec::from_iter(wrapper.chain(self.command()));
         let child = Command::new(&words[0])
             .args(&words[1..])
             .stdin(Stdio::null())
@@ -190,10 +211,19 @@ impl Server {
         self.directory.path()
     }
 
-    fn signal(&self, signal: Signal) {
+    fn pid(&self) -> Pid {
         let child = self.child.as_ref().expect("the server was started");
-        let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
-        kill_process(pid, signal).unwrap();
+        Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap()
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(self.pid(), signal).unwrap();
+    }
+
+    /// Waits for the process to exit, and returns its status.
+    pub fn exit_code(&mut self) -> Option<i32> {
+        assert!(self.ends_within(UP_WITHIN), "{}", self.log());
+        self.child.as_mut().unwrap().wait().unwrap().code()
     }
 
     /// Freezes the server's process, and waits until it is frozen.

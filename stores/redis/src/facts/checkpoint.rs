@@ -3,11 +3,15 @@
 //! The agent's latest reading is no such proof, because more writes may have come after it. One of two things must be known
 //! as well. Either no write could arrive any more, and Redis has loaded exactly what the reading shows. Or every later write
 //! has reached the disk, and Redis has loaded at least what the reading shows, which rules out a restored backup.
+//!
+//! An exit status says nothing about an append-only file: on a full disk Redis exits with 0 without
+//! its last writes. `tests/disks.rs` checks on a real Redis what these proofs assume.
 
 use serde::{Deserialize, Serialize};
-use tenure_core::{Epoch, TestWrite};
+use tenure_core::TestWrite;
 
 use super::history::reach;
+use super::info::AppendOnlyFile;
 use super::status::Status;
 
 /// The journal gets a new checkpoint this often, by the number of the test write. With an old checkpoint, a restored
@@ -29,7 +33,7 @@ pub(crate) struct Checkpoint {
     pub(crate) history_on_disk: Option<String>,
     /// Whether no write can arrive any more, because the instance is detached or is shutting down.
     pub(crate) is_final: bool,
-    /// Whether every later write is on disk, by `appendfsync always` or by an orderly exit.
+    /// Whether every later write is on disk, by `appendfsync always` or by a snapshot at the exit.
     pub(crate) is_durable: bool,
 }
 
@@ -40,17 +44,16 @@ enum Files {
     Nothing,
     /// The least offset that a snapshot has if Redis took it after the reading. An earlier snapshot proves nothing, because
     /// `SHUTDOWN NOSAVE` exits with status 0 too.
-    Snapshot { later_from: u64 },
-    /// The size is None while the file is being replaced.
-    AppendOnly { bytes: Option<u64> },
+    Snapshot {
+        later_from: u64,
+    },
+    AppendOnly(AppendOnlyFile),
 }
 
 impl Files {
     fn of(own: &Status) -> Self {
         match own.persistence.append_only {
-            Some(file) => Self::AppendOnly {
-                bytes: file.is_settled.then_some(file.bytes),
-            },
+            Some(file) => Self::AppendOnly(file),
             None if own.get("save").is_empty() => Self::Nothing,
             None => Self::Snapshot {
                 later_from: own
@@ -70,8 +73,10 @@ impl Checkpoint {
         // After a full resync the file has the old data, until a rewrite has replaced it. Any other rewrite does no harm.
         let is_file_current = match files {
             _ if upstream.is_some_and(|it| it.syncing) => false,
-            Files::AppendOnly { bytes: Some(_) } if own.is_linked() || !own.follows() => true,
-            Files::AppendOnly { .. } => before.is_some_and(|it| it.is_durable),
+            Files::AppendOnly(file) if file.is_settled && (own.is_linked() || !own.follows()) => {
+                true
+            }
+            Files::AppendOnly(_) => before.is_some_and(|it| it.is_durable),
             Files::Nothing | Files::Snapshot { .. } => false,
         };
         Self {
@@ -91,12 +96,13 @@ impl Checkpoint {
     }
 
     pub(crate) fn is_append_only(&self) -> bool {
-        matches!(self.files, Files::AppendOnly { .. })
+        matches!(self.files, Files::AppendOnly(_))
     }
 
-    /// Notes that the process has exited with status 0. Redis refuses to do that if it cannot save.
+    /// Notes that the process has exited with status 0. Redis refuses to do that if it cannot save
+    /// its snapshot.
     pub(crate) fn note_clean_exit(&mut self) {
-        self.is_durable |= self.files != Files::Nothing;
+        self.is_durable |= matches!(self.files, Files::Snapshot { .. });
     }
 
     /// Whether the journal, which has this checkpoint, can do without a later one. Otherwise each write would cost a sync.
@@ -115,9 +121,9 @@ impl Checkpoint {
     /// Whether a later process has exactly the data of this checkpoint, to which nothing could be added.
     pub(crate) fn is_exactly(&self, own: &Status) -> bool {
         let is_same = match self.files {
-            Files::AppendOnly { bytes } => {
-                bytes.is_some()
-                    && self.files == Files::of(own)
+            Files::AppendOnly(file) => {
+                let loaded = own.persistence.append_only;
+                loaded.is_some_and(|loaded| file.has_size_of(loaded))
                     && self.test_write.is_some()
                     && self.test_write == own.test_write
             }
@@ -139,7 +145,7 @@ impl Checkpoint {
         };
         let has_as_much = match (self.files, reach(track, &self.history)) {
             // Without `appendonly` in its configuration file, Redis has loaded an older snapshot.
-            (Files::AppendOnly { .. }, _) => is_as_late && own.persistence.append_only.is_some(),
+            (Files::AppendOnly(_), _) => is_as_late && own.persistence.append_only.is_some(),
             (Files::Snapshot { later_from }, Some(loaded)) => loaded >= least(later_from),
             // The instance was promoted or attached in its last moment. A snapshot names only the latest history.
             (Files::Snapshot { later_from }, None) => {
@@ -174,46 +180,15 @@ fn syncs_each_write(own: &Status) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Loaded {
     pub(crate) from: Checkpoint,
-    /// The replication id that the data had after the start, and their test write.
+    /// The replication id that the data had after the start.
     pub(crate) history: String,
-    pub(crate) test_write: Option<TestWrite>,
-}
-
-/// A primary's statement that it has all data of its previous process.
-///
-/// An append-only file has no replication id. Without this statement, each replica would have to save all its data before
-/// it follows. The primary keeps it in `masteruser`, which it does not need, and which is neither replicated nor data.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Inheritance {
-    pub(crate) run_id: String,
-    pub(crate) test_write: TestWrite,
-}
-
-impl Inheritance {
-    /// `CONFIG REWRITE` may pass the value on to another process. So it names the run for which it holds.
-    pub(crate) fn to_value(&self, run_id: &str) -> String {
-        let TestWrite { epoch, number } = self.test_write;
-        format!("tenure-kept/{run_id}/{}/{epoch}/{number}", self.run_id)
-    }
-
-    pub(crate) fn parse(value: &str, run_id: &str) -> Option<Self> {
-        let mut parts = value
-            .strip_prefix(&format!("tenure-kept/{run_id}/"))?
-            .split('/');
-        Some(Self {
-            run_id: parts.next()?.to_owned(),
-            test_write: TestWrite {
-                epoch: Epoch(parts.next()?.parse().ok()?),
-                number: parts.next()?.parse().ok()?,
-            },
-        })
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::facts::info::{AppendOnlyFile, HistoryPosition, Replication};
+    use crate::facts::info::{HistoryPosition, Replication};
+    use tenure_core::Epoch;
 
     /// A primary that saves snapshots. The offset is also the number of its latest test write.
     fn with_snapshots(offset: u64) -> Status {
@@ -250,6 +225,7 @@ mod tests {
         let mut own = with_snapshots(offset);
         own.persistence.append_only = Some(AppendOnlyFile {
             bytes: offset,
+            base_bytes: 1,
             is_settled: true,
         });
         own.config.insert("appendfsync", appendfsync.to_owned());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use tenure_core::{Ancestor, HistoryId, Position};
 
 use super::NOWHERE;
@@ -86,12 +87,30 @@ pub(crate) struct Persistence {
 }
 
 /// The state of the append-only file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AppendOnlyFile {
     /// Its size once Redis has written what it holds back.
     pub(crate) bytes: u64,
+    /// The part of `bytes` that Redis counts as the base file.
+    pub(crate) base_bytes: u64,
     /// Whether no rewrite is running or due.
     pub(crate) is_settled: bool,
+}
+
+impl AppendOnlyFile {
+    /// Whether a later process has loaded a file of this size.
+    pub(crate) fn has_size_of(self, loaded: Self) -> bool {
+        // The process that creates the first base file does not count it, but the next one does.
+        // That would hide the loss of as many bytes.
+        let uncounted = if self.base_bytes == 0 {
+            loaded.base_bytes
+        } else {
+            0
+        };
+        self.is_settled
+            && loaded.is_settled
+            && self.bytes.checked_add(uncounted) == Some(loaded.bytes)
+    }
 }
 
 impl Persistence {
@@ -109,6 +128,7 @@ impl Persistence {
                 .number("aof_current_size")
                 .map(|written| AppendOnlyFile {
                     bytes: written.saturating_add(fields.number("aof_buffer_length").unwrap_or(0)),
+                    base_bytes: fields.number("aof_base_size").unwrap_or(0),
                     is_settled: fields.is("aof_rewrite_in_progress", "0")
                         && fields.is("aof_rewrite_scheduled", "0"),
                 }),

@@ -21,7 +21,7 @@ use tenure_core::store::{Observation, Observed};
 use tenure_core::{Endpoint, Epoch, Position};
 
 use account::PREFIX;
-use checkpoint::{Checkpoint, Inheritance};
+use checkpoint::Checkpoint;
 use info::{HistoryPosition, Replication};
 use members::{Admission, Attachments, Members};
 use notes::{Followed, Fork, Notes, Role};
@@ -155,11 +155,8 @@ pub(crate) struct Primary {
     pub(crate) user: Option<String>,
     pub(crate) version: String,
     pub(crate) keys: u64,
-    /// The epoch of its latest test write. None if it has none.
-    pub(crate) written_in: Option<Epoch>,
     /// Whether a full resync makes it save its data to its disk, and its latest save has failed.
     pub(crate) lacks_working_save: bool,
-    pub(crate) inheritance: Option<Inheritance>,
 }
 
 impl Primary {
@@ -251,14 +248,6 @@ impl Facts {
         self.notes.continues(&self.own)
     }
 
-    /// What the instance can tell its replicas at a promotion.
-    pub(crate) fn inheritance(&self) -> Option<Inheritance> {
-        Some(Inheritance {
-            run_id: self.continues()?.run_id.clone(),
-            test_write: self.notes.loaded.as_ref()?.test_write?,
-        })
-    }
-
     /// The position by the state of replication alone.
     pub(crate) fn replicated_position(&self) -> Position {
         self.own
@@ -312,7 +301,7 @@ impl Facts {
             notes.followed = self.primary.as_ref().map(|it| it.followed(epoch, primary));
         }
         if self.own.is_linked() {
-            notes.note_link();
+            notes.note_link(&self.own);
         }
     }
 

@@ -69,6 +69,8 @@ pub(crate) struct Notes {
     pub(crate) run: Option<String>,
     pub(crate) role: Option<Role>,
     pub(crate) followed: Option<Followed>,
+    /// The replication id at the latest link. An append-only file does not keep it.
+    pub(crate) linked_history: Option<String>,
     /// Without its offset, which changes with every write.
     pub(crate) received: Received,
     pub(crate) fork: Option<Fork>,
@@ -149,7 +151,8 @@ impl Notes {
     }
 
     /// Notes that the link is up, so that the instance has nothing of its own any more.
-    pub(crate) fn note_link(&mut self) {
+    pub(crate) fn note_link(&mut self, own: &Status) {
+        self.linked_history = Some(own.replication.track.history.clone());
         self.role = Some(Role::Replica);
         (self.fork, self.loaded) = (None, None);
         if self

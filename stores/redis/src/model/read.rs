@@ -81,9 +81,7 @@ impl RedisModel {
             user: server.accounts.contains_key(&account).then_some(account),
             version: VERSION.to_owned(),
             keys: keys(store_of(world, there), world.now),
-            written_in: store_of(world, there).test_write().map(|it| it.epoch),
             lacks_working_save: false,
-            inheritance: None,
         })
     }
 }
@@ -240,7 +238,7 @@ impl Instance {
             }
         }
         if store_of(world, at).linked && agent.is_managed {
-            self.notes.note_link();
+            self.notes.note_link(&self.server.status(world, at));
         }
         let mut facts = self.facts(world, at);
         if facts.own.replication.upstream.is_none() {

@@ -6,7 +6,8 @@
 //!    last offset that both share, it is attached at once.
 //! 3. Without a common history, as after a restart from an append-only file, a checkpoint may show that the primary has all
 //!    its data (`facts/checkpoint.rs`). Otherwise the keys themselves are compared (`run/compare.rs`). If the primary has
-//!    exactly the same ones, it is attached too.
+//!    exactly the same ones, it is attached too. An equal test write never counts, because any
+//!    number of writes may follow it.
 //! 4. Otherwise its *tail*, the commands after the fork, is saved to a file in `save_dir` (`run/tail.rs`). If the fork is
 //!    unknown or older than the backlog, all its data are saved. The step waits while there is no room (`needs.rs`).
 //!    With `on_diverged = "block"` the commands are only counted.
@@ -163,7 +164,7 @@ fn after_comparison(facts: &Facts, target: &Target<'_>) -> Next<Step> {
         (None, None) if target.has_all_of_checkpoint(facts) => {
             return attach(Rejoin::Behind, "it had no extra writes when it stopped");
         }
-        (None, None) if target.is_source_of_data(facts) || target.has_inherited_source(facts) => {
+        (None, None) if target.is_source_of_data(facts) => {
             return attach(Rejoin::Behind, "it was a replica before");
         }
         (None, found) => Fork {
@@ -196,25 +197,15 @@ impl Target<'_> {
     ///
     /// A later primary may have started empty, and then these data are the last copy. An agent that is cut off from the
     /// servers keeps an old goal, so the same endpoint proves nothing: it must have the same process and the same epoch.
+    /// That process must also still be in the history that it sent, which it leaves if its data are
+    /// replaced.
     fn is_source_of_data(&self, facts: &Facts) -> bool {
+        let (history, theirs) = (&facts.notes.linked_history, &self.theirs.replication.track);
         !facts.was_primary()
             && facts.notes.followed == Some(self.theirs.followed(self.epoch, self.primary))
-            && self.theirs.written_in == Some(self.epoch)
-    }
-
-    /// Whether the primary has loaded all data of the process from which this instance has its own.
-    fn has_inherited_source(&self, facts: &Facts) -> bool {
-        let (Some(inherited), Some(followed), Some(own)) = (
-            &self.theirs.inheritance,
-            &facts.notes.followed,
-            facts.own.test_write,
-        ) else {
-            return false;
-        };
-        !facts.was_primary()
-            && followed.run == inherited.run_id
-            && own.epoch == inherited.test_write.epoch
-            && own <= inherited.test_write
+            && history
+                .as_ref()
+                .is_some_and(|history| reach(theirs, history).is_some())
     }
 
     /// Whether the instance has exactly the data with which it stopped, and the primary's history includes those.

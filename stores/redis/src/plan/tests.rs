@@ -70,9 +70,7 @@ fn facts() -> Facts {
             user: Some("u".to_owned()),
             version: "7.0.15".to_owned(),
             keys: 6,
-            written_in: Some(Epoch(2)),
             lacks_working_save: false,
-            inheritance: None,
         }),
         attachments: None,
         saving: LongStepState::Idle,
@@ -278,13 +276,14 @@ fn data_without_a_common_history_are_saved_unless_they_came_from_this_very_prima
     fn has_followed(facts: &mut Facts) {
         facts.own.replication = at("x", 9, None);
         facts.notes.role = Some(Role::Replica);
+        facts.notes.linked_history = Some("b".to_owned());
         facts.notes.followed = Some(Followed { epoch: Epoch(2), primary: endpoint("new"), run: "p".to_owned() });
     }
     check(&replica(), &first(), &[
         ("a replica before", has_followed),
         ("SaveTail", |it| { has_followed(it); theirs(it).run = "restarted".to_owned(); }),
-        ("SaveTail", |it| { has_followed(it); theirs(it).written_in = Some(Epoch(4)); }),
-        ("SaveTail", |it| { has_followed(it); theirs(it).written_in = None; }),
+        ("SaveTail", |it| { has_followed(it); theirs(it).replication = at("c", 120, None); }),
+        ("SaveTail", |it| { has_followed(it); it.notes.linked_history = None; }),
     ]);
 }
 
@@ -390,7 +389,7 @@ fn failed_resyncs_delay_no_attach_to_a_new_primary() {
 #[rustfmt::skip]
 fn a_replica_that_is_rebooted_in_maintenance_is_attached_again() {
     check_in(Maintenance::On, &replica(), &first(), &[
-        ("Attach", |it| { it.notes.note_new_run("first"); it.notes.note_link(); it.notes.note_new_run("second"); follow(it, "connect", CLOSED); }),
+        ("Attach", |it| { it.notes.note_new_run("first"); it.notes.note_link(&it.own); it.notes.note_new_run("second"); follow(it, "connect", CLOSED); }),
     ]);
 }
 

@@ -75,7 +75,6 @@ impl Checkpoints {
                 notes.loaded = from.is_loaded_by(own).then(|| Loaded {
                     from,
                     history: latest.history.clone(),
-                    test_write: latest.test_write,
                 });
             }
             // If this process ends before the core has heard of it, the next one must name the run that the core knows.

@@ -32,7 +32,6 @@ use crate::Redis;
 use crate::commands::{self, Query};
 use crate::connection::answer::{AnswerError, another_run};
 use crate::facts::account::{PREFIX, account_of};
-use crate::facts::checkpoint::Inheritance;
 use crate::facts::info::{Attached, Persistence, Process, keys};
 use crate::facts::members::{Attachments, Members, replicas};
 use crate::facts::notes::{CHANGED, Former, Notes};
@@ -219,9 +218,7 @@ impl Redis {
             .and(commands::info("replication"))
             .and(commands::info("keyspace"))
             .and(commands::info("persistence"))
-            .and(commands::get_parameter("repl-diskless-sync"))
-            .and(commands::get_probe_key(&self.instance.service))
-            .and(commands::get_parameter("masteruser"));
+            .and(commands::get_parameter("repl-diskless-sync"));
         let shared = self.settings.replication.username.clone();
         if shared.is_none() {
             query.push(commands::list_users());
@@ -233,20 +230,15 @@ impl Redis {
         let user = match shared {
             Some(user) => Some(user),
             None => answers
-                .texts::<Vec<_>>(7)?
+                .texts::<Vec<_>>(5)?
                 .contains(&account)
                 .then_some(account),
         };
         let needs_disk = answers.parameter(4).is_ok_and(|it| it == "no");
         Ok(Primary {
-            inheritance: answers
-                .parameter(6)
-                .ok()
-                .and_then(|it| Inheritance::parse(&it, &run)),
             run,
             version,
             keys: keys(&answers.text(2)?),
-            written_in: status::test_write(&answers, 5).map(|it| it.epoch),
             lacks_working_save: needs_disk && Persistence::read(&answers.text(3)?).has_save_failed,
             replication: answers.replication(1)?,
             user,
@@ -353,7 +345,7 @@ impl Redis {
             }
         });
         if own.is_linked() && self.supervisor.managed {
-            self.journal.note(Notes::note_link);
+            self.journal.note(|notes| notes.note_link(&own));
             self.resync.note_link();
         }
         if !self.supervisor.managed {

@@ -228,10 +228,6 @@ impl Redis {
             commands::require_replicas(&acks.to_string(), self.settings.min_replicas_max_lag)
                 .and(commands::become_primary())
                 .and(commands::unpause());
-        if let Some(inheritance) = facts.inheritance() {
-            let value = inheritance.to_value(&facts.own.process.run);
-            change.push(commands::set_parameter("masteruser", &value));
-        }
         if acks > 0 && is_replica {
             change.push(self.await_replicas(Pause::WaitingForReplicas));
         }

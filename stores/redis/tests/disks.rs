@@ -1,0 +1,191 @@
+//! What Redis keeps when its files cannot be written or have lost their end, and what the driver
+//! concludes from that.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use tenure_client::store::{Reconciler, StoreError};
+
+use super::client::Reply;
+use super::rejoins::{quiet, saved};
+use super::server::Server;
+use super::setup::{BOUND, FENCE, Group, following, lead, see};
+
+const PROBE_KEY: &str = "tenure:probe:redis-server";
+const BASE_FILE: &str = "appendonlydir/appendonly.aof.1.base.rdb";
+
+fn appending(appendfsync: &str) -> Server {
+    Server::with_small_disk(&[
+        "--save",
+        "",
+        "--appendonly",
+        "yes",
+        "--appendfsync",
+        appendfsync,
+    ])
+}
+
+/// A primary and its replica, after the only test write. So no later write differs in its test
+/// write.
+async fn group_of(primary: Server, replica: Server) -> Group {
+    let mut group = Group::of(vec![primary, replica], &quiet("")).await;
+    let is_probed = |_: &_| {
+        group.servers[1]
+            .client()
+            .ask(&["EXISTS", PROBE_KEY])
+            .number()
+            == 1
+    };
+    see(&mut group.drivers[0], "the test write", is_probed).await;
+    for driver in &mut group.drivers {
+        driver.observe().await;
+    }
+    group
+}
+
+fn appended_file(server: &Server) -> PathBuf {
+    server
+        .path()
+        .join("appendonlydir/appendonly.aof.1.incr.aof")
+}
+
+fn appended_bytes(server: &Server) -> u64 {
+    fs::metadata(appended_file(server)).unwrap().len()
+}
+
+fn has_key(server: &Server, key: &str) -> bool {
+    server.client().ask(&["EXISTS", key]).number() == 1
+}
+
+/// Starts the primary's ended process again. Returns whether its driver claims that it has lost
+/// nothing.
+async fn is_proven_after_start(group: &mut Group) -> bool {
+    group.drivers[0].observe().await;
+    group.servers[0].launch();
+    group.drivers[0].observe().await.continues.is_some()
+}
+
+async fn follow(driver: &mut Reconciler, epoch: u64, primary: &Server) {
+    let until = Instant::now() + BOUND;
+    while let Err(error) = driver.carry_out(following(epoch, primary), None).await {
+        let is_saving = matches!(error, StoreError::UnderWay { .. });
+        assert!(is_saving && Instant::now() < until, "{error}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn an_exit_with_status_0_proves_nothing_about_the_append_only_file() {
+    let mut group = group_of(appending("everysec"), Server::start()).await;
+    group.servers[0].limit_files(appended_bytes(&group.servers[0]));
+    group.write("last", "1");
+    group.servers[0].client().send(&["SHUTDOWN"]);
+    assert_eq!(group.servers[0].exit_code(), Some(0));
+    let is_proven = is_proven_after_start(&mut group).await;
+    assert!(!has_key(&group.servers[0], "last"));
+    assert!(!is_proven);
+}
+
+/// Redis counts its first base file only after a restart. That must neither hide the loss of as
+/// many bytes, nor spoil the proof.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_final_reading_proves_a_restart_only_if_the_file_has_every_write() {
+    for is_full in [true, false] {
+        let mut group = group_of(appending("everysec"), Server::start()).await;
+        let primary = &group.servers[0];
+        if is_full {
+            primary.limit_files(appended_bytes(primary));
+        }
+        let base = fs::read(primary.path().join(BASE_FILE)).unwrap();
+        let framing = "*3\r\n$3\r\nSET\r\n$4\r\nlast\r\n$00\r\n\r\n";
+        group.write("last", &"x".repeat(base.len() - framing.len()));
+        group.drivers[0].carry_out(FENCE, None).await.unwrap();
+        let is_tried = |_: &_| {
+            let mut client = group.servers[0].client();
+            client.info("aof_buffer_length") == "0" || client.info("aof_last_write_status") == "err"
+        };
+        see(&mut group.drivers[0], "the write of the file", is_tried).await;
+        group.drivers[0].observe().await;
+        group.servers[0].kill();
+        let is_proven = is_proven_after_start(&mut group).await;
+        assert_eq!(has_key(&group.servers[0], "last"), !is_full);
+        assert_eq!(is_proven, !is_full);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_redis_that_syncs_each_write_passes_on_none_that_its_file_lacks() {
+    let mut group = group_of(appending("always"), Server::start()).await;
+    group.write("kept", "1");
+    group.servers[0].limit_files(appended_bytes(&group.servers[0]) + 5);
+    let reply = group.servers[0].client().ask(&["SET", "last", "1"]);
+    assert_eq!(reply, Reply::Ended);
+    assert_eq!(group.servers[0].exit_code(), Some(1));
+    assert!(is_proven_after_start(&mut group).await);
+    for server in &group.servers {
+        assert!(has_key(server, "kept") && !has_key(server, "last"));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_redis_that_cannot_save_its_snapshot_exits_only_by_force_and_without_a_proof() {
+    let primary = Server::with_small_disk(&["--save", "3600 1"]);
+    let mut group = group_of(primary, Server::start()).await;
+    let mut client = group.servers[0].client();
+    assert!(client.ask(&["SAVE"]).is("OK"));
+    group.drivers[0].observe().await;
+    group.servers[0].limit_files(1);
+    group.write("last", "1");
+    assert!(client.ask(&["SHUTDOWN"]).error().starts_with("ERR"));
+    // Redis 7.0 crashes at the next command on the connection of a failed shutdown.
+    group.servers[0].client().send(&["SHUTDOWN", "FORCE"]);
+    assert_eq!(group.servers[0].exit_code(), Some(0));
+    assert!(!is_proven_after_start(&mut group).await);
+    assert!(!has_key(&group.servers[0], "last"));
+}
+
+/// The disk has lost a write that it had synced, so the primary's proof is wrong.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_replica_is_saved_although_the_restarted_primary_has_its_test_write() {
+    let mut group = group_of(appending("always"), Server::start()).await;
+    let file = appended_file(&group.servers[0]);
+    let earlier = fs::read(&file).unwrap();
+    group.write("last", "1");
+    group.servers[0].kill();
+    fs::write(&file, earlier).unwrap();
+    is_proven_after_start(&mut group).await;
+    group.drivers[1].observe().await;
+    lead(&mut group.drivers[0], 2, &group.servers).await;
+    follow(&mut group.drivers[1], 2, &group.servers[0]).await;
+    assert_eq!(saved(&group.servers[1]).len(), 1);
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_restarted_replica_is_saved_if_its_primary_has_left_their_history() {
+    let mut group = group_of(Server::start(), appending("always")).await;
+    let is_rewritten = |_: &_| {
+        let mut client = group.servers[1].client();
+        client.info("aof_rewrite_in_progress") == "0" && client.info("aof_rewrite_scheduled") == "0"
+    };
+    see(&mut group.drivers[0], "the replica's file", is_rewritten).await;
+    group.servers[1].kill();
+
+    let (mut client, empty) = (group.servers[0].client(), Server::start());
+    let port = empty.port.to_string();
+    assert!(client.ask(&["REPLICAOF", "127.0.0.1", &port]).is("OK"));
+    let is_emptied = |_: &_| group.servers[0].client().info("master_link_status") == "up";
+    see(&mut group.drivers[1], "the empty primary", is_emptied).await;
+    assert!(client.ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
+    assert!(client.ask(&["SET", PROBE_KEY, "1:1"]).is("OK"));
+
+    group.servers[1].launch();
+    group.drivers[1].observe().await;
+    follow(&mut group.drivers[1], 1, &group.servers[0]).await;
+    assert_eq!(saved(&group.servers[1]).len(), 1);
+}
