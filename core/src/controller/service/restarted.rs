@@ -41,6 +41,9 @@ impl<'a> Restarted<'a> {
     ///
     /// Its driver proves that the process left all data on disk. It cannot always tell whether somebody has put a backup
     /// there since. So the replicas that a write needs must be back too, and none may have later data.
+    ///
+    /// An equal test write does not rule out later data. So replicas that kept running, and whose
+    /// positions cannot be compared, come first if they are enough to prove a failover.
     pub fn has_kept_all(self, view: &View<'_>) -> bool {
         let own = &self.status.report;
         let has_later_data = |node: NodeId| {
@@ -59,7 +62,19 @@ impl<'a> Restarted<'a> {
         let needed = super::serving::acks_needed(view)
             .max(1)
             .min(replicas().count());
+        let may_have_more = replicas().filter(|node| {
+            view.is_running(*node)
+                && view.status(*node).is_some_and(|other| {
+                    let theirs = &other.report.position;
+                    other.data_intact
+                        && theirs.history().is_some()
+                        && theirs.shared_with(&own.position).is_none()
+                })
+        });
         !view.policy.stateless
+            && !view
+                .assignment
+                .proves_complete(&may_have_more.collect(), view.policy.write_acks)
             && has_earlier_data(self.status)
             && are_back.count() >= needed
             && !replicas().any(has_later_data)

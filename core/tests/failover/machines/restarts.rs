@@ -123,6 +123,20 @@ fn the_receipt_of_a_primary_that_goes_on_says_how_much_it_has_lost() {
     );
 }
 
+/// After a restart from an append-only file, no position shows whether the replicas have more.
+#[test]
+fn a_restarted_primary_does_not_go_on_past_running_replicas_that_cannot_be_compared_with_it() {
+    let own_history = Position::at(tenure_core::HistoryId::new("h2").expect("a short name"), 0);
+    for (loaded, goes_on) in [(position(100), true), (own_history, false)] {
+        let mut scene = Scene::steady(&strict());
+        scene.pause();
+        let mut status = restarted(0, loaded.clone());
+        (status.presence, status.report.position) = (Presence::Exited, loaded);
+        scene.says(1, status);
+        assert_eq!(scene.bench.promotions() == [1], goes_on);
+    }
+}
+
 /// Whether the failover is proven, after n3 has given these reports.
 fn is_proven_after(reports: impl IntoIterator<Item = InstanceStatus>, syncing: &[u64]) -> bool {
     let mut scene = Scene::steady(&strict());
