@@ -1,5 +1,6 @@
 //! A plain client on the local proxy of a node without instances.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -182,6 +183,36 @@ async fn worker(proxy: SocketAddr, primary: SocketAddr, queue: &str, blocked: us
     };
     eventually("a blocked worker", is_blocked).await;
     worker
+}
+
+/// Without the old primary's answer, the proxy cannot tell a waiting worker from one whose job is
+/// on its way.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_waiting_worker_is_moved_only_if_the_old_primary_says_that_it_got_no_job() {
+    let mut deployment = Deployment::start().await;
+    let address = Host::LOOPBACK.free_address().expect("a port");
+    deployment.start_proxies(address).await;
+    for (right, outcome) in [
+        ("+client|unblock", Ok("*2\r\n$4\r\njobs\r\n$3\r\njob\r\n")),
+        ("-client|unblock", Err(ErrorKind::ConnectionReset)),
+    ] {
+        let (primary, _) = deployment.primary().await;
+        let old = deployment.address(primary);
+        let granted = link::ask::<()>(old, &["ACL", "SETUSER", "default", right]).await;
+        granted.expect("a rule");
+        let mut waiting = worker(address, old, "jobs", 1).await;
+        deployment.guarded().await;
+        deployment.switchover(None).await.expect("moved");
+        deployment.whole().await;
+        let pushed = ask(address.port(), &["LPUSH", "jobs", "job"]).await;
+        pushed.expect("pushed");
+        let mut reply = Vec::new();
+        let read = tokio::time::timeout(BOUND, waiting.read_buf(&mut reply)).await;
+        let read = read.expect("a reply or a reset").map_err(|why| why.kind());
+        assert_eq!(read.map(|_| &reply[..]), outcome.map(str::as_bytes));
+    }
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,7 @@
 //! What a store supplies so that a proxy can hold its answers until replicas have them.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tenure_core::Endpoint;
@@ -26,6 +28,12 @@ pub trait Barrier: Send {
     /// pause for a bounded time, until the returned value is dropped. Never returns if the store has no such pause.
     fn pause_announced(&mut self) -> DriverFuture<'_, Box<dyn Announcement>> {
         Box::pin(std::future::pending())
+    }
+
+    /// Asks the primary to answer the blocked requests on the connections from these addresses now.
+    /// It may fail or take long. Only an answer on the connection itself proves anything.
+    fn recall(&mut self, _connections: BTreeSet<SocketAddr>) -> DriverFuture<'_, ()> {
+        Box::pin(async {})
     }
 
     /// Shows the primary's agent, from the next barrier on, which connections are the proxy's.

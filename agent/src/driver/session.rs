@@ -22,9 +22,16 @@ pub trait Session: Send + Sync {
         false
     }
 
-    /// Takes back all unanswered requests, and returns them for another connection. `undelivered` are their replies so
-    /// far, which the proxy discards. Changes nothing and returns None if a request may have had an effect, or if the
-    /// session has a state that [`Self::restore`] cannot bring back.
+    /// Whether the client is blocked in a request that could be repeated at another primary, once
+    /// [`Barrier::recall`](super::Barrier::recall) has ended it.
+    fn can_be_recalled(&self) -> bool {
+        false
+    }
+
+    /// Takes back all unanswered requests, and returns them for another connection. `undelivered`
+    /// are their replies, which the proxy discards. Changes nothing and returns None unless each
+    /// request has a reply which shows that it had no effect, or if the session has a state that
+    /// [`Self::restore`] cannot bring back.
     fn rewind(&mut self, _undelivered: &[u8], _cause: Interruption) -> Option<Vec<u8>> {
         None
     }
@@ -74,7 +81,7 @@ pub enum SessionActivity {
 /// Why the proxy needs another connection to an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Interruption {
-    /// The primary has announced a pause, and has taken no write since the proxies delivered their last replies.
+    /// The primary has announced a pause, so the next connection may lead to another process.
     Switchover,
     /// The primary has refused writes for a moment, and has kept its role and its data.
     Refusal,

@@ -250,6 +250,9 @@ impl Proxy {
                 let stop = client.poll(context, upstream, orders.forward(), |it| {
                     self.refusal_held_until(it)
                 });
+                if orders.condition.is_switching {
+                    client.recall(upstream);
+                }
                 self.decide(stop, orders, client, upstream)
                     .map_or(Poll::Pending, Poll::Ready)
             });

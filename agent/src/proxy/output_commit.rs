@@ -4,7 +4,8 @@
 //! at a time. It releases every answer that the proxy had read before it was sent. So the proxy need not understand the
 //! answers, and reads are covered too: a deposed primary gets no barrier confirmed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -78,6 +79,8 @@ struct State {
     answers: u64,
     /// How many connections wait for an answer that comes at once.
     busy: usize,
+    /// The connections whose blocked requests the primary is to answer before its pause.
+    recalled: BTreeSet<SocketAddr>,
     /// By the bit of a [`PortSet`].
     ports: BTreeMap<u16, PortUse>,
 }
@@ -205,14 +208,15 @@ impl OutputCommit {
         })
     }
 
-    /// Adds the connection with this source port.
-    pub(super) fn enter(self: Arc<Self>, port: u16) -> Participant {
-        let port = port % PortSet::BITS;
+    /// Adds the connection with this source address.
+    pub(super) fn enter(self: Arc<Self>, address: SocketAddr) -> Participant {
+        let port = address.port() % PortSet::BITS;
         self.shared.state.lock().ports.entry(port).or_default().open += 1;
         Participant {
             commit: self,
-            port,
+            address,
             is_busy: false,
+            is_recalled: false,
         }
     }
 }
@@ -220,8 +224,9 @@ impl OutputCommit {
 /// One connection's part in an output commit.
 pub(super) struct Participant {
     pub(super) commit: Arc<OutputCommit>,
-    port: u16,
+    address: SocketAddr,
     is_busy: bool,
+    is_recalled: bool,
 }
 
 impl Participant {
@@ -234,6 +239,22 @@ impl Participant {
 
     pub(super) fn poll_confirmed(&self, ticket: Ticket, context: &Context<'_>) -> Poll<()> {
         self.commit.shared.poll_confirmed(ticket, context)
+    }
+
+    /// Whether the next answer may be one that the proxy has asked for, and the client has not.
+    pub(super) fn is_recalled(&self) -> bool {
+        self.is_recalled
+    }
+
+    pub(super) fn set_recalled(&mut self, is_recalled: bool) {
+        if std::mem::replace(&mut self.is_recalled, is_recalled) != is_recalled {
+            let recalled = &mut self.commit.shared.state.lock().recalled;
+            if is_recalled {
+                recalled.insert(self.address);
+            } else {
+                recalled.remove(&self.address);
+            }
+        }
     }
 
     /// A switchover waits while a connection is busy.
@@ -252,7 +273,9 @@ impl Participant {
 impl Drop for Participant {
     fn drop(&mut self) {
         self.set_busy(false);
-        if let Some(used) = self.commit.shared.state.lock().ports.get_mut(&self.port) {
+        self.set_recalled(false);
+        let port = self.address.port() % PortSet::BITS;
+        if let Some(used) = self.commit.shared.state.lock().ports.get_mut(&port) {
             used.open -= 1;
             used.closed_at = Some(Instant::now());
         }
@@ -268,6 +291,11 @@ async fn drain_before_pauses(mut barrier: Box<dyn Barrier>, shared: Arc<Shared>)
         shared.condition.send_modify(|it| it.is_switching = true);
         let _others_need_not_wait = timeout_at(began + STOPPED_WITHIN, shared.until_quiet()).await;
         let drained = async {
+            // A request without an answer is never repeated, so its connection would be reset.
+            let recalled = shared.state.lock().recalled.clone();
+            if !recalled.is_empty() {
+                barrier.recall(recalled).await;
+            }
             announcement.all_have_stopped().await;
             shared.until_quiet().await;
         };

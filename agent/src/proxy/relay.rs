@@ -152,6 +152,15 @@ impl Downstream {
         stop
     }
 
+    /// Has a blocked request answered before the pause of a switchover, if it can be repeated then.
+    pub(super) fn recall(&self, upstream: &mut Upstream) {
+        if let Some(participant) = &mut upstream.participant
+            && self.session.can_be_recalled()
+        {
+            participant.set_recalled(true);
+        }
+    }
+
     /// How long to wait before a refused request is repeated. None for the first repetition.
     pub(super) fn backoff(&self) -> Option<Duration> {
         (self.repeats > 1).then(|| REPEAT_STEP * u32::from(self.repeats - 1))
@@ -266,6 +275,15 @@ impl Downstream {
             if ready!(self.poll_flush(context)).is_err() {
                 return Poll::Ready(Stop::ClientGone);
             }
+            // The client has not asked for a timeout now, and may have asked for none at all.
+            if upstream
+                .participant
+                .as_ref()
+                .is_some_and(Participant::is_recalled)
+                && self.rewind(upstream, Interruption::Switchover)
+            {
+                return Poll::Ready(Stop::Rewound);
+            }
             ready!(upstream.poll_released(context));
             if self.repeats < REPEATS_MAX
                 && self.session.is_refusal(upstream.undelivered())
@@ -277,6 +295,9 @@ impl Downstream {
             if let Some((replies, _)) = upstream.held.take() {
                 self.session.deliver(&replies);
                 (self.unsent, self.repeats) = (replies, 0);
+                if let Some(participant) = &mut upstream.participant {
+                    participant.set_recalled(false);
+                }
                 continue;
             }
             let count = read(context, &mut upstream.stream, |context, bytes| {

@@ -8,7 +8,8 @@
 //!    [`get_probe_key_despite_staleness`], puts a setting back at once.
 //! 2. A [`Change`] needs a `WriteAccess`, which only a step, the fence and `tenure service leave` have.
 //! 3. A [`Signal`] writes the agent's own key or channel, to see that writes are replicated. The probe's task and the
-//!    durable proxies send these without a step.
+//!    durable proxies send these without a step. They also send [`unblock`], which concerns only a
+//!    proxy's own connections.
 //!
 //! A proxy also repeats commands for its clients, with their own logins (`proxy/session.rs`).
 
@@ -518,6 +519,12 @@ pub(crate) fn set_probe_key(service: &ServiceName, value: &str) -> Signal {
 /// would otherwise need a barrier for each barrier. Needs `+publish`, and the rule `&` for that channel.
 pub(crate) fn barrier() -> Signal {
     Signal::of(&["PUBLISH", "", ""])
+}
+
+/// Makes a proxy's own connection answer its blocked command as if the time were over. That answer
+/// shows that the command has taken nothing. Needs `+client|unblock`.
+pub(crate) fn unblock(connection: u64) -> Signal {
+    Signal::of(&["CLIENT", "UNBLOCK", &connection.to_string(), "TIMEOUT"])
 }
 
 #[cfg(test)]

@@ -150,8 +150,8 @@ impl Proxy {
         let stream = net::connect(target, Instant::now() + CONNECT_WITHIN).await;
         let stream = stream.map_err(|why| Obstacle::Unreachable(target.clone(), why))?;
         let _works_without = keep_alive(stream.as_fd());
-        let participant =
-            output_commit.map(|it| it.enter(stream.local_addr().map_or(0, |own| own.port())));
+        let own = stream.local_addr().unwrap_or(([0; 4], 0).into());
+        let participant = output_commit.map(|commit| commit.enter(own));
         Ok(Upstream::new(target.clone(), stream, participant))
     }
 

@@ -6,6 +6,8 @@
 //! Most barriers are *quick*: they only check that the replicas' connections are those of the latest full barrier. Redis
 //! closes these connections whenever its replication id changes.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +28,7 @@ use crate::connection::resp::{strings, take_frame, take_number};
 use crate::connection::{Connector, Packed, RawConnection};
 use crate::facts::FENCED;
 use crate::facts::info::{HistoryPosition, Process};
+use crate::facts::members::clients;
 use crate::read::acknowledgers::Acknowledgers;
 use crate::read::bypass::ProxyName;
 use crate::settings::{Renamed, login};
@@ -127,6 +130,12 @@ impl Barrier for Message {
                     Err(_) => {}
                 }
             }
+        })
+    }
+
+    fn recall(&mut self, connections: BTreeSet<SocketAddr>) -> DriverFuture<'_, ()> {
+        Box::pin(async move {
+            let _reset_without_an_answer = unblock(&self.connector, &connections).await;
         })
     }
 
@@ -376,6 +385,25 @@ async fn announced(connector: &Connector) -> Option<Subscribed> {
         .ok()?;
     subscribed.until(PauseStage::Stop).await?;
     Some(subscribed)
+}
+
+/// None if Redis refuses, or knows none of these addresses, as behind address translation.
+async fn unblock(connector: &Connector, connections: &BTreeSet<SocketAddr>) -> Option<()> {
+    let mut conn = connector.open().await.ok()?;
+    let listed = conn.query(&commands::list_clients(), ANSWER_WITHIN).await;
+    let own = clients(&listed.ok()?.text(0).ok()?)
+        .into_iter()
+        .filter(|client| {
+            let address = client
+                .host
+                .parse()
+                .map(|ip| SocketAddr::new(ip, client.port));
+            address.is_ok_and(|address| connections.contains(&address))
+        });
+    let signal = own
+        .map(|client| commands::unblock(client.id))
+        .reduce(Signal::and)?;
+    conn.signal(&signal, ANSWER_WITHIN).await.ok().map(drop)
 }
 
 fn refused(why: impl ToString) -> Unconfirmed {

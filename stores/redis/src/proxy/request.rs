@@ -22,6 +22,8 @@ pub(super) enum Kind {
     Script(usize),
     /// Names a script that the client may have sent earlier.
     ScriptByHash,
+    /// Names a script that is part of the data.
+    Function,
     Multi,
     Watch,
     Unwatch,
@@ -53,6 +55,7 @@ pub(super) fn classify(request: &[u8]) -> Kind {
         b"SELECT" => Kind::Select,
         b"EVAL" | b"EVAL_RO" => Kind::Script(1),
         b"EVALSHA" | b"EVALSHA_RO" => Kind::ScriptByHash,
+        b"FCALL" | b"FCALL_RO" => Kind::Function,
         b"SCRIPT" => match upper_case(words.next().unwrap_or_default(), &mut second) {
             b"LOAD" => Kind::Script(2),
             b"DEBUG" => Kind::Irregular,

@@ -1,8 +1,9 @@
 //! Follows a client's conversation with Redis, so that it can go on at the next primary.
 //!
-//! A request is repeated only if Redis has refused it, or if it was still waiting for data when a switchover began. Once
-//! the session meets anything that it does not understand, such as TLS, it stops following, and its connection is reset
-//! at the next change of primary.
+//! A request is repeated only if Redis's own reply shows that it had no effect. A missing reply
+//! shows nothing, because it may be on its way with a job. Once the session meets anything that it
+//! does not understand, such as TLS, it stops following, and its connection is reset at the next
+//! change of primary.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -26,11 +27,15 @@ const SETTINGS_MAX: usize = 16;
 const SCRIPTS_MAX: usize = 64;
 /// The most bytes of scripts, and the most of settings and channels.
 const KEPT_BYTES_MAX: usize = 512 << 10;
+/// The reply to a blocked request when Redis becomes a replica.
+const UNBLOCKED: &[u8] = b"-UNBLOCKED force unblock";
+/// The reply to a blocked request whose time is over.
+const TIMED_OUT: &[u8] = b"*-1\r\n";
 /// How Redis says that it has not run a command, because it takes no writes.
 const REFUSALS: [&[u8]; 5] = [
     b"-READONLY You can't write",
     b"-NOREPLICAS Not enough",
-    b"-UNBLOCKED force unblock",
+    UNBLOCKED,
     b"-EXECABORT Transaction discarded because of: READONLY",
     b"-EXECABORT Transaction discarded because of: NOREPLICAS",
 ];
@@ -134,6 +139,15 @@ impl Session for RedisSession {
             || (first.is_some_and(|it| it.kind == Kind::Multi) && replies.contains(&b'-'))
     }
 
+    fn can_be_recalled(&self) -> bool {
+        self.followed.as_ref().is_some_and(|followed| {
+            followed.activity() == SessionActivity::Blocked
+                && followed
+                    .to_repeat(TIMED_OUT, Interruption::Switchover)
+                    .is_some()
+        })
+    }
+
     fn rewind(&mut self, undelivered: &[u8], cause: Interruption) -> Option<Vec<u8>> {
         let followed = self.followed.as_mut()?;
         let requests = followed.to_repeat(undelivered, cause)?;
@@ -158,6 +172,8 @@ impl Session for RedisSession {
     fn undo(&self, mut undelivered: &[u8]) -> Option<Vec<u8>> {
         let followed = self.followed.as_ref()?;
         (followed.activity() == SessionActivity::Blocked).then_some(())?;
+        // A subscriber's message would pass for the job, or for a refusal to take the job back.
+        followed.state.subscriptions.is_empty().then_some(())?;
         request::inverse(&followed.log, take_frame(&mut undelivered)?)
     }
 }
@@ -168,6 +184,29 @@ fn is_refusal(reply: &[u8]) -> bool {
 
 fn is_error(reply: &[u8]) -> bool {
     matches!(reply, [b'-' | b'!', ..])
+}
+
+impl Unanswered {
+    /// Whether this reply shows that the request has changed nothing.
+    fn had_no_effect(&self, reply: &[u8]) -> bool {
+        let is_queued = self.transaction == Transaction::Queueing;
+        match reply {
+            // A module's command may have done part of its work before it blocked.
+            _ if reply.starts_with(UNBLOCKED) => self.kind == Kind::Blocking,
+            // Redis refuses a script only at its first write, so it may have published a message.
+            _ if is_refusal(reply) => {
+                is_queued
+                    || !matches!(
+                        self.kind,
+                        Kind::Script(_) | Kind::ScriptByHash | Kind::Function
+                    )
+            }
+            b"+OK\r\n" => self.kind == Kind::Multi,
+            b"+QUEUED\r\n" => is_queued,
+            TIMED_OUT | b"$-1\r\n" | b"_\r\n" => self.kind == Kind::Blocking,
+            _ => self.kind == Kind::EndOfTransaction && reply.starts_with(b"-EXECABORT "),
+        }
+    }
 }
 
 impl Conversation {
@@ -227,6 +266,7 @@ impl Conversation {
             | Kind::Blocking
             | Kind::Script(_)
             | Kind::ScriptByHash
+            | Kind::Function
             | Kind::Scan
             | Kind::Binding => {}
         }
@@ -291,20 +331,9 @@ impl Conversation {
             let request = log
                 .split_off(..it.logged.length)
                 .filter(|_| !it.logged.is_cut_short)?;
-            let had_no_effect = match take_frame(&mut replies) {
-                Some(reply) if is_refusal(reply) => {
-                    is_refused = true;
-                    !self.state.may_have_published(it.kind, request)
-                }
-                Some(b"+OK\r\n") => it.kind == Kind::Multi,
-                Some(b"+QUEUED\r\n") => it.transaction == Transaction::Queueing,
-                Some(b"*-1\r\n" | b"$-1\r\n" | b"_\r\n") => it.kind == Kind::Blocking,
-                Some(reply) => {
-                    it.kind == Kind::EndOfTransaction && reply.starts_with(b"-EXECABORT ")
-                }
-                None => it.kind == Kind::Blocking && cause == Interruption::Switchover,
-            };
-            had_no_effect.then_some(())?;
+            let reply = take_frame(&mut replies)?;
+            it.had_no_effect(reply).then_some(())?;
+            is_refused |= is_refusal(reply);
             match it.blocked_since {
                 Some(since) => repeated.extend(request::after_waiting(request, since.elapsed())?),
                 None => repeated.extend_from_slice(request),
@@ -324,18 +353,6 @@ impl ConnectionState {
         self.subscriptions
             .iter()
             .any(|(family, _)| *family != "PSUBSCRIBE")
-    }
-
-    /// Redis refuses a script only at its first write, and a message is no write.
-    fn may_have_published(&self, kind: Kind, request: &[u8]) -> bool {
-        let publishes = |text: &[u8]| {
-            text.windows(7)
-                .any(|it| it.eq_ignore_ascii_case(b"publish"))
-        };
-        if kind == Kind::ScriptByHash {
-            return self.scripts.is_empty() || self.scripts.iter().any(|it| publishes(it));
-        }
-        matches!(kind, Kind::Script(at) if strings(request).nth(at).is_none_or(publishes))
     }
 
     fn is_message(&self, reply: &[u8]) -> bool {
@@ -397,6 +414,7 @@ impl ConnectionState {
             Kind::Plain
             | Kind::Blocking
             | Kind::ScriptByHash
+            | Kind::Function
             | Kind::Multi
             | Kind::Watch
             | Kind::Unwatch

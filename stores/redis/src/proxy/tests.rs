@@ -48,11 +48,18 @@ fn only_what_has_had_no_effect_is_repeated() {
         ("incr a", "", ":1/", Switchover, None),
         ("lpop a", "", "$-1/", Switchover, None),
         ("get a", "$3/a", "", Switchover, None),
-        ("ping; brpop q 0", "+PONG/", "", Switchover, Some("brpop q 0")),
+        ("ping; brpop q 0", "+PONG/", "", Switchover, None),
+        ("ping; brpop q 0", "+PONG/", "*-1/", Switchover, Some("brpop q 0")),
+        ("blmove a b left left 0", "", "", Switchover, None),
+        ("xreadgroup group g c block 0 streams s >", "", "", Switchover, None),
+        ("brpop q 0; brpop r 0", "", "*-1/", Switchover, None),
+        ("brpop q 0", "", "-UNBLOCKED force unblock/", Switchover, Some("brpop q 0")),
+        ("module.command", "", "-UNBLOCKED force unblock/", Switchover, None),
+        ("wait 1 0", "", "-UNBLOCKED force unblock/", Switchover, None),
         ("brpop q 0", "", "*2/$1/q/$3/job/", Switchover, None),
         ("brpop q 0", "", "*2/$1/q", Switchover, None),
         ("brpop q 0; incr a", "", "", Switchover, None),
-        ("xread block 0 streams s $", "", "", Switchover, None),
+        ("xread block 0 streams s $", "", "*-1/", Switchover, None),
         ("watch a", "+OK/", "", Switchover, None),
         ("watch a; exec", "+OK/-ERR EXEC without MULTI/", "", Switchover, None),
         ("watch a; multi; exec", "+OK/+OK/*0/", "", Switchover, Some("")),
@@ -65,9 +72,9 @@ fn only_what_has_had_no_effect_is_repeated() {
         ("subscribe a", &format!("{SUBSCRIBED}*3/$7/message/$1/a/$0//"), "", Switchover, None),
         ("subscribe a; unsubscribe", &format!("{SUBSCRIBED}*3/$11/unsubscribe/$1/a/:0/"), "", Switchover, Some("")),
         ("psubscribe a", "*3/$10/psubscribe/$1/a/:1/*4/$8/pmessage/$1/a/$1/a/$0//", "", Switchover, Some("")),
-        ("eval call('incr') 0", "", "-RO/", Refusal, Some("eval call('incr') 0")),
-        ("eval call('PUBLISH')call('incr') 0", "", "-RO/", Refusal, None),
-        ("evalsha unknown 0", "", "-RO/", Refusal, None),
+        ("eval call(ARGV[1])call('incr') 0 publish", "", "-RO/", Refusal, None),
+        ("script load harmless; evalsha another 0", "$1/a/", "-RO/", Refusal, None),
+        ("fcall f 0", "", "-RO/", Refusal, None),
         ("subscribe a", SUBSCRIBED, "*3/$7/message/$1/a/$0//", Switchover, None),
         ("incr a", "", "-RO/", Refusal, Some("incr a")),
         ("incr a; incr b", "", "-RO/", Refusal, None),
@@ -101,8 +108,19 @@ async fn a_blocked_request_keeps_its_deadline() {
     ] {
         let mut session = after(sent, "", 1_000);
         tokio::time::advance(Duration::from_secs(400)).await;
-        assert_eq!(session.rewind(&[], Switchover), Some(requests(repeated)));
+        let found = session.rewind(&replies("*-1/"), Switchover);
+        assert_eq!(found, Some(requests(repeated)));
     }
+}
+
+/// The proxy would take a message for a job, or for a refusal of the push, which it would repeat.
+#[test]
+fn nothing_is_put_back_for_a_subscriber() {
+    let job = replies("*2/$1/q/$3/job/");
+    let undo = after("blpop q 0", "", 1_000).undo(&job);
+    assert_eq!(undo, Some(requests("LPUSH q job")));
+    let subscriber = after("subscribe a; blpop q 0", ">3/$9/subscribe/$1/a/:1/", 1_000);
+    assert_eq!(subscriber.undo(&job), None);
 }
 
 #[test]

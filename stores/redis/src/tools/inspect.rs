@@ -17,7 +17,7 @@ use crate::read::report::MEMORY_FULL;
 /// The rights of the agent's user, as in `docs/guides/redis.md`. Redis 6.2 does not know those in [`SINCE_7`].
 const RIGHTS: &str = "+info +role +exists +get +config|get +config|set +replicaof +client|pause \
     +client|unpause +client|list +client|kill +client|setname +script|kill +psync +set +wait +acl|users +acl|setuser \
-    +acl|deluser +publish +subscribe +unsubscribe +pubsub|numsub +multi +exec";
+    +acl|deluser +publish +subscribe +unsubscribe +pubsub|numsub +client|unblock +multi +exec";
 const SINCE_7: &str = "+function|kill";
 /// Redis refuses a pattern for a user that has all keys or channels. So each is a statement of its own.
 const PATTERNS: [&str; 2] = ["~tenure:probe:*", "&tenure:probe:* &"];
