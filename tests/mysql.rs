@@ -17,6 +17,7 @@ mod hands;
 mod interrupted;
 mod log_faults;
 mod looks;
+mod missing_tables;
 mod operators;
 mod proxied;
 mod purged;

@@ -37,7 +37,7 @@ fn in_the_file(dialect: Dialect) -> &'static str {
 
 impl Deployment {
     /// Sets up one primary, and two replicas that use the operator's own account.
-    async fn made_by_hand(dialect: Dialect) -> Deployment {
+    pub async fn made_by_hand(dialect: Dialect) -> Deployment {
         let plan = Plan {
             dialect,
             settings: by_hand(dialect),
@@ -91,7 +91,7 @@ impl Deployment {
     }
 
     /// Follows the documentation up to the start of the agents.
-    async fn handed_over(&mut self) {
+    pub async fn handed_over(&mut self) {
         let dialect = self.plan.dialect;
         for node in ALL {
             if dialect == Dialect::MariaDb {
@@ -191,6 +191,45 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     let load = deployment.busy().await;
     deployment.survives_a_kill(&load).await;
     deployment.finish(load).await;
+}
+
+/// A replica that has run without `log_slave_updates` has applied transactions that its binary log
+/// does not show.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn an_adoption_applies_no_transaction_twice() {
+    let mut deployment = Deployment::made_by_hand(Dialect::MariaDb).await;
+    let count = "SELECT n FROM app.counter";
+    let table = [
+        "CREATE TABLE app.counter (id INT PRIMARY KEY, n INT)",
+        "INSERT INTO app.counter VALUES (1, 0)",
+    ];
+    deployment.tell(PRIMARY, &table).await;
+    // Replicas apply different domains in any order.
+    for replica in [2, 3] {
+        deployment.shows(replica, count, "0").await;
+    }
+    let batch = [
+        "SET SESSION gtid_domain_id = 7",
+        "UPDATE app.counter SET n = n + 1",
+    ];
+    deployment.tell(PRIMARY, &batch).await;
+    deployment.shows(2, count, "1").await;
+    let without_log = ["STOP SLAVE", "RESET MASTER", "START SLAVE"];
+    deployment.tell(2, &without_log).await;
+    let processes = deployment.processes();
+
+    deployment.handed_over().await;
+    deployment.choose_first().await;
+    deployment.whole().await;
+    deployment.switchover_when_possible(Some(2)).await;
+    deployment.whole().await;
+    for node in ALL {
+        let rows = link::ask::<u64>(deployment.address(node), OPERATOR, count).await;
+        assert_eq!(rows.expect("it answers"), [1], "node {node}");
+    }
+    assert_eq!(deployment.processes(), processes, "nothing was rebuilt");
+    deployment.stop().await;
 }
 
 /// A dump of a managed instance carries the schema `tenure`.

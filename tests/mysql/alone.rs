@@ -179,8 +179,6 @@ pub async fn two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them(
     let load = deployment.busy().await;
     let (primary, _) = deployment.primary().await;
     let replicas = [primary % 3 + 1, (primary + 1) % 3 + 1];
-    // Otherwise an empty server could replay the whole binary log, and would need no copy.
-    deployment.purge(primary).await;
     for replica in replicas {
         deployment.kill(replica);
     }

@@ -4,8 +4,8 @@
 use testkit::mariadb::dialect::Dialect;
 
 use super::{
-    adopt, alone, differences, hands, interrupted, operators, recoveries, releases, replicas,
-    restraint, returns, secured, settings, setup, switching,
+    adopt, alone, differences, hands, interrupted, missing_tables, operators, recoveries, releases,
+    replicas, restraint, returns, secured, settings, setup, switching,
 };
 use crate::stores::rows;
 
@@ -34,6 +34,8 @@ macro_rules! table {
                 adopt::a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_nothing,
                 alone::two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them,
                 returns::an_old_primary_with_transactions_of_its_own_saves_them_and_is_in_sync_again,
+                missing_tables::empty_servers_get_the_data_that_are_older_than_the_binary_log,
+                missing_tables::a_replica_that_lacks_a_table_is_not_in_sync_until_it_has_it,
                 interrupted::a_log_that_was_cut_halfway_gets_its_position_back,
                 releases::a_released_replica_survives_the_loss_of_its_connection,
                 releases::a_replica_whose_release_was_interrupted_can_leave_after_the_other,

@@ -33,7 +33,7 @@ use crate::facts::dialect::{Dialect, at_least};
 use crate::facts::events::{Event, EventName};
 use crate::facts::gtid::Gtids;
 use crate::facts::semisync::{Former, Plugins, SEMI_TIMEOUT};
-use crate::facts::status::{NO_ACCOUNT, Status};
+use crate::facts::status::{NO_ACCOUNT, Replication, Status};
 use crate::facts::{PrimaryRole, Setup, variables};
 use crate::settings::Login;
 
@@ -201,10 +201,12 @@ pub(crate) fn status_without_epochs(dialect: Dialect) -> Query {
             let semi = semi
                 .map(|name| format!("@@rpl_semi_sync_{name} AS rpl_semi_sync_{name}"))
                 .join(", ");
+            // A transaction reaches the log first. In the other order, it could seem to be
+            // unlogged.
             format!(
                 "SHOW ALL SLAVES STATUS; \
-                 SELECT @@gtid_binlog_pos AS done, @@gtid_binlog_state AS written, @@server_id AS author, \
-                 @@gtid_slave_pos AS follows_from, \
+                 SELECT @@gtid_slave_pos AS follows_from, \
+                 @@gtid_binlog_pos AS done, @@gtid_binlog_state AS written, @@server_id AS author, \
                  1 AS sealed, 1 AS rpl_semi_sync_master_wait_for_slave_count, {semi}, {common}; \
                  SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value FROM information_schema.GLOBAL_STATUS \
                  WHERE VARIABLE_NAME IN ('RPL_SEMI_SYNC_MASTER_STATUS', 'RPL_SEMI_SYNC_MASTER_CLIENTS')"
@@ -526,6 +528,30 @@ pub(crate) fn schemas() -> Query {
     )
 }
 
+/// [`schemas`], and whether there is any table of an application. Unlike [`tables`], it opens none.
+///
+/// Needs `PROCESS`.
+pub(crate) fn contents(dialect: Dialect) -> Query {
+    let (schemas, of_innodb) = (schemas().0, innodb_tables(dialect));
+    query(format!(
+        "{schemas}; SELECT 1 FROM information_schema.TABLES \
+         WHERE TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'tenure') LIMIT 1; \
+         SELECT 1 FROM {of_innodb} AND NAME NOT LIKE 'tenure/%' LIMIT 1"
+    ))
+}
+
+/// InnoDB's own list of tables, with a condition that leaves out those of the server.
+fn innodb_tables(dialect: Dialect) -> String {
+    let list = match dialect {
+        // `INNODB_SYS_TABLES` also lists tables whose files a copy has left out.
+        Dialect::MariaDb => "INNODB_SYS_TABLESPACES",
+        Dialect::MySql => "INNODB_TABLES",
+    };
+    format!(
+        "information_schema.{list} WHERE NAME NOT REGEXP '^(mysql|sys)/|/(fts|FTS)_|#sql' AND NAME LIKE '%/%'"
+    )
+}
+
 /// Counts the columns of the agent's tables that still have their names.
 pub(crate) fn own_columns() -> Query {
     query(
@@ -535,24 +561,25 @@ pub(crate) fn own_columns() -> Query {
     )
 }
 
-/// The names and engines of all tables, to check that a copy of all data carries them.
+/// The names and engines of all tables, to check that a replica or a copy of all data has them.
 ///
-/// The server shows InnoDB's tables with `PROCESS` alone, and the names of partitions go on after a `#`. The last query
-/// says whether the account sees all other tables too, which needs [`SEES_ALL_TABLES`].
+/// The server shows InnoDB's tables with `PROCESS` alone, and the names of partitions go on after a
+/// `#`. The third query says whether the account sees all other tables too, which needs
+/// [`SEES_ALL_TABLES`]. The last gives the GTIDs.
 pub(crate) fn tables(dialect: Dialect) -> Query {
-    let of_innodb = match dialect {
-        // `INNODB_SYS_TABLES` also lists tables whose files a copy has left out.
-        Dialect::MariaDb => "INNODB_SYS_TABLESPACES",
-        Dialect::MySql => "INNODB_TABLES",
+    let of_innodb = innodb_tables(dialect);
+    let logged = match dialect {
+        Dialect::MariaDb => "gtid_binlog_pos",
+        Dialect::MySql => "gtid_executed",
     };
     query(format!(
         "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name, ENGINE AS engine \
          FROM information_schema.TABLES WHERE TABLE_TYPE NOT LIKE '%VIEW' \
          AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema'); \
-         SELECT SUBSTRING_INDEX(REPLACE(NAME, '/', '.'), '#', 1) AS name \
-         FROM information_schema.{of_innodb} WHERE NAME NOT REGEXP '^(mysql|sys)/|/(fts|FTS)_|#sql' AND NAME LIKE '%/%'; \
+         SELECT SUBSTRING_INDEX(REPLACE(NAME, '/', '.'), '#', 1) AS name FROM {of_innodb}; \
          SELECT 1 FROM information_schema.USER_PRIVILEGES WHERE PRIVILEGE_TYPE IN ('REFERENCES', 'SELECT') \
-         AND REPLACE(GRANTEE, '''', '') = CURRENT_USER()"
+         AND REPLACE(GRANTEE, '''', '') = CURRENT_USER(); \
+         SELECT @@global.{logged} AS done"
     ))
 }
 
@@ -922,7 +949,7 @@ fn name_primary(
              CHANGE MASTER TO MASTER_HOST = {host}, MASTER_PORT = {port}, MASTER_USER = '{user}', \
              MASTER_PASSWORD = {password}, MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, \
              MASTER_HEARTBEAT_PERIOD = 1{secure}",
-            follow_from(own.values.text("follows_from"), &own.replication.done)
+            follow_from(&own.replication)
         ),
         Dialect::MySql => {
             // MySQL refuses `SOURCE_AUTO_POSITION` while the applier runs.
@@ -953,11 +980,15 @@ pub(crate) fn renew_relay_log(dialect: Dialect, delay_s: u64) -> Change {
 }
 
 /// Sets MariaDB's `gtid_slave_pos`, unless it is right. That rewrites a table, which delays a failover by about 10 ms.
-fn follow_from(present: &str, done: &Gtids) -> String {
-    if Gtids::read(Dialect::MariaDb, present).as_ref() == Some(done) {
+///
+/// The position never moves back and loses no domain, or the replica would apply transactions
+/// twice.
+fn follow_from(own: &Replication) -> String {
+    let applied = own.applied();
+    if own.follows_from == applied {
         return String::new();
     }
-    format!("SET GLOBAL gtid_slave_pos = '{done}'; ")
+    format!("SET GLOBAL gtid_slave_pos = '{applied}'; ")
 }
 
 /// More options for the statement that names a replica's primary.
@@ -1046,8 +1077,11 @@ pub(crate) fn reset_gtids(own: &Status, state: &str, gtids: &Gtids) -> Change {
         all.push(change("RESET MASTER"));
     }
     match own.dialect {
+        // The position comes first, so that an interruption leaves an empty log, which the agent
+        // notices.
         Dialect::MariaDb => all.push(change(format!(
-            "SET GLOBAL gtid_binlog_state = '{state}'; SET GLOBAL gtid_slave_pos = '{gtids}'"
+            "SET GLOBAL gtid_slave_pos = '{}'; SET GLOBAL gtid_binlog_state = '{state}'",
+            position_after_reset(&own.replication, gtids)
         ))),
         Dialect::MySql if gtids.is_empty() => {}
         Dialect::MySql => all.extend([
@@ -1057,6 +1091,14 @@ pub(crate) fn reset_gtids(own: &Status, state: &str, gtids: &Gtids) -> Change {
         ]),
     }
     in_order(all)
+}
+
+/// Keeps the domains that only MariaDB's `gtid_slave_pos` has, unless the server has no data.
+fn position_after_reset(own: &Replication, gtids: &Gtids) -> Gtids {
+    if gtids.is_empty() {
+        return gtids.clone();
+    }
+    gtids.with(&own.follows_from.outside_domains_of(&own.done.with(gtids)))
 }
 
 /// Commits these GTIDs at a MySQL primary without any change, because a replica has logged them and they changed no data.
@@ -1455,12 +1497,23 @@ mod tests {
     }
 
     #[test]
-    fn the_position_of_a_replica_is_set_only_if_it_differs() {
-        let done = Gtids::read(Dialect::MariaDb, "0-1-5").unwrap();
-        assert_eq!(follow_from("0-1-5", &done), "");
-        for other in ["", "0-1-4", "0-2-5", "0-1-5,1-1-1"] {
-            assert!(follow_from(other, &done).contains("'0-1-5'"), "{other}");
+    fn the_position_of_a_replica_only_moves_forward() {
+        let read = |text| Gtids::read(Dialect::MariaDb, text).unwrap();
+        let at = |position| Replication {
+            replica: None,
+            channel: None,
+            done: read("0-1-5"),
+            follows_from: read(position),
+        };
+        for right in ["0-1-5", "0-1-6", "0-1-5,1-1-1"] {
+            assert_eq!(follow_from(&at(right)), "", "{right}");
         }
+        for behind in ["", "0-1-4", "0-2-5"] {
+            assert!(follow_from(&at(behind)).contains("'0-1-5'"), "{behind}");
+        }
+        assert!(follow_from(&at("0-1-4,1-1-1")).contains("'0-1-5,1-1-1'"));
+        let rewound = position_after_reset(&at("0-1-5,1-1-1"), &read("0-1-4"));
+        assert_eq!(rewound, read("0-1-4,1-1-1"));
     }
 
     #[test]

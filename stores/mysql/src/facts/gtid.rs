@@ -122,6 +122,15 @@ impl Gtids {
         own
     }
 
+    /// The part of this set that is in MariaDB's domains of which `other` has nothing.
+    pub(crate) fn outside_domains_of(&self, other: &Self) -> Self {
+        let mut outside = self.clone();
+        if let (Self::Latest(own), Self::Latest(other)) = (&mut outside, other) {
+            own.retain(|domain, _| !other.contains_key(domain));
+        }
+        outside
+    }
+
     /// The first GTID of each source of MySQL.
     pub(crate) fn first_of_each_source(&self) -> Self {
         let mut first = self.clone();

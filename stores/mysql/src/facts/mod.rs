@@ -12,6 +12,7 @@ pub(crate) mod lineage;
 pub(crate) mod row;
 pub(crate) mod semisync;
 pub(crate) mod status;
+pub(crate) mod tables;
 pub(crate) mod variables;
 
 use std::fmt;
@@ -34,6 +35,7 @@ use gtid::Gtids;
 use lineage::{DataSet, Lineage};
 use semisync::Former;
 use status::{Replica, Status};
+pub(crate) use tables::{Baseline, TableCheck};
 
 /// The role that the agent gave the instance last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +94,8 @@ pub(crate) enum Aside {
     /// The place of a copy that did not work. Promise 11: the data that it has replaced may be the only record of some
     /// transactions, so the next try must leave them alone.
     Rejected,
+    /// The place of data with tables that the primary lacked. Only an operator removes those.
+    Kept,
 }
 
 impl Aside {
@@ -100,13 +104,14 @@ impl Aside {
         match self {
             Self::Old => "tenure-old",
             Self::Rejected => "tenure-rejected",
+            Self::Kept => "tenure-kept",
         }
     }
 
     /// The places that a copy empties before it begins. Otherwise the disk would need room for the data once more.
     pub(crate) fn emptied(self) -> &'static [Self] {
         match self {
-            Self::Old => &[Self::Old, Self::Rejected],
+            Self::Old | Self::Kept => &[Self::Old, Self::Rejected],
             Self::Rejected => &[Self::Rejected],
         }
     }
@@ -134,6 +139,10 @@ pub(crate) struct Notes {
     /// Whether those appeared while the replica was linked, as at the start of an import. Only an operator knows when that
     /// has ended, and says so with `STOP REPLICA`.
     pub(crate) may_be_importing: bool,
+    #[serde(default)]
+    pub(crate) tables: TableCheck,
+    /// Names the tables for whose sake a rebuild has kept the old data as [`Aside::Kept`].
+    pub(crate) kept_tables: Option<String>,
     /// The copy of all data that the agent has begun, and has not verified yet.
     pub(crate) unverified_copy: Option<CopyNote>,
     /// Whether the agent has swapped the data directory, and the instance has neither replicated nor served since.
@@ -206,6 +215,7 @@ impl Notes {
         self.continues = None;
         self.rejoin = PendingRejoin::default();
         // Its data are the reference from now on.
+        self.tables = TableCheck::Passed;
         self.lacks_for_good = None;
         self.unverified_copy = None;
         self.is_on_trial = false;
@@ -217,6 +227,13 @@ impl Notes {
         self.continues = None;
         if discards_relay_log && own.replication.unapplied().is_some() {
             self.next_run();
+        }
+    }
+
+    /// Notes that the data may be others than those whose tables were compared.
+    pub(crate) fn reset_table_check(&mut self) {
+        if self.tables == TableCheck::Passed {
+            self.tables = TableCheck::Pending;
         }
     }
 
@@ -233,6 +250,12 @@ impl Notes {
             epoch,
             is_copied: false,
         });
+    }
+
+    /// Forgets an order of an earlier epoch. The operator has accepted no loss against this
+    /// primary.
+    pub(crate) fn end_lapsed_order(&mut self, epoch: Epoch) {
+        self.rebuild.take_if(|order| order.epoch < epoch);
     }
 
     /// Notes that a copy of all data begins.
@@ -266,6 +289,7 @@ impl Notes {
         }
         self.is_replacing = false;
         self.suspicion = None;
+        self.tables = TableCheck::Pending;
         self.lacks_for_good = None;
         self.had = String::new();
         self.next_run();
@@ -571,6 +595,7 @@ pub(crate) struct Facts {
     pub(crate) non_members: Vec<NonMember>,
     /// The schemas that not every server has. Read only while the data have no epoch.
     pub(crate) schemas: Option<Vec<String>>,
+    pub(crate) baseline: Baseline,
     pub(crate) events: Events,
     pub(crate) copy: CopyFacts,
     pub(crate) room: Room,
@@ -737,6 +762,14 @@ impl Facts {
         data
     }
 
+    /// Whether the instance is about to attach, and nothing shows that it has the primary's older
+    /// data.
+    pub(crate) fn needs_baseline(&self, primary: &Endpoint) -> bool {
+        let is_proven =
+            self.own.lineage.epoch().is_some() && self.notes.tables == TableCheck::Passed;
+        !is_proven && self.attached_to(primary).is_none()
+    }
+
     /// Whether the instance lacks a transaction of its primary, although it has a later one.
     pub(crate) fn has_hole(&self) -> bool {
         self.source
@@ -800,6 +833,9 @@ impl Facts {
             }
             (Some(_) | None, _) => gtids.clone(),
         };
-        (!is_suspected).then_some(counted)
+        let may_lack_tables = self.notes.role == Some(Role::Replica)
+            && self.notes.tables != TableCheck::Passed
+            && !self.own.replication.all().is_empty();
+        (!is_suspected && !may_lack_tables).then_some(counted)
     }
 }

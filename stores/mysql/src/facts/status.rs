@@ -197,6 +197,9 @@ pub(crate) struct Replication {
     pub(crate) channel: Option<(String, Replica)>,
     /// The transactions that the instance has applied and written to its own log.
     pub(crate) done: Gtids,
+    /// MariaDB's `gtid_slave_pos`; empty in MySQL. It is ahead of `done` if the server has run
+    /// without `log_slave_updates`.
+    pub(crate) follows_from: Gtids,
 }
 
 impl Replication {
@@ -207,17 +210,37 @@ impl Replication {
             Some((name.to_owned(), Replica::read(dialect, row)?))
         });
         let (mut default, mut named): (Vec<_>, Vec<_>) = channels.partition(|it| it.0.is_empty());
-        let replica = default.pop().map(|it| it.1);
+        let mut replica = default.pop().map(|it| it.1);
         let channel = named.pop();
-        let done = answers.get(1).and_then(|rows| rows.first());
-        let done = done.map_or("", |row| row.text("done"));
-        let done = Gtids::read(dialect, done)
-            .ok_or_else(|| unreadable("the query for the GTID position", done))?;
+        let gtids = |column| {
+            let text = rows(answers, 1).first().map_or("", |row| row.text(column));
+            Gtids::read(dialect, text)
+                .ok_or_else(|| unreadable("the query for the GTID position", text))
+        };
+        let (done, follows_from) = (gtids("done")?, gtids("follows_from")?);
+        // MariaDB shows all domains of its position as received. One that no log has any more would
+        // seem to be unapplied for ever.
+        if let Some(replica) = replica.as_mut().filter(|_| !done.is_empty()) {
+            let retired = follows_from.outside_domains_of(&done);
+            replica.received = replica.received.without(&retired);
+        }
         Ok(Self {
             replica,
             channel,
             done,
+            follows_from,
         })
+    }
+
+    /// All that the instance has applied, whether it has logged it or not.
+    pub(crate) fn applied(&self) -> Gtids {
+        self.done.with(&self.follows_from)
+    }
+
+    /// What the instance has applied without logging it, in the domains of a primary's GTIDs.
+    pub(crate) fn unlogged(&self, theirs: &Gtids) -> Gtids {
+        let unlogged = self.follows_from.without(&self.done);
+        unlogged.without(&unlogged.outside_domains_of(theirs))
     }
 
     /// The transactions that the instance has received but not applied yet. None if there are none.
@@ -378,6 +401,16 @@ mod tests {
             (seen.replication.lag(), seen.replication.all().count()),
             (2, 9)
         );
+    }
+
+    #[test]
+    fn a_domain_that_only_the_position_has_is_not_unapplied() {
+        let replica = [REPLICA, &[("gtid_io_pos", "0-1-7,7-1-10")]].concat();
+        for (applied, lag) in [("0-1-7,7-1-10", 0), ("0-1-7", 10)] {
+            let variables = [VARIABLES, &[("follows_from", applied)]].concat();
+            let seen = Status::read(Dialect::MariaDb, &answers(&replica, &variables)).unwrap();
+            assert_eq!(seen.replication.lag(), lag, "{applied}");
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@
 //!
 //! * A restarted primary is never the same store. It continues its earlier run only if the world has saved its writes.
 //! * Nobody works on a server by hand. There is no adoption, filter, named channel, event, reset, import or failing applier.
+//! * All data are in the logs. So no table is ever missing, and comparing the tables takes no time.
 //! * A commit that waits for a replica blocks no other commit and no copy, and no acknowledgement is lost.
 //! * A primary refuses every replica whose log differs from its own. MySQL would let one with errant transactions go on.
 //! * The world restarts a stopped server, and no disk is ever full.

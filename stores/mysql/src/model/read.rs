@@ -19,9 +19,10 @@ use crate::facts::accounts::{self, AccountRules};
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::Gtids;
 use crate::facts::status::{Replica, Replication, Status};
+use crate::facts::tables::Contents;
 use crate::facts::{
-    CopyFacts, CopyMethod, Facts, NonMember, Notes, PlanSettings, Primary, Reading, Role, Setup,
-    Source, Tail, TailKey,
+    Baseline, CopyFacts, CopyMethod, Facts, NonMember, Notes, PlanSettings, Primary, Reading, Role,
+    Setup, Source, TableCheck, Tail, TailKey,
 };
 use crate::read::relay_log::RelayLog;
 use crate::read::{COMPARED_FOR, is_shared, report};
@@ -181,6 +182,7 @@ impl Sql {
                 replica: channel.map(|channel| self.replica(world, node, channel)),
                 channel: None,
                 done: server.executed.shown(dialect),
+                follows_from: Gtids::none(dialect),
             },
             waiting: Gtids::none(dialect),
             semi: server.semi_sync(self.attached(world, node).count() as u64),
@@ -260,6 +262,7 @@ impl Sql {
             setup: Vec::new(),
             non_members: Vec::new(),
             schemas: None,
+            baseline: Baseline::default(),
             events: Default::default(),
             copy: CopyFacts {
                 progress: memory.copying.as_ref().map(|_| "copying".to_owned()),
@@ -295,7 +298,8 @@ impl Sql {
         let restarts = self.server(node).restarts;
         let driver = self.driver(node);
         driver.memory.is_managed |= aspect != Aspect::Position;
-        if matches!((goal, aspect), (Goal::Replica { .. }, Aspect::Role)) {
+        if let (Goal::Replica { epoch, .. }, Aspect::Role) = (goal, aspect) {
+            driver.notes.end_lapsed_order(*epoch);
             driver.memory.members = None;
             if driver.memory.copying.is_some() {
                 return Ok(Reading::Copying("copying".to_owned()));
@@ -350,8 +354,14 @@ impl Sql {
         let theirs = self.read_primary(world, node, primary);
         let log = &self.store(world, node).log;
         facts.copy.copied_up_to = self.server(node).copied_up_to(&self.transactions, log);
+        if theirs.is_ok() && facts.needs_baseline(primary) {
+            let [own, theirs] = [node, node_of(primary).0].map(|node| self.contents(world, node));
+            facts.baseline = Baseline::of(&facts.own, &own, &theirs);
+        }
         let driver = self.driver(node);
         if facts.can_verify_copy() && theirs.is_ok() {
+            driver.notes.tables = TableCheck::Passed;
+            facts.notes.tables = TableCheck::Passed;
             driver.notes.unverified_copy = None;
             facts.notes.unverified_copy = None;
         }
@@ -375,6 +385,17 @@ impl Sql {
             }
         }
         facts.primary = Some(theirs);
+    }
+
+    /// A server has tables once it has applied a client's write.
+    fn contents(&self, world: &World, node: u64) -> Contents {
+        let applied = &self.store(world, node).log[..self.server(node).applied];
+        Contents {
+            schemas: BTreeSet::new(),
+            has_tables: applied
+                .iter()
+                .any(|entry| self.transactions.is_change(*entry)),
+        }
     }
 
     /// Whether the agent of a node can log in at another server.
@@ -439,6 +460,8 @@ impl Sql {
     /// Notes what each answer to an observation shows.
     fn note_answer(&mut self, world: &World, node: u64) {
         let store = self.store(world, node);
+        let channel = self.server(node).channel.as_ref();
+        let can_compare = channel.is_some_and(|link| self.can_log_in(world, node, link.primary));
         let instance = self.instance(node);
         let driver = &mut instance.driver;
         driver.note_process(store.restarts);
@@ -450,6 +473,9 @@ impl Sql {
         }
         if store.linked && instance.server.applies() && driver.memory.is_managed {
             driver.notes.role = Some(Role::Replica);
+            if can_compare {
+                driver.notes.tables = TableCheck::Passed;
+            }
         }
     }
 

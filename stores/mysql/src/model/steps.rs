@@ -328,6 +328,9 @@ impl Sql {
             .notes
             .rejoin
             .note(compared.clone(), facts.was_primary());
+        if driver.memory.recovery.lacks_goal() || facts.own.lineage.epoch().is_none() {
+            driver.notes.reset_table_check();
+        }
         driver.forget_other_source(epoch, primary);
         let channel = self.server(node).channel.as_ref();
         let is_receiving = channel.is_some_and(|it| it.receiver == Receiver::Running);

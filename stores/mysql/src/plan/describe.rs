@@ -59,7 +59,7 @@ impl Display for Step {
             Self::CommitEmpty(primary, _) => {
                 write!(f, "committing empty transactions on {primary}")
             }
-            Self::Rewind(..) => f.write_str("removing errant GTIDs that changed no data"),
+            Self::Rewind(..) => f.write_str("resetting the binary log to the position of the data"),
             Self::SetPosition(_) => f.write_str("setting the GTID position"),
             Self::Reset => f.write_str("resetting the binary log of an empty instance"),
             Self::SwapData => f.write_str("replacing the data directory with its copy"),

@@ -35,7 +35,8 @@ const COPY: &str = "replacing all its data";
 const RESET: &str = "deleting its binary logs";
 
 /// The command by which an operator gives up the data of one replica.
-const RESEED: &str = "`tenure service reseed SERVICE --from PRIMARY --only REPLICA --accept-loss`";
+pub(crate) const RESEED: &str =
+    "`tenure service reseed SERVICE --from PRIMARY --only REPLICA --accept-loss`";
 
 /// How long a survey waits for the instance to apply what it received.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -126,7 +127,7 @@ pub(crate) enum Step {
     DeleteEpoch(u64),
     /// Commits these GTIDs at the primary, without any change.
     CommitEmpty(Endpoint, Vec<String>),
-    /// Deletes the binary logs, and sets the GTIDs to the fork.
+    /// Deletes the binary logs, and sets the GTIDs to those that describe the data.
     Rewind(Gtids, RejoinResult),
     /// Sets the GTIDs of a server with an empty log.
     SetPosition(Gtids),

@@ -15,15 +15,17 @@
 //! 4. **The instance stays fenced until an operator decides** if `on_diverged` is `block`, or if its logs no longer have
 //!    all those transactions and a copy would not keep the old data. Promise 11: nothing is destroyed on a guess.
 //!
-//! The agent also copies all data to an instance whose GTIDs do not describe its data ([`Suspicion`]), or that needs logs
-//! which the primary has purged. The rewind and the copy are destructive steps, so the journal records each of them first.
+//! The agent also copies all data to an instance whose GTIDs do not describe its data
+//! ([`Suspicion`]), that is empty, or that needs logs which the primary has purged. The rewind and
+//! the copy are destructive steps, so the journal records each of them first.
 
 use tenure_core::store::{Next, Planned, Precondition, StepKind, StoreVersion};
 use tenure_core::{Endpoint, Rejoin, wording};
 
 use super::replica::Choice;
 use super::{COPY, RESEED, REWIND, Step, destroy, reset, take};
-use crate::facts::comparison::Comparison;
+use crate::facts::accounts::REPLICA_PREFIX;
+use crate::facts::comparison::{Comparison, compare};
 use crate::facts::gtid::Gtids;
 use crate::facts::lineage::SCHEMA;
 use crate::facts::status::Status;
@@ -293,6 +295,41 @@ impl Choice<'_> {
         }
     }
 
+    /// Copies all data to an empty instance, whatever `on_diverged` says: it has nothing to lose.
+    pub(super) fn seed(&self) -> Next<Step> {
+        self.with_outdated_goal()
+            .unwrap_or_else(|| self.copying("it is empty, and the primary has data", None))
+    }
+
+    /// Handles a MariaDB that has applied more than its binary log shows. Positions are read from
+    /// that log, so the instance would seem to lack `unlogged`, and would serve a log with a gap.
+    pub(super) fn with_unlogged(&self, unlogged: &Gtids) -> Next<Step> {
+        let own = &self.facts.own;
+        let mut data = own.data();
+        data.gtids = data.gtids.with(unlogged);
+        data.written = format!("{},{unlogged}", data.written);
+        let found = compare(own.dialect, &data, &self.theirs.status.data());
+        let Some(found) = found.filter(|found| found.own.is_empty()) else {
+            return Next::Blocked(format!(
+                "{} has applied transactions that are not in its binary log (up to {unlogged}), and it has \
+                 transactions that {} lacks. Save what you need, then run {RESEED}",
+                self.facts.settings.endpoint, self.primary
+            ));
+        };
+        // Both agreed when the agent attached it. Either may be wrong now, as after a restore.
+        if own
+            .replica()
+            .is_some_and(|link| link.user.starts_with(REPLICA_PREFIX))
+        {
+            return self.copy("its gtid_slave_pos is ahead of its binary log");
+        }
+        let why = format!("they lack transactions that it has applied, up to {unlogged}");
+        let result = (found.rejoin, "it has no extra writes".to_owned());
+        let step = Step::Rewind(data.gtids.clone(), result);
+        let reset = destroy(REWIND, &why, self.epoch, &data.gtids, step);
+        Next::Take(reset.needing(self.facts.room.for_logs.clone()))
+    }
+
     /// Sets the position of an instance that has data but no GTIDs: after an interrupted rewind, or after a copy.
     pub(super) fn with_empty_log(&self) -> Next<Step> {
         let facts = self.facts;
@@ -302,11 +339,20 @@ impl Choice<'_> {
             .as_ref()
             .filter(|intent| intent.what == REWIND);
         let fork = rewind.and_then(|intent| Gtids::read(facts.own.dialect, &intent.detail));
-        match fork.or(facts.copy.copied_up_to.clone()) {
+        // A copy that has replicated since is beyond the position in its file.
+        let copied = facts
+            .copy
+            .copied_up_to
+            .as_ref()
+            .map(|copied| match facts.own.replica() {
+                Some(_) => copied.with(&facts.own.replication.follows_from),
+                None => copied.clone(),
+            });
+        match fork.or(copied) {
             Some(gtids) => take(Step::SetPosition(gtids)),
             None => Next::Blocked(format!(
-                "{} has data but an empty binary log, so its position is not known. Set gtid_binlog_state \
-             (gtid_purged in MySQL) to the position of its data",
+                "{} has data but an empty binary log, so its position is not known. Set gtid_binlog_state and \
+                 gtid_slave_pos (gtid_purged in MySQL) to the position of its data, or run {RESEED}",
                 facts.settings.endpoint
             )),
         }

@@ -13,7 +13,7 @@ use super::{RESEED, Step, await_applied, destroy, fence, still_applying, take};
 use crate::facts::comparison::{Comparison, compare};
 use crate::facts::dialect::Dialect;
 use crate::facts::status::Replica;
-use crate::facts::{Facts, Primary};
+use crate::facts::{Baseline, Facts, Primary};
 
 /// How long a replica may take to apply what it received. It acknowledges nothing meanwhile.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
@@ -199,10 +199,21 @@ impl Choice<'_> {
             (Some(replica), Some(_)) if is_shared => linking(facts, replica, self.attempt),
             // MySQL names each transaction, so the replica can go on while the agent examines them.
             (Some(_), found) if is_mysql => self.with_own_transactions(found),
-            (_, found) => self.standing_still().unwrap_or_else(|| match found {
-                Some(found) if is_shared => self.attach(found.rejoin),
-                found => self.with_own_transactions(found),
-            }),
+            (_, found) => self.standing_still().unwrap_or_else(|| self.at_rest(found)),
+        }
+    }
+
+    /// The step for an instance whose comparison is final.
+    fn at_rest(&self, found: Option<Comparison>) -> Next<Step> {
+        let own = &self.facts.own.replication;
+        let unlogged = own.unlogged(&self.theirs.status.replication.done);
+        let shared = found.as_ref().filter(|found| found.own.is_empty());
+        match (shared, self.facts.baseline) {
+            (Some(_), Baseline::Missing) => self.seed(),
+            _ if !unlogged.is_empty() => self.with_unlogged(&unlogged),
+            (Some(_), Baseline::Unknown) => self.with_empty_log(),
+            (Some(shared), Baseline::Present) => self.attach(shared.rejoin),
+            (None, _) => self.with_own_transactions(found),
         }
     }
 
@@ -255,7 +266,7 @@ impl Choice<'_> {
         if replica.applies
             && own.replication.unapplied().is_some()
             && purged.is_some_and(|it| {
-                !own.replication.done.has_all_of(it) && own.replication.all().has_all_of(it)
+                !own.replication.applied().has_all_of(it) && own.replication.all().has_all_of(it)
             })
         {
             let done = own.replication.done.count();

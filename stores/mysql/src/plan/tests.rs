@@ -16,9 +16,10 @@ use crate::facts::lineage::Lineage;
 use crate::facts::row::Row;
 use crate::facts::semisync::{Naming, Plugins, SemiSync};
 use crate::facts::status::{Replica, Replication, Status};
+use crate::facts::tables::Contents;
 use crate::facts::{
-    CopyMethod, CopyNote, Deadlock, NonMember, Notes, PlanSettings, Primary, Role, Source, Stopped,
-    Suspicion, Tail, TailKey,
+    Baseline, CopyMethod, CopyNote, Deadlock, NonMember, Notes, PlanSettings, Primary, Role,
+    Source, Stopped, Suspicion, TableCheck, Tail, TailKey,
 };
 
 /// The primary writes as `A`, and the instance of the table as `B`.
@@ -53,6 +54,7 @@ fn status(id: &str, author: &str, read_only: bool) -> Status {
             replica: None,
             channel: None,
             done: gtids("A:1-10"),
+            follows_from: gtids(""),
         },
         waiting: gtids(""),
         semi: SemiSync {
@@ -101,6 +103,7 @@ fn replica() -> Facts {
         own,
         notes: Notes {
             role: Some(Role::Replica),
+            tables: TableCheck::Passed,
             ..Notes::default()
         },
         settings: PlanSettings {
@@ -133,6 +136,7 @@ fn replica() -> Facts {
         setup: Vec::new(),
         non_members: Vec::new(),
         schemas: None,
+        baseline: Baseline::Present,
         events: Default::default(),
         copy: Default::default(),
         room: Default::default(),
@@ -333,6 +337,79 @@ fn towards_a_replica() {
             it.own.replication.done = gtids("");
             it.copy.copied_up_to = Some(gtids("A:1-5"));
         }, "Step(SetPosition"),
+    ];
+    check(replica, &follow(), cases);
+}
+
+/// Makes the instance one without GTIDs. Both servers contain these schemas, or tables with a dot.
+fn new_server(facts: &mut Facts, own: &[&str], primary: &[&str]) {
+    let contents = |names: &[&str]| Contents {
+        schemas: names.iter().copied().map(str::to_owned).collect(),
+        has_tables: names.iter().any(|name| name.contains('.')),
+    };
+    facts.own.replication.replica = None;
+    facts.own.replication.done = gtids("");
+    facts.own.lineage = lineage(&[]);
+    facts.settings.may_resync = false;
+    facts.baseline = Baseline::of(&facts.own, &contents(own), &contents(primary));
+}
+
+#[test]
+fn a_new_server_replays_only_the_log_of_an_empty_primary() {
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
+        ("both are empty", |facts| new_server(facts, &[], &[]), "Step(Attach"),
+        ("both came with a schema", |facts| new_server(facts, &["test"], &["test"]), "Step(Attach"),
+        ("the primary has a table", |facts| new_server(facts, &["test"], &["test.t"]), "Destroy … Copy("),
+        ("the primary has a schema", |facts| new_server(facts, &[], &["app"]), "Destroy … Copy("),
+        ("it has tables of unknown age", |facts| new_server(facts, &["app.t"], &["app.t"]), "Blocked … reseed"),
+    ];
+    check(replica, &follow(), cases);
+}
+
+#[test]
+fn a_replica_has_no_position_until_its_tables_are_compared() {
+    let mut facts = replica();
+    assert!(facts.position().history().is_some());
+    for result in [TableCheck::Pending, TableCheck::Lacks("app.t".to_owned())] {
+        facts.notes.tables = result;
+        assert_eq!(facts.position(), Position::Unknown);
+        assert!(matches!(first_step(&facts, &follow()), Next::Reached(_)));
+    }
+}
+
+/// Makes the instance a stopped MariaDB that has logged `0-1-5`, and whose primary has
+/// `0-1-9,7-1-10`.
+fn with_mariadb_position(facts: &mut Facts, position: &str, user: &str) {
+    let read = |text| Gtids::read(Dialect::MariaDb, text).unwrap();
+    stop_receiver(facts);
+    link(facts).applies = false;
+    link(facts).user = user.to_owned();
+    link(facts).received = read("");
+    facts.source = None;
+    facts.own.replication.follows_from = read(position);
+    let theirs = &mut facts.primary.as_mut().unwrap().as_mut().unwrap().status;
+    for (status, id, done) in [
+        (&mut facts.own, "2", "0-1-5"),
+        (theirs, "1", "0-1-9,7-1-10"),
+    ] {
+        status.dialect = Dialect::MariaDb;
+        status.replication.done = read(done);
+        status.waiting = read("");
+        status.values = Row::of(&[("server_id", id), ("written", done)]);
+    }
+    facts.settings.copy_method = CopyMethod::MariadbBackup;
+}
+
+#[test]
+fn mariadb_never_follows_from_before_what_it_has_applied() {
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
+        ("its log lacks a domain", |facts| with_mariadb_position(facts, "0-1-5,7-1-10", "repl"), "Rewind( … 0-1-5,7-1-10"),
+        ("its log is behind", |facts| with_mariadb_position(facts, "0-1-8", "repl"), "Rewind( … 0-1-8"),
+        ("the primary lacks the domain", |facts| with_mariadb_position(facts, "0-1-5,3-1-1", "repl"), "Step(Attach"),
+        ("it is ahead of the primary", |facts| with_mariadb_position(facts, "7-1-11", "repl"), "Blocked … reseed"),
+        ("the agent has attached it", |facts| with_mariadb_position(facts, "0-1-8", "tenure-replica-a"), "Copy( … is ahead"),
     ];
     check(replica, &follow(), cases);
 }

@@ -30,6 +30,14 @@ pub(super) fn has_backup_beside(copy: &CopyNote) -> bool {
     beside(&copy.datadir, NEW).exists()
 }
 
+/// Where a rebuild keeps data with tables that the primary lacks.
+pub(crate) fn kept_data(facts: &Facts) -> PathBuf {
+    beside(
+        Path::new(facts.own.values.text("datadir")),
+        Aside::Kept.ending(),
+    )
+}
+
 /// Where the next swap puts the present data.
 pub(crate) fn next_aside(facts: &Facts) -> Aside {
     let datadir = Path::new(facts.own.values.text("datadir"));

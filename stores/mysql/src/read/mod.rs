@@ -17,6 +17,7 @@ pub(crate) mod relay_log;
 pub(crate) mod report;
 pub(crate) mod room;
 mod stuck;
+mod table_check;
 pub(crate) mod tables;
 
 use std::collections::BTreeSet;
@@ -41,14 +42,16 @@ use crate::facts::events::Events;
 use crate::facts::gtid::Gtids;
 use crate::facts::row::{Row, rows};
 use crate::facts::status::Status;
+use crate::facts::tables::Contents;
 use crate::facts::{
-    CopyFacts, CopyMethod, Facts, NonMember, Notes, PlanSettings, Primary, Reading, Room, Setup,
-    Source, Suspicion, UpkeepFacts,
+    Baseline, CopyFacts, CopyMethod, Facts, NonMember, Notes, PlanSettings, Primary, Reading, Room,
+    Setup, Source, Suspicion, TableCheck, UpkeepFacts,
 };
 use crate::{Mysql, sql};
 use copy_progress::CopyStage;
 use relay_log::RelayLog;
 use stuck::Stuck;
+use table_check::TableComparison;
 use tables::Tables;
 
 /// How often the journal gets the instance's GTIDs.
@@ -67,6 +70,7 @@ pub(crate) struct Earlier {
     pub(crate) attached_at: Option<Instant>,
     relay_log: RelayLog,
     pub(crate) stuck: Option<Stuck>,
+    pub(crate) tables: TableComparison,
     /// The applied transactions at the previous reading, and at the previous observation.
     done: Option<Gtids>,
     pub(crate) done_when_observed: Option<Gtids>,
@@ -156,6 +160,7 @@ impl Mysql {
             setup: Vec::new(),
             non_members: Vec::new(),
             schemas: None,
+            baseline: Baseline::default(),
             events: Events::default(),
             copy,
             room: Room::default(),
@@ -330,6 +335,7 @@ impl Mysql {
     ) -> Result<Reading, StoreError> {
         if let (Goal::Replica { epoch, .. }, Aspect::Role) = (goal, aspect) {
             self.step_down(*epoch);
+            self.journal.note(|notes| notes.end_lapsed_order(*epoch));
             if let Some(progress) = self.await_copy().await {
                 return Ok(Reading::Copying(progress));
             }
@@ -375,6 +381,7 @@ impl Mysql {
         {
             facts.settings.account = self.account(*kind == ReplicaKind::Reader);
             self.read_as_replica(&mut facts, *epoch, primary).await?;
+            self.read_baseline(&mut facts, primary).await?;
             self.read_for_rejoin(&mut facts, primary).await?;
         }
         Ok(Reading::Running(Box::new(facts)))
@@ -452,6 +459,27 @@ impl Mysql {
         Ok(())
     }
 
+    async fn read_baseline(
+        &mut self,
+        facts: &mut Facts,
+        primary: &Endpoint,
+    ) -> Result<(), StoreError> {
+        const WHAT: &str = "looking for tables";
+        if !matches!(facts.primary, Some(Ok(_))) || !facts.needs_baseline(primary) {
+            return Ok(());
+        }
+        let query = sql::contents(facts.own.dialect);
+        let own = Contents::read(&self.connections.read(WHAT, &query).await?);
+        let mut theirs = Contents::default();
+        // Writes may be paused for an adoption, so the primary is asked only if its answer matters.
+        if !own.has_tables {
+            let answers = self.connections.query(On::Other(primary), &query).await;
+            theirs = Contents::read(&answers.map_err(|error| error.about(primary, WHAT))?);
+        }
+        facts.baseline = Baseline::of(&facts.own, &own, &theirs);
+        Ok(())
+    }
+
     /// Reads what the steps of a rejoin need. An instance that can simply follow needs none of them, and is not delayed.
     async fn read_for_rejoin(
         &mut self,
@@ -463,6 +491,12 @@ impl Mysql {
         };
         let may_need_copy = facts.notes.suspicion.is_some()
             || facts.notes.rebuild.is_some()
+            || facts.baseline == Baseline::Missing
+            || !facts
+                .own
+                .replication
+                .unlogged(&theirs.status.replication.done)
+                .is_empty()
             || facts.has_unfinished_copy()
             || facts.needs_purged_logs_of(primary)
             || facts
@@ -511,6 +545,9 @@ impl Mysql {
         }
         let fault = self.fault_of_copy(facts, primary).await?;
         self.journal.note(|notes| {
+            if fault.is_none() && facts.has_recent_copy() {
+                notes.tables = TableCheck::Passed;
+            }
             notes.unverified_copy = None;
             notes.suspicion = notes.suspicion.take().or(fault.map(Suspicion::BadCopy));
         });

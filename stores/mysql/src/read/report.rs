@@ -11,7 +11,7 @@ use tenure_core::{
     AckControl, Attributes, Epoch, Health, InstanceFacts, Millis, Note, OptOut, Position, Presence,
     Unmanaged,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::checks::{self, Checks};
 use super::copy_progress::CopyStage;
@@ -22,9 +22,10 @@ use crate::facts::dialect::Dialect;
 use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::status::{Replica, Status};
 use crate::facts::{
-    BeforeAdoption, Facts, Reading, Role, Stopped, Suspicion, errant, lineage, variables,
+    BeforeAdoption, Facts, Reading, Role, Stopped, Suspicion, TableCheck, errant, lineage,
+    variables,
 };
-use crate::plan::filtered;
+use crate::plan::{RESEED, filtered};
 use crate::{Mysql, sql};
 
 /// How often the agent reads the tables of accounts and events. It compares variables at each observation.
@@ -62,6 +63,7 @@ impl Mysql {
                     &self.connections,
                 );
                 let mut facts = self.answered(own).await;
+                self.compare_tables(&mut facts).await;
                 self.read_upkeep(&mut facts).await;
                 self.read_for_report(&mut facts).await;
                 return Reading::Running(Box::new(facts));
@@ -133,6 +135,46 @@ impl Mysql {
         let facts = self.facts(own);
         self.journal.note(|notes| notes.note_durability(&facts.own));
         facts
+    }
+
+    async fn compare_tables(&mut self, facts: &mut Facts) {
+        let comparison = &mut self.earlier.tables;
+        if facts.notes.role != Some(Role::Replica) {
+            *comparison = Default::default();
+            return;
+        }
+        if let Some(result) = comparison.finished().await {
+            facts.notes.tables = result.clone();
+            self.journal.note(|notes| notes.tables = result);
+        }
+        // A suspected replica, such as one with a filter, is known to differ.
+        let primary = facts
+            .replica()
+            .filter(|link| link.is_linked() && !facts.is_misattached(link))
+            .filter(|_| facts.notes.suspicion.is_none())
+            .and_then(Replica::primary);
+        if let Some(primary) = primary {
+            let applied = &facts.own.replication.done;
+            comparison.go_on(applied, &self.connections.connector, &primary);
+        }
+    }
+
+    /// Reminds the operator of tables that a rebuild has set aside, until their directory is gone.
+    async fn kept_tables(&mut self, facts: &Facts) -> Option<String> {
+        let tables = facts.notes.kept_tables.as_ref()?;
+        let kept = copy_record::kept_data(facts);
+        let exists = timeout(self.connections.within, tokio::fs::try_exists(&kept)).await;
+        if matches!(exists, Ok(Ok(false))) {
+            if facts.notes.unverified_copy.is_none() {
+                self.journal.note(|notes| notes.kept_tables = None);
+            }
+            return None;
+        }
+        Some(format!(
+            "the directory {} has {tables}, which the primary lacked when the agent rebuilt this instance. Save \
+             what you need, then remove that directory",
+            kept.display()
+        ))
     }
 
     /// Reads what the repairs depend on.
@@ -284,6 +326,14 @@ impl Mysql {
                 .err()
                 .map(|why| why.to_string()),
         );
+        remarks.extend(self.kept_tables(facts).await);
+        if let Some(error) = &self.earlier.tables.failure
+            && facts.notes.tables == TableCheck::Pending
+        {
+            remarks.push(format!(
+                "this replica cannot be promoted until the agent has compared its tables with the primary's ({error})"
+            ));
+        }
         let has_old_password = dialect == Dialect::MySql
             && accounts::has_old_password(
                 &self.connections,
@@ -620,6 +670,12 @@ pub(crate) fn difference(facts: &Facts, before: Option<Gtids>) -> Option<String>
             "this replica cannot be promoted, because its primary has transactions that are in no binary log, as \
              after loading a dump with GTID_PURGED. Once the import has ended, run `STOP REPLICA` on this \
              replica, and the agent copies all data (it lacks {gtids})"
+        ));
+    }
+    if let TableCheck::Lacks(tables) = &facts.notes.tables {
+        return Some(format!(
+            "this replica cannot be promoted, because it lacks {tables} although it has applied the primary's \
+             binary log. To copy all data, run {RESEED}"
         ));
     }
     if facts.has_hole() {

@@ -13,6 +13,8 @@ use tenure_client::store::StoreError;
 
 use crate::connection::Connector;
 use crate::facts::CopyMethod;
+use crate::facts::gtid::Gtids;
+use crate::facts::lineage::SCHEMA;
 use crate::facts::row::rows;
 use crate::sql;
 
@@ -64,6 +66,8 @@ pub(crate) struct Tables {
     of_innodb: BTreeSet<String>,
     /// False if the agent's account can see only the tables of InnoDB.
     pub(crate) is_complete: bool,
+    /// The server's transactions after the listing. They include those that created these tables.
+    pub(super) done: Gtids,
 }
 
 impl Tables {
@@ -81,7 +85,13 @@ impl Tables {
             .iter()
             .map(|it| it.text("name").to_owned());
         let engines = listed.map(|it| (it.text("name").to_owned(), it.text("engine").to_owned()));
+        let done = rows(&answers, 3).first();
+        let done = done.and_then(|row| Gtids::read(dialect, row.text("done")));
         Ok(Self {
+            done: done.ok_or_else(|| StoreError::Unreadable {
+                what: "listing the tables".to_owned(),
+                why: "the answer has no GTID position".to_owned(),
+            })?,
             engines: engines.collect(),
             of_innodb: of_innodb.collect(),
             is_complete: !rows(&answers, 2).is_empty(),
@@ -122,19 +132,32 @@ impl Tables {
 
     /// Names the tables that `copy` lacks, of those that the primary had both `before` the copy and now.
     pub(crate) fn missing_in(&self, copy: &Self, before: &Self) -> Option<String> {
+        list(
+            self.beyond(copy)
+                .intersection(&before.beyond(copy))
+                .cloned(),
+        )
+    }
+
+    /// The tables that `other` lacks. The agent's own do not count, because it replaces them at
+    /// will.
+    pub(crate) fn beyond(&self, other: &Self) -> BTreeSet<String> {
         // Rights may differ between instances, and a table that an account cannot see is not missing.
-        let are_complete = [self, copy, before].map(|it| it.is_complete);
-        let names = |it: &Self| -> BTreeSet<String> {
-            let visible = it.engines.keys();
-            match are_complete {
-                [true, true, true] => visible.cloned().collect(),
+        let names = |tables: &Self| -> BTreeSet<String> {
+            let visible = tables.engines.keys();
+            match (self.is_complete, other.is_complete) {
+                (true, true) => visible.cloned().collect(),
                 // Other rights than `REFERENCES` may show tables too.
-                [false, false, false] => visible.chain(&it.of_innodb).cloned().collect(),
-                _ => it.of_innodb.clone(),
+                (false, false) => visible.chain(&tables.of_innodb).cloned().collect(),
+                (true, false) | (false, true) => tables.of_innodb.clone(),
             }
         };
-        let lasting = &names(self) & &names(before);
-        list(lasting.difference(&names(copy)).cloned())
+        let mut beyond = &names(self) - &names(other);
+        beyond.retain(|name| {
+            name.split_once('.')
+                .is_none_or(|(schema, _)| schema != SCHEMA)
+        });
+        beyond
     }
 }
 
@@ -160,7 +183,7 @@ fn outside_innodb(datadir: &Path) -> io::Result<BTreeMap<String, String>> {
 }
 
 /// The first few names, and how many more there are. None without any.
-fn list(mut names: impl Iterator<Item = String>) -> Option<String> {
+pub(crate) fn list(mut names: impl Iterator<Item = String>) -> Option<String> {
     let first = Vec::from_iter(names.by_ref().take(NAMED_MAX)).join(", ");
     match names.count() {
         _ if first.is_empty() => None,
@@ -181,6 +204,7 @@ mod tests {
             engines: engines.collect(),
             of_innodb: BTreeSet::new(),
             is_complete: true,
+            done: Gtids::none(crate::facts::dialect::Dialect::MariaDb),
         }
     }
 

@@ -328,13 +328,7 @@ impl Mysql {
                     .unwrap_or_default()
                     .up_to(fork);
                 return self
-                    .set_gtids(
-                        "removing the agent's own transactions",
-                        own,
-                        &state,
-                        fork,
-                        access,
-                    )
+                    .set_gtids(&step.to_string(), own, &state, fork, access)
                     .await;
             }
             Step::SetPosition(gtids) => {

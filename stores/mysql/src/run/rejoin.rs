@@ -22,11 +22,11 @@ use crate::facts::gtid::Gtids;
 use crate::facts::row::rows;
 use crate::facts::status::Status;
 use crate::facts::{Aside, CopyNote, Facts, TailKey};
-use crate::plan::Step;
+use crate::plan::{RESEED, Step};
 use crate::read::copy_progress::{CopyStage, Copying};
-use crate::read::copy_record::next_aside;
+use crate::read::copy_record::{kept_data, next_aside};
 use crate::read::room::binary_logs;
-use crate::read::tables::Tables;
+use crate::read::tables::{Tables, list};
 use crate::sql::{self};
 
 use super::{on_disk, swap, tail};
@@ -183,7 +183,7 @@ impl Mysql {
     ) -> Result<(), StoreError> {
         self.has_copy_ended = false;
         let own = &facts.own;
-        let job = self.copy_job(own, primary, next_aside(facts)).await?;
+        let mut job = self.copy_job(own, primary, next_aside(facts)).await?;
         let Some(Ok(theirs)) = &facts.primary else {
             return Ok(());
         };
@@ -194,6 +194,7 @@ impl Mysql {
             let saved: String = result.iter().map(|it| format!("{}; ", it.1)).collect();
             return Err(StoreError::Blocked(format!("{saved}{why}")));
         }
+        let kept_tables = self.tables_to_keep(facts, primary, &original).await?;
         if own
             .replica()
             .is_some_and(|it| it.applies || it.has_receiver())
@@ -204,6 +205,10 @@ impl Mysql {
             self.keep_logs(own, access).await?;
         } else if !method.keeps_old_data() {
             self.keep_logs_if_readable(own, access).await?;
+        }
+        if kept_tables.is_some() {
+            job.aside = Aside::Kept;
+            self.journal.note(|notes| notes.kept_tables = kept_tables);
         }
         let copy = facts.copy_note(&theirs.status, job.aside);
         self.note_copy(copy, result).await?;
@@ -227,6 +232,45 @@ impl Mysql {
             });
         }
         Ok(())
+    }
+
+    /// Names the tables that a rebuild must set aside because the primary lacks them. Promise 11:
+    /// they may be older than any log, so the GTIDs cannot show that the primary has dropped them.
+    ///
+    /// It is an error if they cannot be set aside, unless an operator has accepted their loss.
+    async fn tables_to_keep(
+        &self,
+        facts: &Facts,
+        primary: &Endpoint,
+        theirs: &Tables,
+    ) -> Result<Option<String>, StoreError> {
+        let method = facts.settings.copy_method;
+        let is_ordered = facts.notes.rebuild.is_some();
+        // The data of a failed copy came from a primary, and this was asked before they did.
+        let is_failed_copy = next_aside(facts) == Aside::Rejected;
+        if is_failed_copy || (is_ordered && !method.keeps_old_data()) {
+            return Ok(None);
+        }
+        let own = match Tables::of(&self.connections.connector).await {
+            Err(_) if is_ordered => return Ok(None),
+            listed => listed?,
+        };
+        let Some(tables) = list(own.beyond(theirs).into_iter()) else {
+            return Ok(None);
+        };
+        let kept = kept_data(facts);
+        let remedy = match method.keeps_old_data() {
+            true if !kept.exists() => return Ok(Some(tables)),
+            true if is_ordered => return Ok(None),
+            true => format!(
+                "Move {} away so that the agent can keep the data there, or run",
+                kept.display()
+            ),
+            false => "Save what you need, then run".to_owned(),
+        };
+        Err(StoreError::Blocked(format!(
+            "a rebuild would destroy {tables}, which the primary {primary} lacks. {remedy} {RESEED}"
+        )))
     }
 
     async fn copy_job(

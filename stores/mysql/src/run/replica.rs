@@ -9,9 +9,9 @@ use tenure_core::{Endpoint, Epoch};
 use tokio::time::Instant;
 
 use crate::Mysql;
-use crate::facts::Facts;
 use crate::facts::events::Event;
 use crate::facts::status::Status;
+use crate::facts::{Facts, Notes};
 use crate::sql::{self};
 
 /// A statement at a replica counts as blocked after this time. Clients of a replica have no writes to lose.
@@ -41,6 +41,11 @@ impl Mysql {
         self.journal
             .note(|notes| notes.rejoin.note(compared.clone(), facts.was_primary()));
         self.become_replica(own, !applies);
+        // A server that was restarted may have come back with other data.
+        if self.recovery.lacks_goal() || own.lineage.epoch().is_none() {
+            self.journal.note(Notes::reset_table_check);
+        }
+        self.earlier.tables = Default::default();
         self.forget_other_source(epoch, primary);
         self.pause = None;
         self.supervisor.quiesced_until = None;

@@ -13,8 +13,8 @@ use tenure_core::store::{
 };
 use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position};
 
-use crate::facts::Facts;
 use crate::facts::dialect::Dialect;
+use crate::facts::{Facts, TableCheck};
 use crate::plan::Step;
 
 const NODES: [u64; 3] = [1, 2, 3];
@@ -300,6 +300,7 @@ impl<D: Deployment> Script<D> {
             return !replica.receives();
         }
         seen.role == Observed::Following { linked: true }
+            && facts.notes.tables == TableCheck::Passed
             && facts.own.replication.done == all[&source].1.own.data().gtids
     }
 }
