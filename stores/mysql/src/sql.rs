@@ -450,6 +450,11 @@ pub(crate) fn waiting_commits_and_copies() -> Query {
     )
 }
 
+/// The connections over which MySQL sends a clone.
+pub(crate) fn clone_connections() -> Query {
+    query("SELECT ID AS id FROM information_schema.PROCESSLIST WHERE COMMAND = 'clone'")
+}
+
 /// The number of open connections, and their limit.
 pub(crate) fn connection_use() -> Query {
     query("SHOW GLOBAL STATUS LIKE 'Threads_connected'; SELECT @@max_connections AS most")

@@ -46,6 +46,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// How long a server may take to load a plug-in.
 const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
 
+/// The error of a clone that the primary has refused or broken off.
+const DONOR_ERROR: u16 = 3862;
+const ASK_DONOR_EVERY: Duration = Duration::from_millis(250);
+
 /// The settings that say where InnoDB has its files. `mariadb-backup` puts them all into the data directory.
 const OF_INNODB: [&str; 3] = [
     "innodb_log_group_home_dir",
@@ -165,10 +169,26 @@ impl Job {
             .await
             .map_err(about)?;
         self.has_clone_plugin(&self.connector, access).await?;
-        match conn
-            .execute(&clone, self.settings.reclone_within, access)
-            .await
-        {
+        let within = self.settings.reclone_within;
+        let mut cloned = conn.execute(&clone, within, access).await;
+        // MySQL sends one clone at a time. Waiting for it is no failure that should cost a pause.
+        if matches!(
+            cloned,
+            Err(ConnectionError::Server {
+                code: DONOR_ERROR,
+                ..
+            })
+        ) && matches!(
+            timeout(within, self.await_other_clone()).await,
+            Ok(Ok(true))
+        ) {
+            conn = self.connector.open().await.map_err(about)?;
+            conn.execute(&sql::allow_administrators(), self.connector.within, access)
+                .await
+                .map_err(about)?;
+            cloned = conn.execute(&clone, within, access).await;
+        }
+        match cloned {
             // After cloning, MySQL ends its connections. Error 3707 says that no service manager will restart
             // it.
             Ok(())
@@ -177,6 +197,24 @@ impl Job {
             }
             Err(error) => Err(about(error)),
         }
+    }
+
+    /// Waits until the primary sends no clone. Returns whether it was sending one.
+    async fn await_other_clone(&self) -> Result<bool, ConnectionError> {
+        let mut donor = self.connector.to(&self.primary).open().await?;
+        let query = sql::clone_connections();
+        let mut was_busy = false;
+        while !donor
+            .query(&query, PLUGIN_WITHIN)
+            .await?
+            .concat()
+            .is_empty()
+        {
+            was_busy = true;
+            sleep(ASK_DONOR_EVERY).await;
+        }
+        donor.close().await;
+        Ok(was_busy)
     }
 
     /// Installs the clone plug-in, which both ends of a copy need.
