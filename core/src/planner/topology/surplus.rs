@@ -47,11 +47,17 @@ pub(super) fn plan(plan: &mut TopologyPlan, state: &State, topology: &Topology, 
             });
             let blockers = |name: &&ServiceName| copies_on(state, name, node.id) > 0;
             let storage_node = || state.services_on(node.id).find(blockers);
-            primary.or_else(|| {
-                storage_node()
-                    .cloned()
-                    .map(|service| Obstacle::StorageNodeOf { service })
-            })
+            let mut instances = state
+                .services_on(node.id)
+                .filter_map(|name| state.instance(name, node.id));
+            let serves = instances.any(|instance| serves_beside_others(instance));
+            primary
+                .or_else(|| {
+                    storage_node()
+                        .cloned()
+                        .map(|service| Obstacle::StorageNodeOf { service })
+                })
+                .or(serves.then_some(Obstacle::AgentRuns))
         };
         surplus_node(plan, node, stays, remove);
     }
