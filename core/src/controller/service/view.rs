@@ -122,8 +122,12 @@ impl<'a> View<'a> {
     /// Whether the primary is heard, and says that it serves in the assignment's epoch.
     pub fn is_confirmed(&self) -> bool {
         let role = self.primary_status().and_then(|status| status.report.role);
+        // The last heartbeat of a node that has rebooted since may still be recent.
+        let lives = |known: &MemberState| {
+            known.is_heard(self.ctx) && self.ctx.member(known.member.node) == Some(known.member)
+        };
         role == Some((InstanceRole::Primary, self.assignment.epoch))
-            && self.primary().is_some_and(|known| known.is_heard(self.ctx))
+            && self.primary().is_some_and(lives)
     }
 
     /// Whether a topology or an operator has named the first primary, and that primary does not serve under Tenure yet.
