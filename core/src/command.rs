@@ -262,6 +262,8 @@ pub enum Command {
         #[n(1)] to: Member,
         /// The current epoch, as the leader read it.
         #[n(2)] succeeds: Epoch,
+        /// The revision of the assignment for which the evidence was gathered.
+        #[n(7)] expected: Revision,
         /// The instances that are known to hold what the new primary holds, including the new primary.
         #[n(3)] in_sync: BTreeSet<NodeId>,
         /// The other instances that may follow the new primary and acknowledge its writes.
@@ -295,6 +297,14 @@ pub enum Command {
         #[n(1)] expected: Revision,
         /// The limit. None leaves only the cluster's settings.
         #[n(2)] limit: Option<crate::Millis>,
+    },
+    /// Gives the assignment a new revision and changes nothing else, so that no proposal for the
+    /// present revision can take effect afterwards.
+    #[n(43)] VoidProposals {
+        /// The service whose assignment the proposals would change.
+        #[n(0)] service: ServiceName,
+        /// The revision of the assignment on which they are conditional.
+        #[n(1)] expected: Revision,
     },
     /// Adds the later steps to a receipt. Repeating it changes nothing.
     #[n(28)] CompleteReceipt {
@@ -407,6 +417,7 @@ impl Command {
             | Self::Promote { .. }
             | Self::SetMembers { .. }
             | Self::LimitLease { .. }
+            | Self::VoidProposals { .. }
             | Self::CompleteReceipt { .. }
             | Self::NoteReturn { .. }
             | Self::NoteDelivered { .. }

@@ -136,6 +136,7 @@ impl Rules<'_> {
             | Command::Promote { .. }
             | Command::SetMembers { .. }
             | Command::LimitLease { .. }
+            | Command::VoidProposals { .. }
             | Command::CompleteReceipt { .. }
             | Command::NoteDelivered { .. }
             | Command::NoteReturn { .. } => Err(Denied::LeaderOnly),

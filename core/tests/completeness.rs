@@ -114,6 +114,7 @@ fn takes_over(mut world: World, of: &[u64]) -> bool {
         service: service("db"),
         to: member(to, 1),
         succeeds: Epoch(1),
+        expected: world.at_assignment("db"),
         in_sync: nodes(&[to]),
         syncing: nodes(&[]),
         account: account(Cause::Exited, FenceProof::Exited, heard(of)),

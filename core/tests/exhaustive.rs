@@ -169,6 +169,7 @@ fn decided(state: &State, to: u64, fence: FenceProof, completeness: Completeness
         service: db(),
         to: member(to, incarnation(state, to)),
         succeeds: Epoch(epoch(state)),
+        expected: at(state, &Key::Assignment(db())),
         in_sync: nodes(&[to]),
         syncing: nodes(&[3 - to]),
         account: account(Cause::Exited, fence, completeness),

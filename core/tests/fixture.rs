@@ -22,7 +22,15 @@ impl World {
     }
 
     /// Applies the next entry and checks the invariants.
-    pub fn apply_as(&mut self, request: Option<RequestId>, command: Command) -> Applied {
+    pub fn apply_as(&mut self, request: Option<RequestId>, mut command: Command) -> Applied {
+        if let Command::Promote {
+            service, expected, ..
+        } = &mut command
+            && *expected == JUST_READ
+            && let Some(assignment) = self.state.assignment(service)
+        {
+            *expected = assignment.modified;
+        }
         let before = self.state.clone();
         let envelope = envelope(request, command);
         let applied = self.state.apply(before.applied().next(), &envelope);
@@ -224,6 +232,9 @@ fn unchanged(before: &World, after: &World, label: &str) {
     after.resume_at(before.state.applied(), before.state.revision());
     assert_eq!(after, before.state, "{label}");
 }
+
+/// In a promotion, this stands for the revision that the assignment has when the entry is applied.
+pub const JUST_READ: Revision = Revision(u64::MAX);
 
 pub fn envelope(request: Option<RequestId>, command: Command) -> Envelope {
     Envelope {

@@ -79,6 +79,7 @@ impl Said {
             service: service(self.service),
             to: self.to,
             succeeds: Epoch(self.succeeds),
+            expected: crate::fixture::JUST_READ,
             in_sync: nodes(&self.in_sync),
             syncing: nodes(&self.syncing),
             account: self.account,

@@ -79,10 +79,33 @@ fn add_syncing_member(expected: Revision) -> Command {
     }
 }
 
+fn void_proposals(expected: Revision) -> Command {
+    Command::VoidProposals {
+        service: service("sql"),
+        expected,
+    }
+}
+
+#[test]
+fn a_promotion_is_rejected_after_the_entry_that_voids_it() {
+    let mut world = World::small();
+    let before = now(&world, "sql");
+    let mut promotion = with(|_| {});
+    if let Command::Promote { expected, .. } = &mut promotion {
+        *expected = before.modified;
+    }
+    world.clone().must(promotion.clone());
+    world.must(void_proposals(before.modified));
+    assert_eq!(world.must_reject(promotion).code, RejectCode::Changed);
+    let after = now(&world, "sql");
+    let modified = after.modified;
+    assert_eq!(after, tenure_core::Assignment { modified, ..before });
+}
+
 #[test]
 fn a_change_of_the_assignment_voids_the_proposals_from_before_it() {
     let mut world = after_a_failover();
-    for change in [limit_lease, add_syncing_member] {
+    for change in [limit_lease, add_syncing_member, void_proposals] {
         let before = world.at_assignment("sql");
         world.must(change(before));
         assert_eq!(world.must_reject(change(before)).code, RejectCode::Changed);

@@ -19,8 +19,8 @@ pub use key::{decode_key, encode_key};
 pub use meta::{Meta, Pending};
 pub use records::{decode_record, encode_record};
 
-/// The format version that this program writes and reads. Versions 1 and 2 were never published.
-pub const VERSION: u8 = 3;
+/// The format version that this program writes and reads. Versions 1 to 3 were never published.
+pub const VERSION: u8 = 4;
 
 /// Bytes that cannot be understood. A retry does not help.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

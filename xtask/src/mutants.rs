@@ -44,6 +44,7 @@ pub const RULES: &[&str] = &[
     "controller/service/membership.rs",
     "controller/service/mod.rs",
     "controller/service/observed.rs",
+    "controller/service/proposal.rs",
     "controller/service/start.rs",
     "controller/service/switchover.rs",
     "controller/service/assessment.rs",

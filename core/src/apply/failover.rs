@@ -26,15 +26,22 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
             service,
             to,
             succeeds,
+            expected,
             in_sync,
             syncing,
             account,
             reason,
         } => {
+            // Promise 1 rests on the first comparison. Without the second, a promotion that the
+            // leader has voided could be committed after the old primary has resumed.
+            let now = succeeded(change, service, *succeeds)?;
+            unchanged(
+                &Subject::Assignment(service.clone()),
+                *expected,
+                now.modified,
+            )?;
             let followers = Followers { in_sync, syncing };
-            promote(
-                change, stamp, service, *to, *succeeds, followers, account, reason,
-            )
+            promote(change, stamp, &now, *to, followers, account, reason)
         }
         Command::SetMembers {
             service,
@@ -51,6 +58,7 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
             expected,
             limit,
         } => limit_lease(change, service, *expected, *limit),
+        Command::VoidProposals { service, expected } => void_proposals(change, service, *expected),
         Command::CompleteReceipt {
             service,
             epoch,
@@ -78,23 +86,18 @@ pub(super) struct Followers<'a> {
     pub syncing: &'a BTreeSet<NodeId>,
 }
 
-/// Changes the primary. Every server checks the leader's decision again here. Promise 1 rests on the
-/// comparison with `succeeds`, promise 2 on [`check_fence`], and promise 3 on [`check_complete`].
-#[expect(
-    clippy::too_many_arguments,
-    reason = "they are the fields of one command"
-)]
+/// Changes the primary. Every server checks the leader's decision again here. Promise 2 rests on
+/// [`check_fence`], and promise 3 on [`check_complete`].
 fn promote(
     change: &mut Change<'_>,
     stamp: Timestamp,
-    name: &ServiceName,
+    now: &Assignment,
     to: Member,
-    succeeds: Epoch,
     followers: Followers<'_>,
     account: &Account,
     reason: &Note,
 ) -> ApplyResult {
-    let now = succeeded(change, name, succeeds)?;
+    let name = &now.service;
     let node = present_node(change.state, &NodeRef::Id(to.node))?;
     if node.member() != to {
         let subject = &node.name;
@@ -120,11 +123,11 @@ fn promote(
             Subject::instance(name, &node.name),
         ));
     }
-    check_fence(&now, account)?;
+    check_fence(now, account)?;
     check_size(account)?;
-    check_complete(change, &now, to.node, account)?;
+    check_complete(change, now, to.node, account)?;
     check_members(change, name, to.node, followers)?;
-    let epoch = super::counters::next_epoch(change, &now)?;
+    let epoch = super::counters::next_epoch(change, now)?;
     let lossless = account.completeness.is_lossless();
     let next = Assignment {
         service: name.clone(),
@@ -317,6 +320,18 @@ fn limit_lease(
     unchanged(&subject, expected, now.modified)?;
     let next = Assignment {
         lease_limit,
+        modified: change.revision,
+        ..(*now).clone()
+    };
+    change.put(Record::Assignment(Arc::new(next)));
+    Ok(None)
+}
+
+fn void_proposals(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> ApplyResult {
+    let now = assignment(change, name)?;
+    let voided = Subject::Assignment(name.clone());
+    unchanged(&voided, expected, now.modified)?;
+    let next = Assignment {
         modified: change.revision,
         ..(*now).clone()
     };

@@ -102,6 +102,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         | Command::SetInSync { .. }
         | Command::SetMembers { .. }
         | Command::LimitLease { .. }
+        | Command::VoidProposals { .. }
         | Command::TakeOver { .. }
         | Command::NoteBackup { .. }
         | Command::CompleteReceipt { .. }

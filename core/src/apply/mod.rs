@@ -250,6 +250,7 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         Command::Promote { .. }
         | Command::SetMembers { .. }
         | Command::LimitLease { .. }
+        | Command::VoidProposals { .. }
         | Command::CompleteReceipt { .. }
         | Command::NoteReturn { .. }
         | Command::Acknowledge { .. } => failover::run(change, envelope.stamp, command),

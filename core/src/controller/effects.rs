@@ -13,10 +13,8 @@ const TERMS: u64 = u64::MAX / NUMBERS_PER_TERM;
 /// The purpose of a proposal. It decides which state machine gets the outcome.
 #[derive(Debug, Clone)]
 pub(super) enum Proposal {
-    /// A change of primary.
-    Promotion(ServiceName),
-    /// A change of membership: which instances may acknowledge writes.
-    Membership(ServiceName),
+    /// A change of a service's primary or members, or an entry that prepares or voids one.
+    Service(ServiceName),
     /// A new era, or the result of a roll call. The replicated state shows the outcome.
     Recovery,
     /// The longest lease of a primary. The replicated state shows the outcome.
@@ -81,11 +79,13 @@ impl Effects {
         self.outputs.push(ControllerOutput::Grant { via, grant });
     }
 
-    pub fn propose(&mut self, purpose: Proposal, command: Command) {
+    /// Proposes a command, and returns the number under which its outcome will arrive.
+    pub fn propose(&mut self, purpose: Proposal, command: Command) -> u64 {
         let proposal = self.next_number();
         self.proposals.insert(proposal, purpose);
         self.outputs
             .push(ControllerOutput::Propose { proposal, command });
+        proposal
     }
 
     /// Whether the pin of a node is proposed, and has no outcome yet.

@@ -277,17 +277,10 @@ impl LeaderState {
     fn on_outcome(&mut self, ctx: Context<'_>, proposal: u64, outcome: Option<Outcome>) {
         match self.effects.settle(proposal) {
             None | Some(Proposal::Recovery | Proposal::Absence | Proposal::LeaseLimit) => {}
-            Some(Proposal::Promotion(service)) => {
-                if let Some(state) = self.services.get_mut(&service) {
-                    state.on_promotion_outcome(ctx, &service, outcome, &mut self.effects);
-                }
-                self.step(ctx, &service, |_, _, _| {});
-            }
-            Some(Proposal::Membership(service)) => {
-                if let Some(state) = self.services.get_mut(&service) {
-                    state.on_membership_outcome();
-                }
-                self.step(ctx, &service, |_, _, _| {});
+            Some(Proposal::Service(service)) => {
+                self.step(ctx, &service, |state, _, _| {
+                    state.on_outcome(proposal, outcome.as_ref());
+                });
             }
             Some(Proposal::Reports(instances)) => self.reports.on_outcome(&instances),
             Some(Proposal::Receipt(service)) => self.reports.on_receipt_outcome(&service),

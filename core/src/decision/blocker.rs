@@ -122,9 +122,9 @@ pub enum Blocker {
     NoQuorum,
     /// Another change of primary is under way.
     Busy { service: ServiceName, activity: Activity },
-    /// Another command changed the primary during the failover.
+    /// Another entry has changed the primary during the failover, or has voided its promotion.
     FailoverOvertaken,
-    /// Another command changed the primary during the switchover.
+    /// Another entry has changed the primary during the switchover, or has voided its promotion.
     SwitchoverOvertaken,
     /// A step of the switchover took too long.
     SwitchoverTimedOut { from: NodeName, to: NodeName, step: SwitchoverStep, waited: Millis },

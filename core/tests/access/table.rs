@@ -54,10 +54,11 @@ fn commands() -> Vec<Command> {
         Command::SetPause { scope: Scope::Node(NodeId(1)), expected: None, until: None, reason: none() },
         Command::RemovePause { scope: Scope::Cluster, expected },
         Command::Promote {
-            service: git(), to, succeeds: epoch, in_sync: in_sync(), syncing: none(), account, reason: none(),
+            service: git(), to, succeeds: epoch, expected, in_sync: in_sync(), syncing: none(), account, reason: none(),
         },
         Command::SetMembers { service: git(), epoch, expected, in_sync: in_sync(), syncing: none() },
         Command::LimitLease { service: git(), expected, limit: None },
+        Command::VoidProposals { service: git(), expected },
         Command::CompleteReceipt { service: git(), epoch, timeline: none() },
         Command::NoteReturn { service: git(), returned: Returned { epoch, rejoin: Rejoin::Behind, tail: none() } },
         Command::NoteDelivered { hook: "chat".parse().expect("a name"), upto: expected },

@@ -42,6 +42,7 @@ impl Generator<'_> {
         let is_first = now.is_none_or(|now| now.primary.is_none());
         let account = self.account(&service, node, is_first);
         Command::Promote {
+            expected: self.expected(&Key::Assignment(service.clone())),
             service,
             to: Member {
                 node,

@@ -92,6 +92,7 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
         Command::Promote { .. } => Err(NotOnWire("the command that promotes on evidence")),
         Command::SetMembers { .. } => Err(NotOnWire("the command that sets the members")),
         Command::LimitLease { .. } => Err(NotOnWire("the command that limits a lease")),
+        Command::VoidProposals { .. } => Err(NotOnWire("the command that voids proposals")),
         Command::CompleteReceipt { .. } => Err(NotOnWire("the command that completes a receipt")),
         Command::NoteDelivered { .. } => Err(NotOnWire("the command that notes a delivery")),
         Command::NoteReturn { .. } => Err(NotOnWire("the command that notes a return")),

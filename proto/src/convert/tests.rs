@@ -111,6 +111,7 @@ fn commands_between_servers_have_no_api_message() {
         service: sample::service(),
         to: sample::member(),
         succeeds: Epoch(1),
+        expected: Revision(1),
         in_sync: [NodeId(7)].into(),
         syncing: [].into(),
         account: operate::receipts().remove(0).account,

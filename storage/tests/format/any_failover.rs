@@ -201,17 +201,28 @@ fn command_on_automation() -> impl Strategy<Value = Command> {
 fn command_on_receipts() -> impl Strategy<Value = Command> {
     let members = || (btree_set(node(), 0..20), btree_set(node(), 0..20));
     prop_oneof![
-        (service(), member(), epoch(), members(), account(), note()).prop_map(
-            |(service, to, succeeds, (in_sync, syncing), account, reason)| Command::Promote {
-                service,
-                to,
-                succeeds,
-                in_sync,
-                syncing,
-                account,
-                reason
-            }
-        ),
+        (
+            service(),
+            member(),
+            (epoch(), revision()),
+            members(),
+            account(),
+            note()
+        )
+            .prop_map(
+                |(service, to, (succeeds, expected), (in_sync, syncing), account, reason)| {
+                    Command::Promote {
+                        service,
+                        to,
+                        succeeds,
+                        expected,
+                        in_sync,
+                        syncing,
+                        account,
+                        reason,
+                    }
+                }
+            ),
         (service(), epoch(), revision(), members()).prop_map(
             |(service, epoch, expected, (in_sync, syncing))| Command::SetMembers {
                 service,
@@ -228,6 +239,8 @@ fn command_on_receipts() -> impl Strategy<Value = Command> {
                 timeline,
             }
         }),
+        (service(), revision())
+            .prop_map(|(service, expected)| Command::VoidProposals { service, expected }),
         (service(), returned())
             .prop_map(|(service, returned)| Command::NoteReturn { service, returned }),
         (service(), epoch()).prop_map(|(service, epoch)| Command::Acknowledge { service, epoch }),

@@ -123,6 +123,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         service: name(),
         to: member(300),
         succeeds: Epoch(6),
+        expected: Revision(20),
         in_sync: [NodeId(300), NodeId(2)].into(),
         syncing: [NodeId(1)].into(),
         account,
@@ -194,6 +195,13 @@ fn commands_on_receipts() -> Vec<(&'static str, Command)> {
                 service: name(),
                 expected: Revision(20),
                 limit: Some(Millis(300)),
+            },
+        ),
+        (
+            "VoidProposals",
+            Command::VoidProposals {
+                service: name(),
+                expected: Revision(20),
             },
         ),
         (

@@ -79,6 +79,8 @@ fn a_world() -> Vec<Command> {
         service: redis(),
         to: member(1),
         succeeds: Epoch(0),
+        // The service was added by the first entry.
+        expected: Revision(1),
         in_sync: [NodeId(1)].into(),
         syncing: [NodeId(2), NodeId(3)].into(),
         account: account(),

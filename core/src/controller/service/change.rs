@@ -1,16 +1,14 @@
 //! What a failover and a switchover share: the timeline, the proposal, and the confirmation after it.
 
+use super::proposal::OpenProposal;
 use super::{RETRY_AFTER, View};
+use crate::controller::Moved;
 use crate::controller::effects::{Effects, Proposal};
-use crate::controller::{Moved, TICK};
 use crate::{
     Account, Cause, Command, Completeness, Considered, Epoch, FenceProof, Member, Millis, Moment,
     NodeId, Note, Phase, Position, ProgramLease, Receipt, Timeline, decision::Evidence,
 };
 use std::collections::BTreeSet;
-
-/// How long the leader waits for a proposal's outcome.
-const DECIDED_WITHIN: Millis = Millis(12_000);
 
 /// A change of primary that is not committed yet.
 #[derive(Debug, Clone)]
@@ -23,14 +21,15 @@ pub(super) struct Change {
     /// its writes.
     pub base: Moment,
     timeline: Timeline,
-    proposed_at: Option<Moment>,
-    /// The new primary and its epoch, once they are proposed.
-    target: Option<Moved>,
-    command: Option<Box<Command>>,
-    /// Whether the latest proposal has ended without an outcome.
-    pub has_failed: bool,
-    /// Whether the command was proposed more than once.
-    pub is_repeated: bool,
+    /// Set for as long as the log may still commit the promotion.
+    pub proposed: Option<ProposedPromotion>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct ProposedPromotion {
+    pub proposal: OpenProposal,
+    /// The new primary and its epoch.
+    target: Moved,
 }
 
 /// An operator's request that waits for an answer.
@@ -60,11 +59,7 @@ impl Change {
             request,
             base,
             timeline: Timeline::new(),
-            proposed_at: None,
-            target: None,
-            command: None,
-            has_failed: false,
-            is_repeated: false,
+            proposed: None,
         }
     }
 
@@ -90,6 +85,7 @@ impl Change {
             service: view.name.clone(),
             to: promotion.to,
             succeeds: view.assignment.epoch,
+            expected: view.assignment.modified,
             in_sync: promotion.in_sync,
             syncing: promotion.syncing,
             account: Account {
@@ -103,55 +99,24 @@ impl Change {
             },
             reason: reason.unwrap_or_default(),
         };
-        self.proposed_at = Some(view.now);
-        self.target = Some(Moved {
-            to: promotion.to.node,
-            epoch: view.ctx.state.epoch_after(view.assignment),
+        self.proposed = Some(ProposedPromotion {
+            proposal: OpenProposal::propose(view, command, effects),
+            target: Moved {
+                to: promotion.to.node,
+                epoch: view.ctx.state.epoch_after(view.assignment),
+            },
         });
-        self.command = Some(Box::new(command.clone()));
-        effects.propose(Proposal::Promotion(view.name.clone()), command);
-    }
-
-    /// Proposes the same command again after a failure. Raft refuses proposals while its quorum is late. Without a
-    /// retry, the service would have no primary for [`DECIDED_WITHIN`]. The epoch check lets only one attempt take
-    /// effect.
-    pub fn repeat(&mut self, view: &View<'_>, effects: &mut Effects) {
-        let is_open = self
-            .target
-            .is_some_and(|it| it.epoch > view.assignment.epoch);
-        let has_rested = self
-            .proposed_at
-            .is_some_and(|at| view.now.since(at) >= TICK);
-        if self.has_failed
-            && is_open
-            && has_rested
-            && view.may_grant()
-            && let Some(command) = self.command.clone()
-        {
-            (self.has_failed, self.is_repeated) = (false, true);
-            self.proposed_at = Some(view.now);
-            effects.propose(Proposal::Promotion(view.name.clone()), *command);
-        }
     }
 
     pub fn is_proposed(&self) -> bool {
-        self.proposed_at.is_some()
-    }
-
-    /// Whether the leader has waited long enough for the proposal's outcome. Then it decides again from the
-    /// replicated state.
-    pub fn is_outcome_lost(&self, view: &View<'_>) -> bool {
-        let moved =
-            view.assignment.primary != Some(self.primary) || self.seen_in_state(view).is_some();
-        let time_limit = if moved { RETRY_AFTER } else { DECIDED_WITHIN };
-        self.proposed_at
-            .is_some_and(|at| view.now.since(at) >= time_limit)
+        self.proposed.is_some()
     }
 
     /// The proposed change, if the replicated state shows it.
     pub fn seen_in_state(&self, view: &View<'_>) -> Option<Moved> {
         let (to, epoch) = (view.primary_node()?, view.assignment.epoch);
-        self.target.filter(|target| *target == Moved { to, epoch })
+        let target = self.proposed.as_ref()?.target;
+        (target == Moved { to, epoch }).then_some(target)
     }
 
     pub fn committed(&self, epoch: Epoch, now: Moment) -> Unconfirmed {

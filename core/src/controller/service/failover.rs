@@ -96,6 +96,14 @@ impl Failover {
         Ok(())
     }
 
+    /// Goes on after the promotion has become void. The fence and the answers to the survey still
+    /// hold. A first primary, or one that goes on, was chosen without them, on evidence that may
+    /// have changed.
+    pub fn choose_again(&mut self) -> Result<(), Blocker> {
+        self.change.proposed = None;
+        self.survey.map(drop).ok_or(Blocker::FailoverOvertaken)
+    }
+
     /// Whether an answer that has missed the survey's time may still improve the decision.
     fn awaits_late_answer(&self, view: &View<'_>, observed: &Observed, survey: Survey) -> bool {
         let mut late = survey.late_instances(view).peekable();

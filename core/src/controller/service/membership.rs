@@ -4,11 +4,12 @@
 //! only after the primary has detached it. By then every remaining in-sync member has all that the dropped
 //! one may have acknowledged.
 
+use super::proposal::{Fate, OpenProposal};
 use super::{View, observed::Observed};
-use crate::controller::effects::{Effects, Proposal};
+use crate::controller::effects::Effects;
 use crate::{
     Assignment, Command, Epoch, Health, InstanceRole, InstanceStatus, Millis, Moment, NodeId,
-    Position, Presence, Revision,
+    Outcome, Position, Presence, Revision,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +22,9 @@ type Sets = (BTreeSet<NodeId>, BTreeSet<NodeId>);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Membership {
-    /// Whether a change of membership is proposed and has no outcome yet.
-    pub proposed: bool,
+    /// The change of membership that the log may still commit. Meanwhile nothing else changes here.
+    /// A member that was attached again could acknowledge writes alone, and then be dropped.
+    pub proposed: Option<OpenProposal>,
     /// The member that the primary must detach before the log can drop it.
     pub detached: Option<NodeId>,
     /// The latest grant number when the leader chose that member.
@@ -52,7 +54,7 @@ impl Membership {
         leaving: &[NodeId],
         effects: &mut Effects,
     ) {
-        if self.proposed || !view.may_grant() || !view.is_confirmed() {
+        if self.proposed.is_some() || !view.may_grant() || !view.is_confirmed() {
             return;
         }
         self.note_unfit(view, leaving);
@@ -64,7 +66,6 @@ impl Membership {
         let Some((in_sync, syncing)) = next else {
             return;
         };
-        self.proposed = true;
         let command = Command::SetMembers {
             service: view.name.clone(),
             epoch: view.assignment.epoch,
@@ -72,7 +73,19 @@ impl Membership {
             in_sync,
             syncing,
         };
-        effects.propose(Proposal::Membership(view.name.clone()), command);
+        self.proposed = Some(OpenProposal::propose(view, command, effects));
+    }
+
+    pub fn on_outcome(&mut self, number: u64, outcome: Option<&Outcome>) {
+        if let Some(proposal) = &mut self.proposed {
+            proposal.on_outcome(number, outcome);
+        }
+    }
+
+    /// Forgets the proposed change once it can no longer take effect.
+    pub fn settle(&mut self, view: &View<'_>, effects: &mut Effects) {
+        self.proposed
+            .take_if(|proposal| !matches!(proposal.settle(view, effects), Fate::Open));
     }
 
     /// Discards a restarted member's goal: the position that it must reach to be in sync. It needs a new one.

@@ -25,6 +25,7 @@ mod leases;
 mod membership;
 mod observed;
 mod paths;
+mod proposal;
 mod rebuild;
 mod replicas;
 mod restarted;
@@ -37,11 +38,10 @@ mod view;
 
 pub(super) use view::View;
 
-use super::{Context, Moved, OperatorRequest, effects::Effects};
+use super::{Moved, OperatorRequest, effects::Effects};
 use crate::decision::{Blocker, BlockerKind, Notice, SwitchoverStep};
 use crate::{
-    Created, DesiredRole, Directive, Done, Member, Millis, Moment, NodeId, Outcome, Position,
-    RejectCode, ServiceName,
+    DesiredRole, Directive, Member, Millis, Moment, NodeId, Outcome, Position, ServiceName,
 };
 use assessment::Assessment;
 use change::{Change, Unconfirmed};
@@ -49,6 +49,7 @@ use failover::Failover;
 use lease_limit::LeaseLimit;
 use membership::Membership;
 use observed::Observed;
+use proposal::Fate;
 use rebuild::Rebuild;
 use roll_call::{Absent, RollCall, Vouched};
 use std::collections::BTreeMap;
@@ -111,7 +112,11 @@ impl ServiceState {
         }
         self.unconfirmed.take_if(|it| it.complete(view, effects));
         self.end_roll_call(view, effects);
-        self.lease_limit.step(view, &self.observed, effects);
+        self.membership.settle(view, effects);
+        // A new limit changes the assignment's revision, and would void the promotion.
+        if !self.is_changing() {
+            self.lease_limit.step(view, &self.observed, effects);
+        }
         self.answer_rebuilds(view, effects);
         self.observed.lags.measure(view);
         self.observed.note_writes(view);
@@ -178,14 +183,19 @@ impl ServiceState {
     }
 
     fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Blocker> {
-        match self.change_mut() {
-            None => self.stage = self.watch_primary(view, effects)?,
-            Some(change) if change.is_outcome_lost(view) => self.end_by_state(view, effects),
-            Some(change) if change.is_proposed() => {
-                change.repeat(view, effects);
-                return Ok(());
+        if let Some(proposed) = self
+            .change_mut()
+            .and_then(|change| change.proposed.as_mut())
+        {
+            match proposed.proposal.settle(view, effects) {
+                // Promises 2 and 3: the fence and the survey hold for as long as the stage lasts.
+                Fate::Open => return Ok(()),
+                Fate::Settled => self.end_by_state(view, effects)?,
+                Fate::Rejected(reject) => return Err(Blocker::NotCommitted { reject }),
             }
-            Some(_) => {}
+        }
+        if !self.is_changing() {
+            self.stage = self.watch_primary(view, effects)?;
         }
         match &mut self.stage {
             Stage::Steady | Stage::RollCall(_) => Ok(()),
@@ -194,19 +204,27 @@ impl ServiceState {
         }
     }
 
-    /// Ends a change whose outcome never arrived. The replicated state shows whether it was committed.
-    fn end_by_state(&mut self, view: &View<'_>, effects: &mut Effects) {
-        if let Some(change) = self.change()
-            && let Some(moved) = change.seen_in_state(view)
-        {
-            if let Some(ask) = self.open_request() {
-                effects.answer(ask, Ok(moved));
-            }
-            self.unconfirmed = Some(change.committed(moved.epoch, view.now));
-            // Otherwise the old primary's idle time would count against the new primary.
-            self.observed.idle_since = None;
+    /// Goes on once the replicated state shows whether the promotion was committed or is void.
+    fn end_by_state(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Blocker> {
+        let Some((change, moved)) = self
+            .change()
+            .and_then(|change| Some((change, change.seen_in_state(view)?)))
+        else {
+            return match &mut self.stage {
+                Stage::Failover(failover) => failover.choose_again(),
+                Stage::Switchover(_) => Err(Blocker::SwitchoverOvertaken),
+                Stage::Steady | Stage::RollCall(_) => Ok(()),
+            };
+        };
+        if let Some(ask) = self.open_request() {
+            effects.answer(ask, Ok(moved));
         }
+        self.unconfirmed = Some(change.committed(moved.epoch, view.now));
         self.stage = Stage::Steady;
+        self.blocked = None;
+        self.observed.on_new_primary(view.now);
+        self.membership.on_new_primary();
+        Ok(())
     }
 
     /// Judges the primary of a steady service, and returns the next stage.
@@ -329,50 +347,15 @@ impl ServiceState {
         Ok(())
     }
 
-    /// Handles the outcome of a promotion. If it is unknown, the leader retries until an outcome arrives or the state
-    /// shows the result.
-    pub fn on_promotion_outcome(
-        &mut self,
-        ctx: Context<'_>,
-        service: &ServiceName,
-        outcome: Option<Outcome>,
-        effects: &mut Effects,
-    ) {
-        if let Some(change) = self.change_mut().filter(|it| it.is_proposed()) {
-            change.has_failed = outcome.is_none();
+    /// Passes an outcome to the part that has made the proposal. None means that it is unknown.
+    pub fn on_outcome(&mut self, number: u64, outcome: Option<&Outcome>) {
+        self.membership.on_outcome(number, outcome);
+        if let Some(proposed) = self
+            .change_mut()
+            .and_then(|change| change.proposed.as_mut())
+        {
+            proposed.proposal.on_outcome(number, outcome);
         }
-        let Some((change, outcome)) = self.change().zip(outcome) else {
-            return;
-        };
-        match outcome {
-            Outcome::Done(Done {
-                created: Some(Created::Epoch(epoch)),
-                ..
-            }) => {
-                if let Some(ask) = self.open_request() {
-                    let primary = ctx.state.assignment(service).and_then(|it| it.primary);
-                    let to = primary.unwrap_or(change.primary).node;
-                    effects.answer(ask, Ok(Moved { to, epoch }));
-                }
-                self.unconfirmed = Some(change.committed(epoch, ctx.now));
-                self.stage = Stage::Steady;
-                self.blocked = None;
-                self.observed.on_new_primary(ctx.now);
-                self.membership.on_new_primary();
-            }
-            Outcome::Done(_) | Outcome::Answered { .. } => {}
-            // An earlier attempt may have been committed. The replicated state shows that.
-            Outcome::Rejected(reject)
-                if change.is_repeated && reject.code == RejectCode::WrongEpoch => {}
-            Outcome::Rejected(reject) => {
-                let reject = Box::new(reject);
-                self.blocker(service, ctx.now, Blocker::NotCommitted { reject }, effects);
-            }
-        }
-    }
-
-    pub fn on_membership_outcome(&mut self) {
-        self.membership.proposed = false;
     }
 
     /// Updates a member's directive without running the state machine. Also records the primary's position, because the
@@ -451,7 +434,7 @@ impl ServiceState {
     /// Whether a commit may let this service continue.
     pub fn is_busy(&self) -> bool {
         !matches!(self.stage, Stage::Steady)
-            || self.membership.proposed
+            || self.membership.proposed.is_some()
             || self.unconfirmed.is_some()
     }
 }

@@ -31,8 +31,18 @@ fn latest_promotion(scene: &Scene) -> (u64, Command) {
         .clone()
 }
 
+/// Reports an outcome of the latest promotion, or of the latest entry that voids it.
 fn conclude(scene: &mut Scene, outcome: Option<Outcome>) -> Vec<ControllerOutput> {
-    let (proposal, _) = latest_promotion(scene);
+    let is_wanted = |command: &Command| {
+        matches!(
+            command,
+            Command::Promote { .. } | Command::VoidProposals { .. }
+        )
+    };
+    let mut proposed = scene.bench.proposed.iter();
+    let &(proposal, _) = proposed
+        .rfind(|(_, command)| is_wanted(command))
+        .expect("a proposal");
     scene
         .bench
         .tell(ControllerInput::Outcome { proposal, outcome })
@@ -54,27 +64,54 @@ fn the_successor_gets_its_grant_as_soon_as_the_promotion_is_applied() {
     assert!(is_primary(&granted(&out, 2).expect("a grant")));
 }
 
+/// The entry that voids a promotion is rejected if that promotion has come first.
 #[test]
-fn only_a_repeated_promotion_may_have_failed_over_its_own_epoch() {
-    for (is_repeated, code, is_blocked) in [
-        (false, RejectCode::WrongEpoch, true),
-        (true, RejectCode::WrongEpoch, false),
-        (true, RejectCode::NodeIsHeard, true),
-    ] {
+fn only_the_rejection_of_the_promotion_itself_ends_a_failover() {
+    for is_outcome_lost in [false, true] {
         let mut scene = proposed();
-        if is_repeated {
+        if is_outcome_lost {
             conclude(&mut scene, None);
             scene.run(20);
-            assert_eq!(scene.bench.promotions(), [2, 2]);
         }
-        let out = conclude(
-            &mut scene,
-            Some(Outcome::Rejected(Reject::new(code, &service()))),
-        );
-        let blocked = out
+        let rejected = Outcome::Rejected(Reject::new(RejectCode::Changed, &service()));
+        let out = conclude(&mut scene, Some(rejected));
+        let is_blocked = out
             .iter()
-            .any(|it| matches!(it, ControllerOutput::Note(Notice::Blocked { .. })));
-        assert_eq!(blocked, is_blocked, "{is_repeated} {code:?}");
+            .any(|output| matches!(output, ControllerOutput::Note(Notice::Blocked { .. })));
+        assert_eq!(is_blocked, !is_outcome_lost);
+    }
+}
+
+#[test]
+fn the_entry_that_voids_a_promotion_is_repeated_until_the_state_shows_it() {
+    let mut scene = proposed();
+    for attempts in 1..=3 {
+        conclude(&mut scene, None);
+        scene.run(1_000);
+        let proposed = scene.bench.proposed.iter();
+        let voiding =
+            proposed.filter(|(_, command)| matches!(command, Command::VoidProposals { .. }));
+        assert_eq!(voiding.count(), attempts);
+    }
+    assert_eq!(scene.bench.promotions(), [2]);
+}
+
+/// Nothing but the moment of its proposal vouches for the choice of a restarted primary.
+#[test]
+fn a_void_promotion_without_a_survey_is_not_proposed_again() {
+    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    scene.says(1, restarted());
+    assert_eq!(scene.bench.promotions(), [1]);
+    scene.set_members(&[1, 2], &[3]);
+    scene.bench.tell(ControllerInput::Applied);
+    assert_eq!(scene.after(0), Err(Blocker::FailoverOvertaken));
+}
+
+fn restarted() -> InstanceStatus {
+    InstanceStatus {
+        data_intact: false,
+        presence: Presence::Exited,
+        ..idle()
     }
 }
 
@@ -131,26 +168,21 @@ fn the_anti_flap_window_shrinks_without_the_wall_clock() {
 fn a_restarted_primary_gets_its_new_epoch_soon_although_the_outcome_is_lost() {
     let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
     scene.pause();
-    let restarted = InstanceStatus {
-        data_intact: false,
-        presence: Presence::Exited,
-        ..idle()
-    };
-    scene.says(1, restarted.clone());
+    scene.says(1, restarted());
     let (_, command) = latest_promotion(&scene);
     scene.bench.commit(command);
     scene.run(500);
     assert!(matches!(
-        scene.says(1, restarted).wanted,
+        scene.says(1, restarted()).wanted,
         DesiredRole::Primary { .. }
     ));
 }
 
 /// The promotion may still be committed, so the leader must not decide anew.
 #[test]
-fn a_promotion_without_an_outcome_is_awaited_for_longer_than_a_retry() {
+fn no_timeout_ends_a_promotion_without_an_outcome() {
     let mut scene = proposed();
-    scene.run(600);
+    scene.run(60_000);
     scene.answer(0);
     assert_eq!(scene.bench.promotions(), [2]);
 }

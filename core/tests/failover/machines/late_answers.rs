@@ -3,7 +3,7 @@
 use super::controller::{answering, beat, idle};
 use super::leader::{heard, request, survey_id};
 use tenure_core::controller::{ControllerInput, ControllerOutput, Moved};
-use tenure_core::{Command, Epoch, Millis, NodeId};
+use tenure_core::{Command, Epoch, NodeId};
 
 /// The replica is slow because its driver still waits for the dead primary.
 #[test]
@@ -41,15 +41,13 @@ fn the_operator_hears_of_a_promotion_whose_outcome_was_lost() {
     let mut commands = bench.proposed.iter().map(|(_, command)| command.clone());
     let promotion = commands.find(|it| matches!(it, Command::Promote { .. }));
     bench.commit(promotion.unwrap());
-    bench.pass(480);
-    bench.now = bench.now.after(Millis(20));
     let answer = Ok(Moved {
         to: NodeId(2),
         epoch: Epoch(2),
     });
     assert!(
         bench
-            .tell(ControllerInput::Tick)
+            .tell(ControllerInput::Applied)
             .contains(&ControllerOutput::Answer { ask: 1, answer })
     );
 }

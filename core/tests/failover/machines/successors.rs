@@ -119,6 +119,7 @@ fn the_receipt_is_completed_though_the_outcome_overtook_the_state() {
             .tell(ControllerInput::Outcome { proposal, outcome });
     }
     scene.bench.state = applied;
+    scene.bench.tell(ControllerInput::Applied);
     scene.says(2, serving(2));
     let mut proposed = scene.bench.proposed.iter();
     assert!(proposed.any(|(_, it)| matches!(it, Command::CompleteReceipt { .. })));
@@ -150,23 +151,34 @@ fn the_receipt_is_completed_after_a_lost_proposal_and_by_the_next_leader() {
 }
 
 #[test]
-fn a_promotion_without_an_outcome_is_proposed_again_and_takes_effect_once() {
+fn a_promotion_without_an_outcome_is_voided_before_the_next_and_only_one_takes_effect() {
     for is_committed_late in [false, true] {
         let mut scene = Scene::steady(&strict());
         scene.says(1, exited());
         scene.settle();
         scene.answer(0);
         let (proposal, first) = scene.bench.proposed.pop().unwrap();
+        scene.settle();
         let outcome = None;
         scene
             .bench
             .tell(ControllerInput::Outcome { proposal, outcome });
-        assert!(scene.bench.promotions().is_empty());
+        assert_eq!(scene.bench.proposed, [], "the leader does not spin");
         scene.run(100);
-        assert_eq!(scene.bench.promotions(), [2]);
+        assert!(matches!(
+            scene.bench.proposed[..],
+            [(_, Command::VoidProposals { .. })]
+        ));
         if is_committed_late {
-            scene.bench.commit(first);
+            scene.bench.commit(first.clone());
         }
+        scene.settle();
+        assert_eq!(
+            scene.bench.promotions().len(),
+            usize::from(!is_committed_late)
+        );
+        let late = scene.bench.state.commit(first);
+        assert!(late.into_result().is_err());
         scene.settle();
         scene.says(2, serving(2));
         scene.run(600);
