@@ -50,6 +50,8 @@ pub struct Pledge {
 pub enum SwitchoverStep {
     /// The leader waits until the candidate is close behind the primary. Writes continue meanwhile.
     Approach,
+    /// The leader commits an empty entry, to see that the log works. Writes continue meanwhile.
+    CheckLog,
     /// The leader tells the primary to hold its writes back.
     Quiesce,
     /// The leader surveys the candidate until it has reached the primary's position.
@@ -60,6 +62,8 @@ pub enum SwitchoverStep {
     Verify,
     /// A program was asked to stop, and keeps its lease until it has.
     WindDown,
+    /// The new primary is proposed. The old one stays fenced until the log has decided.
+    Commit,
 }
 
 /// One thing that the leader knows about a service. `silent` is the age of the latest heartbeat.

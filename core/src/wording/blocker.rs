@@ -274,10 +274,10 @@ impl Blocker {
                 format!("The primary of {service} is being changed already. {activity}")
             }
             Self::FailoverOvertaken => {
-                "Another command changed the primary during the failover.".to_owned()
+                "The failover did not take place, because another entry in the servers' log has overtaken it.".to_owned()
             }
             Self::SwitchoverOvertaken => {
-                "The switchover was cancelled, because another command changed the primary."
+                "The switchover was cancelled, because another entry in the servers' log has overtaken it."
                     .to_owned()
             }
             Self::SwitchoverTimedOut {
@@ -424,6 +424,9 @@ fn advice(blocker: &Blocker) -> Option<String> {
         | Blocker::NotCommitted { .. } => {
             "Run `tenure status` to see who is primary now.".to_owned()
         }
+        Blocker::SwitchoverTimedOut { step: SwitchoverStep::CheckLog, .. } => {
+            "No write was paused. Check the servers and their disks with `tenure status`, and try again.".to_owned()
+        }
         Blocker::SwitchoverTimedOut { .. } => {
             "Nothing was lost. Check the load and the replication lag, and try again.".to_owned()
         }
@@ -513,6 +516,9 @@ fn roll_call(missing: &[NodeName]) -> String {
 fn missed(step: SwitchoverStep, from: &NodeName, to: &NodeName) -> String {
     match step {
         SwitchoverStep::WindDown => format!("the program on {from} did not stop"),
+        SwitchoverStep::CheckLog | SwitchoverStep::Commit => {
+            "Tenure's servers could not record a change".to_owned()
+        }
         SwitchoverStep::Quiesce => format!("{from} did not pause its writes"),
         SwitchoverStep::Approach | SwitchoverStep::CatchUp | SwitchoverStep::Verify => {
             format!("{to} did not catch up")

@@ -67,6 +67,8 @@ impl Display for SwitchoverStep {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Approach => "The new primary is applying the writes that it has received.",
+            Self::CheckLog => "Tenure is checking that its servers can record a change.",
+            Self::Commit => "Writes are paused until a majority of Tenure's servers has recorded the change on disk.",
             Self::Quiesce => "Writes are being paused.",
             Self::CatchUp | Self::Verify => "Writes are paused while the new primary catches up.",
             Self::Fence => "The old primary is being made read-only.",

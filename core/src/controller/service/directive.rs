@@ -43,12 +43,14 @@ impl ServiceState {
             Stage::Failover(failover) if failover.change.cause == Cause::First => None,
             Stage::Failover(_) => return standby,
             Stage::Switchover(switchover) => match switchover.step() {
-                SwitchoverStep::Approach => None,
+                SwitchoverStep::Approach | SwitchoverStep::CheckLog => None,
                 SwitchoverStep::WindDown => Some(view.policy.stop_timeout()),
                 SwitchoverStep::Quiesce | SwitchoverStep::CatchUp => {
                     Some(view.ctx.automation().switchover.plus(QUIESCE_SPARE))
                 }
-                SwitchoverStep::Fence | SwitchoverStep::Verify => return standby,
+                SwitchoverStep::Fence | SwitchoverStep::Verify | SwitchoverStep::Commit => {
+                    return standby;
+                }
             },
         };
         // A leader without a quorum must not stop a working primary. Its grants carry no lease, so the

@@ -82,7 +82,7 @@ impl ServiceState {
             }
             // Nothing checks a program that is stopping, and it may take an hour.
             _ if self.is_winding_down() => return Vec::from_iter(doing(Severity::Unknown)),
-            _ if self.is_handing_over() => return Vec::from_iter(doing(Severity::Warning)),
+            _ if self.is_handing_over(view) => return Vec::from_iter(doing(Severity::Warning)),
             _ if replicas::has_interim_primary(view) => {
                 (Problem::InterimPrimary { node }, Severity::Critical)
             }
@@ -137,12 +137,13 @@ impl ServiceState {
         matches!(&self.stage, Stage::Switchover(it) if it.step() == SwitchoverStep::WindDown)
     }
 
-    /// Whether a planned switchover holds the writes back. It does so for a second at most.
-    fn is_handing_over(&self) -> bool {
+    /// Whether a planned switchover holds the writes back. Once its budget is spent, that is an
+    /// outage like any other.
+    fn is_handing_over(&self, view: &View<'_>) -> bool {
         let Stage::Switchover(switchover) = &self.stage else {
             return false;
         };
-        switchover.change.cause != Cause::Stuck && switchover.step() != SwitchoverStep::Approach
+        switchover.change.cause != Cause::Stuck && switchover.is_planned_pause(view.now)
     }
 
     /// Why a service that takes writes might not survive the next fault.

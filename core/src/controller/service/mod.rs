@@ -356,6 +356,11 @@ impl ServiceState {
         {
             proposed.proposal.on_outcome(number, outcome);
         }
+        if let Stage::Switchover(switchover) = &mut self.stage
+            && outcome.is_some()
+        {
+            switchover.on_committed(number);
+        }
     }
 
     /// Updates a member's directive without running the state machine. Also records the primary's position, because the

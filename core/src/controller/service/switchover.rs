@@ -1,9 +1,10 @@
 //! Switchover: moves a primary that works.
 //!
-//! The leader waits until the candidate is close behind the primary. Then the primary holds its writes back while
-//! the candidate catches up. The leader fences the primary, and checks that the candidate has every write from
-//! before the fence. Last, it commits the change. If the budget runs out first, the leader cancels the switchover
-//! and the old primary keeps its role.
+//! The leader waits until the candidate is close behind the primary, and checks that the log can
+//! commit. Then the primary holds its writes back while the candidate catches up. The leader fences
+//! the primary, and checks that the candidate has every write from before the fence. Last, it
+//! commits the change. If the budget runs out before that is proposed, the leader cancels the
+//! switchover and the old primary keeps its role. Afterwards, only the log can end the pause.
 //!
 //! A program has no data. It is asked to stop, and its lease is renewed until it has, for at most `stop_timeout`.
 
@@ -12,11 +13,11 @@ use super::{
     candidates::{self, Initiator},
     change::{Change, OpenRequest, Promotion},
 };
-use crate::controller::effects::Effects;
+use crate::controller::effects::{Effects, Proposal};
 use crate::decision::{Blocker, Evidence, SwitchoverStep};
 use crate::{
-    Cause, Completeness, Considered, FenceProof, InstanceStatus, Member, Millis, Moment, NodeId,
-    Phase, Position, Presence, PrimaryState,
+    Cause, Command, Completeness, Considered, FenceProof, InstanceStatus, Member, Millis, Moment,
+    NodeId, Phase, Position, Presence, PrimaryState,
 };
 
 /// How long a candidate may take to come close behind the primary. Writes continue during that time.
@@ -31,7 +32,7 @@ pub(super) struct Switchover {
     step: Step,
     /// When the leader began to wait for the candidate, or last gave the primary a new order.
     since: Moment,
-    /// The leader cancels the switchover at this moment.
+    /// The end of the budget. The leader then cancels the switchover, unless it is proposed.
     until: Moment,
 }
 
@@ -39,11 +40,22 @@ pub(super) struct Switchover {
 #[derive(Debug, Clone)]
 enum Step {
     Approach(Goal),
+    CheckLog(LogCheck),
     Quiesce,
     CatchUp(Goal),
     Fence,
     Verify(Goal),
     WindDown,
+}
+
+/// An entry that changes nothing, and shows that the log can commit. A leader whose disk hangs
+/// keeps its quorum, because heartbeats need no disk, and would pause the writes until the disk is
+/// back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LogCheck {
+    Due,
+    Proposed { number: u64 },
+    Committed,
 }
 
 /// A position that the candidate must reach, and the survey that asks the candidate.
@@ -113,16 +125,13 @@ impl Switchover {
             Initiator::Operator
         };
         let to = candidates::for_switchover(view, to, initiator)?;
-        // A stuck primary takes no writes. There is nothing to wait for.
-        let (step, budget) = match goal_of(status).filter(|_| !is_stuck) {
-            // The node itself ends the lease after `stop_timeout`. A stuck program does no work that is worth the wait.
-            _ if view.policy.stateless && status.report.facts.program.is_some() && !is_stuck => (
-                Step::WindDown,
-                view.policy.stop_timeout().plus(stateless_fence_time(view)),
-            ),
-            _ if view.policy.stateless => (Step::Fence, stateless_fence_time(view)),
+        // A stuck primary takes no writes, and a stateless one has none. There is nothing to wait for.
+        let (step, budget) = match goal_of(status).filter(|_| !is_stuck && !view.policy.stateless) {
             Some(at) => (Step::Approach(Goal::new(at, view.now, effects)), APPROACH),
-            None => (Step::Quiesce, view.ctx.automation().switchover),
+            None => (
+                Step::CheckLog(LogCheck::Due),
+                view.ctx.automation().switchover,
+            ),
         };
         Ok(Self {
             change: Change::new(cause, primary, view.now, request),
@@ -137,6 +146,13 @@ impl Switchover {
     pub fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Blocker> {
         self.check(view)?;
         let (now, to) = (view.now, self.to.node);
+        if matches!(&self.step, Step::Approach(goal) if goal.is_reached(view, to)) {
+            self.end_approach_if_near(view, effects);
+        }
+        if let Step::CheckLog(check) = self.step {
+            self.check_log(view, check, effects);
+            return Ok(());
+        }
         if view.policy.stateless {
             if matches!(
                 self.status(view).map(|it| it.primary_state),
@@ -148,9 +164,6 @@ impl Switchover {
                 self.promote(view, Position::Empty, Position::Empty, effects);
             }
             return Ok(());
-        }
-        if matches!(&self.step, Step::Approach(goal) if goal.is_reached(view, to)) {
-            self.quiesce_if_near(view, effects);
         }
         if let (Step::Quiesce, Some((PrimaryState::Quiesced(_), at))) =
             (&self.step, self.reply(view))
@@ -205,18 +218,56 @@ impl Switchover {
         Ok(())
     }
 
-    /// Tells the primary to hold its writes back, if the candidate has reached its goal quickly.
+    /// Takes the next step, if the candidate has reached its goal quickly.
     ///
     /// A replica is in sync when it has received the writes. It may still need seconds to apply them. The
     /// pause would be too short for that, and the switchover would have stopped writes for nothing.
-    fn quiesce_if_near(&mut self, view: &View<'_>, effects: &mut Effects) {
+    fn end_approach_if_near(&mut self, view: &View<'_>, effects: &mut Effects) {
         let (now, pause) = (view.now, view.ctx.automation().switchover);
         let primary = view.status(self.change.primary.node);
         if now.since(self.since) <= Millis(pause.0 / 2) {
-            (self.step, self.since, self.until) = (Step::Quiesce, now, now.after(pause));
+            self.step = Step::CheckLog(LogCheck::Due);
+            (self.since, self.until) = (now, now.after(pause));
         } else if let Some(at) = primary.and_then(goal_of) {
             (self.step, self.since) = (Step::Approach(Goal::new(at, now, effects)), now);
         }
+    }
+
+    fn check_log(&mut self, view: &View<'_>, check: LogCheck, effects: &mut Effects) {
+        match check {
+            LogCheck::Due => {
+                let purpose = Proposal::Service(view.name.clone());
+                let number = effects.propose(purpose, Command::Batch(Vec::new()));
+                self.step = Step::CheckLog(LogCheck::Proposed { number });
+            }
+            LogCheck::Proposed { .. } => {}
+            LogCheck::Committed => self.stop_primary(view),
+        }
+    }
+
+    /// Notes that the log has committed the proposal with this number.
+    pub fn on_committed(&mut self, number: u64) {
+        if let Step::CheckLog(check) = &mut self.step
+            && *check == (LogCheck::Proposed { number })
+        {
+            *check = LogCheck::Committed;
+        }
+    }
+
+    /// Takes the first step that clients notice.
+    fn stop_primary(&mut self, view: &View<'_>) {
+        let is_program = view.primary_says(|facts| facts.program.is_some());
+        let (step, budget) = if !view.policy.stateless {
+            (Step::Quiesce, view.ctx.automation().switchover)
+        } else if is_program && self.change.cause != Cause::Stuck {
+            // The node itself ends the lease after `stop_timeout`. A stuck program does no work
+            // that is worth the wait.
+            let budget = view.policy.stop_timeout().plus(stateless_fence_time(view));
+            (Step::WindDown, budget)
+        } else {
+            (Step::Fence, stateless_fence_time(view))
+        };
+        (self.step, self.since, self.until) = (step, view.now, view.now.after(budget));
     }
 
     /// The primary's status, if the leader heard it after its latest order.
@@ -238,7 +289,7 @@ impl Switchover {
         let (goal, pause) = match &mut self.step {
             Step::Approach(goal) => (goal, ASK_AGAIN_AFTER),
             Step::CatchUp(goal) | Step::Verify(goal) => (goal, Millis(0)),
-            Step::Quiesce | Step::Fence | Step::WindDown => return,
+            Step::CheckLog(_) | Step::Quiesce | Step::Fence | Step::WindDown => return,
         };
         let to = self.to.node;
         let is_behind = view.answer(to, goal.survey_id).is_some() && !goal.is_reached(view, to);
@@ -280,11 +331,22 @@ impl Switchover {
             old_primary,
         };
         self.change.propose(view, promotion, effects);
+        // A program that has stopped early must not leave the rest of its time to the log.
+        self.until = self
+            .until
+            .min(view.now.after(view.ctx.automation().switchover));
+    }
+
+    /// Whether the primary was told to pause or to stop, and the budget for that is not spent yet.
+    pub fn is_planned_pause(&self, now: Moment) -> bool {
+        !matches!(self.step, Step::Approach(_) | Step::CheckLog(_)) && now < self.until
     }
 
     pub fn step(&self) -> SwitchoverStep {
         match self.step {
+            _ if self.change.is_proposed() => SwitchoverStep::Commit,
             Step::Approach(_) => SwitchoverStep::Approach,
+            Step::CheckLog(_) => SwitchoverStep::CheckLog,
             Step::Quiesce => SwitchoverStep::Quiesce,
             Step::CatchUp(_) => SwitchoverStep::CatchUp,
             Step::WindDown => SwitchoverStep::WindDown,
@@ -297,7 +359,7 @@ impl Switchover {
     pub fn survey_id(&self) -> Option<u64> {
         match &self.step {
             Step::Approach(goal) | Step::CatchUp(goal) | Step::Verify(goal) => Some(goal.survey_id),
-            Step::Quiesce | Step::Fence | Step::WindDown => None,
+            Step::CheckLog(_) | Step::Quiesce | Step::Fence | Step::WindDown => None,
         }
     }
 }

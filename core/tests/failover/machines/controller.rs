@@ -130,6 +130,18 @@ impl Bench {
         self.beat(node, beat).expect("the leader answers")
     }
 
+    /// Tells the leader that the empty entry which precedes a switchover was committed.
+    pub fn pass_log_check(&mut self) {
+        let check = Command::Batch(Vec::new());
+        let at = self
+            .proposed
+            .iter()
+            .position(|(_, command)| *command == check);
+        let (proposal, command) = self.proposed.remove(at.expect("the leader checks the log"));
+        let outcome = Some(self.state.commit(command));
+        self.tell(ControllerInput::Outcome { proposal, outcome });
+    }
+
     pub fn promotions(&self) -> Vec<u64> {
         let promotions = self.proposed.iter().filter_map(|(_, command)| {
             if let Command::Promote { to, .. } = command {

@@ -127,6 +127,7 @@ impl Scene {
         };
         assert_eq!(self.ask(request), None);
         self.answer(0);
+        self.bench.pass_log_check();
         for primary_state in [
             PrimaryState::Quiesced(Epoch(1)),
             PrimaryState::Idle(Epoch(1)),

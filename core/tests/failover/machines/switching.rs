@@ -21,6 +21,7 @@ impl Move {
         let mut of = Self::asked_for();
         let asked = of.to(90, None).expect("the candidate is asked first");
         of.to(90, Some(asked));
+        of.bench.pass_log_check();
         of
     }
 
@@ -170,10 +171,32 @@ fn writes_continue_until_the_candidate_is_close_behind() {
     assert_eq!(of.from(HOLDS, 510), (true, false));
     of.to(500, Some(third));
     assert_eq!(
+        of.from(HOLDS, 515),
+        (true, false),
+        "the log is not checked yet"
+    );
+    of.bench.pass_log_check();
+    assert_eq!(
         of.from(HOLDS, 520),
         (true, true),
         "the candidate is close behind"
     );
+}
+
+#[test]
+fn only_its_own_committed_entry_lets_a_switchover_pause_the_writes() {
+    let mut of = Move::asked_for();
+    let asked = of.to(90, None);
+    of.to(90, asked);
+    for (proposal, command) in std::mem::take(&mut of.bench.proposed) {
+        let is_check = command == Command::Batch(Vec::new());
+        let outcome = (!is_check).then(|| of.bench.state.commit(command));
+        of.bench
+            .tell(ControllerInput::Outcome { proposal, outcome });
+    }
+    assert_eq!(of.from(HOLDS, 95), (true, false));
+    let blocker = refusal(&of.ticks(50)).expect("the operator gets an answer");
+    assert!(timed_out(&blocker, SwitchoverStep::CheckLog), "{blocker}");
 }
 
 #[test]
