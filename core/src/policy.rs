@@ -79,7 +79,7 @@ pub struct PrimaryPolicy {
     #[n(0)] pub loss: LossPolicy,
     /// How many replicas there should be; fewer is a warning. 0 to 64.
     #[n(1)] pub replicas: u32,
-    /// How many replicas must have a write before it is acknowledged; 0 to `replicas`.
+    /// How many replicas must have a write before it is acknowledged, if `loss` is `never`; 0 to `replicas`.
     #[n(2)] pub write_acks: u32,
     /// How long the leader limits automatic failovers after a failover; up to a day.
     #[n(3)] pub anti_flap_ms: Millis,
@@ -123,6 +123,16 @@ impl Default for PrimaryPolicy {
 }
 
 impl PrimaryPolicy {
+    /// For how many replicas the primary is told to wait. A policy that allows loss waits for none,
+    /// whatever `write_acks` says. A proof that nothing was lost may count only these.
+    #[must_use]
+    pub fn acks_in_force(&self) -> u32 {
+        match self.loss {
+            LossPolicy::Never => self.write_acks,
+            LossPolicy::Bounded(_) | LossPolicy::Available => 0,
+        }
+    }
+
     /// The limit on replication lag that is in force.
     #[must_use]
     pub fn max_lag(&self) -> Millis {

@@ -253,6 +253,7 @@ impl Blocker {
             Self::MayLiveOnPledges { .. } | Self::NotStopped { .. } => Code::PrimaryNotFenced,
             Self::NotProven { storm: true, .. } => Code::MassFailure,
             Self::NotProven { gap, .. } => of_gap(gap),
+            Self::LossNotAccepted { .. } => Code::NoWriteAcks,
             Self::MayHaveMore { .. } => Code::NewerCopyAwaited,
             Self::NoCandidate { .. } => Code::NoCandidate,
             Self::AntiFlap { .. } | Self::CrashLoop { .. } => Code::RecentFailover,

@@ -349,7 +349,10 @@ fn below_level_1_all_of_these_are_rejected() {
 #[test]
 fn the_history_says_what_was_decided() {
     let mut world = paused();
-    world.must(said().command());
+    world.must(crate::promotions::resting_on(
+        tenure_core::FenceProof::Confirmed,
+        tenure_core::Completeness::Equal,
+    ));
     world.must(Command::SetPause {
         scope: on_node(3),
         expected: None,

@@ -195,7 +195,7 @@ fn a_primary_named_by_hand_leaves_syncing() {
 }
 
 fn promoted() -> World {
-    let mut world = World::small();
+    let mut world = crate::promotions::strict();
     world.must(said().command());
     world
 }
@@ -205,7 +205,12 @@ fn promoted() -> World {
 fn only_the_primary_stays_in_sync_after_a_removal_or_higher_write_acks() {
     let mut world = promoted();
     world.must(set("sql", 2, world.at_assignment("sql"), &[1, 2], &[3]));
-    let mut removed = world.clone();
+    let (mut removed, mut tightened) = (world.clone(), world.clone());
+    for loss in [LossPolicy::Available, LossPolicy::Never] {
+        assert_eq!(now(&tightened).in_sync, nodes(&[1, 2]));
+        tightened.must(policy_of(&tightened, loss, 1));
+    }
+    assert_eq!(now(&tightened).in_sync, nodes(&[2]));
     world.must(policy_of(&world, LossPolicy::Never, 2));
     assert_eq!(
         (now(&world).in_sync, now(&world).syncing),

@@ -61,7 +61,14 @@ pub fn heard(of: &[u64]) -> Completeness {
     Completeness::Proven { heard: nodes(of) }
 }
 
-/// In the small world: b takes `sql` over from a, which has exited.
+/// The small world, in which the writes of `sql` wait for a replica. Only then can there be a proof.
+pub fn strict() -> World {
+    let mut world = World::small();
+    world.must(policy_of(&world, LossPolicy::Never, 1));
+    world
+}
+
+/// In the [`strict`] world: b takes `sql` over from a, which has exited.
 pub fn said() -> Said {
     Said {
         service: "sql",
@@ -112,7 +119,7 @@ pub fn now(world: &World, name: &str) -> Assignment {
 #[test]
 fn a_promotion_must_match_the_current_state() {
     table_on(
-        &World::small(),
+        &strict(),
         [
             (
                 "as it should be",
@@ -169,7 +176,7 @@ fn a_promotion_must_match_the_current_state() {
 #[test]
 fn a_missing_instance_is_not_promoted() {
     table_on(
-        &World::small(),
+        &strict(),
         [
             (
                 "no instance there",
@@ -213,7 +220,7 @@ fn a_promotion_names_the_replicas() {
     let many: Vec<u64> = (1..=IN_SYNC_MAX as u64 + 1).collect();
     let most = IN_SYNC_MAX as u64;
     table_on(
-        &World::small(),
+        &strict(),
         [
             (
                 "everybody",
@@ -268,7 +275,7 @@ pub fn policy_of(world: &World, loss: LossPolicy, write_acks: u32) -> Command {
 
 #[test]
 fn a_lossless_promotion_counts_no_loss_and_leaves_a_receipt() {
-    let mut world = World::small();
+    let mut world = strict();
     world.must(said().command());
     let sql = now(&world, "sql");
     assert_eq!(sql.primary, Some(member(2, 1)));
@@ -294,12 +301,12 @@ fn a_lossless_promotion_counts_no_loss_and_leaves_a_receipt() {
 #[test]
 fn a_node_that_takes_no_roles_is_not_promoted() {
     for lifecycle in [Lifecycle::Draining, Lifecycle::Maintenance] {
-        let mut world = World::small();
+        let mut world = strict();
         world.must(set_lifecycle(2, world.at_node(2), lifecycle));
         let reject = world.must_reject(said().command());
         assert_eq!(reject.code, RejectCode::NodeNotPlaceable);
     }
-    let mut world = World::small();
+    let mut world = strict();
     world.must(Command::SetPin {
         node: id(2),
         expected: None,
@@ -313,7 +320,7 @@ fn a_node_that_takes_no_roles_is_not_promoted() {
 
 #[test]
 fn a_new_incarnation_of_the_same_node_may_be_promoted() {
-    let mut world = World::small();
+    let mut world = strict();
     world.must(policy_of(&world, LossPolicy::Available, 1));
     world.must(join(1, 1));
     let again = with(|it| {
@@ -339,7 +346,7 @@ fn an_account_is_bounded() {
         Rejects(RejectCode::LimitReached, subject, Some(values))
     };
     table_on(
-        &World::small(),
+        &strict(),
         [
             (
                 "most",
@@ -362,6 +369,6 @@ fn an_account_is_bounded() {
 
 #[test]
 fn a_program_that_has_not_let_go_is_no_fence_for_a_service_with_data() {
-    let reject = World::small().must_reject(resting_on(FenceProof::LeaseRanOut, heard(&[2])));
+    let reject = strict().must_reject(resting_on(FenceProof::LeaseRanOut, heard(&[2])));
     assert_eq!(reject.code, RejectCode::NotFenced);
 }

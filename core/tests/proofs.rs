@@ -2,7 +2,7 @@
 
 use crate::{
     fixture::*,
-    promotions::{account, at, considered, heard, now, policy_of, resting_on, with},
+    promotions::{account, at, considered, heard, now, policy_of, resting_on, strict, with},
 };
 use tenure_core::{
     Cause, Command, Completeness, Considered, Created, Epoch, FenceProof, HistoryId, Loss,
@@ -24,7 +24,7 @@ fn a_promotion_needs_a_valid_fence_proof() {
         )
     };
     table_on(
-        &World::small(),
+        &strict(),
         [
             (
                 "confirmed",
@@ -77,7 +77,7 @@ fn a_first_promotion_needs_no_fence_proof() {
         )
     };
     table_on(
-        &World::small(),
+        &strict(),
         [
             (
                 "the first",
@@ -114,7 +114,7 @@ fn a_first_promotion_needs_no_fence_proof() {
     );
 }
 
-/// Promise 3, under the policies of `sql` (may lose 10) and `safe` (may lose nothing).
+/// Promise 3, under the policy `never`.
 #[test]
 fn a_promotion_must_be_as_complete_as_the_policy_requires() {
     let unproven = || Rejects(RejectCode::NotProven, of_instance("sql", named("b")), None);
@@ -123,7 +123,7 @@ fn a_promotion_must_be_as_complete_as_the_policy_requires() {
         silent: Millis(1_100),
     };
     table_on(
-        &World::small(),
+        &strict(),
         [
             (
                 "heard from all",
@@ -176,7 +176,7 @@ fn a_promotion_must_be_as_complete_as_the_policy_requires() {
 /// Another replica proves that nothing is missing, but not that the new primary has it.
 #[test]
 fn a_promotion_needs_the_answer_of_the_new_primary() {
-    let mut world = World::small();
+    let mut world = strict();
     let sql = now(&world, "sql");
     world.must(Command::SetMembers {
         service: service("sql"),
@@ -218,6 +218,11 @@ fn a_promotion_loses_no_more_than_the_policy_allows() {
                 "over the bound",
                 exited(Completeness::Bounded { lacks: 11 }),
                 forbidden(of_instance("sql", named("b"))),
+            ),
+            (
+                "a proof, although no write has waited for a replica",
+                exited(heard(&[2])),
+                Rejects(RejectCode::NotProven, of_instance("sql", named("b")), None),
             ),
             (
                 "not known",
@@ -276,9 +281,6 @@ fn a_claim_that_nothing_is_lost_must_follow_from_the_positions() {
                 ..considered(NodeId(2))
             }];
         });
-        assert_eq!(
-            World::small().must_reject(command).code,
-            RejectCode::NotProven
-        );
+        assert_eq!(strict().must_reject(command).code, RejectCode::NotProven);
     }
 }

@@ -1,14 +1,14 @@
 //! What becomes of a receipt and an assignment after the promotion.
 
 use crate::fixture::*;
-use crate::promotions::{nodes, now, policy_of, said, with};
+use crate::promotions::{nodes, now, policy_of, said, strict, with};
 use tenure_core::limits::RECEIPTS_PER_SERVICE_MAX;
 use tenure_core::{
     Command, Completeness, Epoch, LossPolicy, Millis, Note, RejectCode, Rejoin, Returned, Revision,
 };
 
 fn after_a_failover() -> World {
-    let mut world = World::small();
+    let mut world = strict();
     world.must(said().command());
     world
 }
@@ -48,7 +48,7 @@ fn extra_writes_of_the_old_primary_need_one_more_acknowledgement() {
 
 #[test]
 fn only_the_latest_receipts_of_a_primary_that_keeps_restarting_are_kept() {
-    let mut world = World::small();
+    let mut world = strict();
     world.must(policy_of(&world, LossPolicy::Available, 1));
     for epoch in 1..=40 {
         world.must(with(|it| {
@@ -88,7 +88,7 @@ fn void_proposals(expected: Revision) -> Command {
 
 #[test]
 fn a_promotion_is_rejected_after_the_entry_that_voids_it() {
-    let mut world = World::small();
+    let mut world = strict();
     let before = now(&world, "sql");
     let mut promotion = with(|_| {});
     if let Command::Promote { expected, .. } = &mut promotion {

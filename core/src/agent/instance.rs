@@ -183,11 +183,17 @@ impl Instance {
     ///
     /// Promise 3: the leader drops a detached member once this list lacks it. While the members are uncertain, that
     /// member may have been let in again, so the list names it until they are proven.
+    ///
+    /// The list is also empty until the primary waits for the replicas that its directive asks for.
+    /// A member would otherwise count as in sync while the primary still acknowledges writes alone.
     pub(super) fn reported_permits(&self) -> Vec<NodeId> {
         let proven = self.proven();
         let Some(primary) = self.writes_in.and_then(|epoch| proven.primary_in(epoch)) else {
             return Vec::new();
         };
+        if matches!(&self.goal, Some(Goal::Primary(goal)) if primary.acks != Some(goal.acks)) {
+            return Vec::new();
+        }
         match &primary.members {
             Attachable::NotSet => Vec::new(),
             Attachable::Only(members) => members.keys().copied().collect(),

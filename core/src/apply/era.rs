@@ -106,7 +106,7 @@ fn suspensions(state: &State, modified: Revision) -> Vec<Record> {
     let suspension = |(name, policy): (&ServiceName, Policy)| match policy {
         Policy::Primary(policy) if !is_manual(state, name) => {
             let now = state.assignment(name)?;
-            let known = || Box::new(MembershipRecord::of(now, policy.write_acks));
+            let known = || Box::new(MembershipRecord::of(now, policy.acks_in_force()));
             Some(Record::Assignment(Arc::new(Assignment {
                 epoch: now.epoch,
                 loss: now.loss,
@@ -162,7 +162,7 @@ pub(super) fn adopt(
         next.in_sync = record.in_sync.iter().copied().filter(is_placed).collect();
         next.syncing = record.syncing.iter().copied().filter(is_placed).collect();
         // Promise 3: the sets prove nothing under another `write_acks`, or without a member that has acknowledged writes.
-        let write_acks = failover::primary_policy(change, name)?.write_acks;
+        let write_acks = failover::primary_policy(change, name)?.acks_in_force();
         let has_all_members = record.members().all(|it| is_placed(&it));
         if write_acks != record.write_acks || !has_all_members {
             next = next.restated();

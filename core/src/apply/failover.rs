@@ -205,7 +205,7 @@ fn check_complete(
         Completeness::Proven { heard } => (
             proof::has_every_acknowledged_write(
                 now,
-                policy.write_acks,
+                policy.acks_in_force(),
                 chosen_at,
                 account,
                 heard,

@@ -2,9 +2,9 @@
 
 use super::{ApplyResult, automation, copies, known_service, unchanged, within_limit};
 use crate::{
-    Assignment, Command, Detail, Health, InstanceRole, Key, LossPolicy, NodeId, Policy, Record,
-    Reject, RejectCode, Revision, Scope, Service, ServiceKind, ServiceName, State, Subject,
-    change::Change, limits::SERVICES_MAX, status::count,
+    Assignment, Command, Detail, Health, InstanceRole, Key, NodeId, Policy, Record, Reject,
+    RejectCode, Revision, Scope, Service, ServiceKind, ServiceName, State, Subject, change::Change,
+    limits::SERVICES_MAX, status::count,
 };
 use std::sync::Arc;
 
@@ -111,15 +111,11 @@ fn check_acks(
     now: &Policy,
     next: &Policy,
 ) -> Result<(), Reject> {
-    let needed = |policy: &Policy| match policy {
-        Policy::Primary(it) if it.loss == LossPolicy::Never => it.write_acks,
-        Policy::Primary(_) | Policy::Peers(_) | Policy::Copies(_) => 0,
-    };
     let instances = change.state.instances(name);
     let have =
         count(instances.filter(|it| matches!(it.report.role, Some((InstanceRole::Replica, _)))));
-    let need = needed(next);
-    if need > needed(now).max(have) && change.state.has_confirmed_primary(name) {
+    let need = acks_of(next);
+    if need > acks_of(now).max(have) && change.state.has_confirmed_primary(name) {
         return Err(
             Reject::new(RejectCode::StopsWrites, name).detail(Detail::AcksNeeded { need, have })
         );
@@ -129,13 +125,14 @@ fn check_acks(
 
 fn acks_of(policy: &Policy) -> u32 {
     match policy {
-        Policy::Primary(policy) => policy.write_acks,
+        Policy::Primary(policy) => policy.acks_in_force(),
         Policy::Peers(_) | Policy::Copies(_) => 0,
     }
 }
 
-/// Handles a higher `write_acks`. Promise 3: older writes may be on fewer replicas than the new number says. So only
-/// the primary stays in sync. The replicas are in sync again once they have caught up.
+/// Handles a policy whose writes wait for more replicas. Promise 3: older writes may be on fewer
+/// replicas than the new number says. So only the primary stays in sync. The replicas are in sync
+/// again once they have caught up.
 fn restate_members(change: &mut Change<'_>, name: &ServiceName) {
     let Some(now) = change.state.assignment(name).cloned() else {
         return;

@@ -76,6 +76,8 @@ pub enum Blocker {
     /// No candidate is proven to hold every acknowledged write. A `storm` demands that proof under every
     /// policy.
     NotProven { service: ServiceName, gap: ProofGap, loss: LossPolicy, storm: bool },
+    /// An operator has asked for a failover without a loss, but the policy lets no write wait for a replica.
+    LossNotAccepted { service: ServiceName, loss: LossPolicy },
     /// Loss is allowed, but the `awaited` instances were in sync, and may be about to return with more data than `best`.
     MayHaveMore { service: ServiceName, best: NodeName, awaited: Vec<NodeName> },
     /// No instance may take over. The list is empty if there is no other instance.
@@ -180,7 +182,9 @@ impl Blocker {
             | Self::NoOtherAgent { .. } => BlockerKind::Watching,
             Self::StillLinked { .. } | Self::AgentSilent { .. } => BlockerKind::AgentGrace,
             Self::MayLiveOnPledges { .. } | Self::NotStopped { .. } => BlockerKind::NotFenced,
-            Self::NotProven { .. } | Self::MayHaveMore { .. } => BlockerKind::NotProven,
+            Self::NotProven { .. } | Self::LossNotAccepted { .. } | Self::MayHaveMore { .. } => {
+                BlockerKind::NotProven
+            }
             Self::NoCandidate { .. } | Self::NoOtherInstance { .. } => BlockerKind::NoCandidate,
             Self::NoSuchNode { .. }
             | Self::NoInstance { .. }
@@ -224,7 +228,7 @@ pub struct Excluded {
 pub enum ProofGap {
     /// `node` may have writes that the best candidate lacks, because their histories differ.
     NotComparable { node: NodeName, best: NodeName },
-    /// The policy asks no replica to acknowledge writes.
+    /// The primary waits for no replica, because `write_acks` is 0 or the policy allows loss.
     NoWriteAcks,
     /// Too few of the members that may hold an acknowledged write have given a usable answer.
     TooFewHeard { heard: usize, members: usize, more_than: usize, missing: Vec<Missing> },

@@ -73,7 +73,7 @@ pub enum SwitchoverStep {
 pub enum Fact {
     /// A variant that only a newer server knows.
     Unknown(Unknown),
-    /// The service's policy.
+    /// The service's policy, and for how many replicas a write waits under it.
     Policy { loss: LossPolicy, write_acks: u32 },
     /// The assigned primary.
     Primary { node: NodeName, epoch: Epoch },

@@ -156,26 +156,20 @@ pub(crate) fn another_has_more(input: &FailoverInput<'_>, node: NodeId) -> bool 
     let answers = answers::ranked(input);
     let own = answers.iter().find(|it| it.candidate.node == node);
     let mut fit = answers.iter().filter(|it| it.candidate.unfit.is_none());
-    fit.any(|it| own.is_none_or(|own| it.data > own.data && !likely_lags(input, &answers, it, own)))
+    fit.any(|it| own.is_none_or(|own| it.data > own.data && !likely_lags(input, it, own)))
 }
 
 /// Whether `replica` probably lacks writes that the restarted `primary` has, although their positions do not compare.
 ///
 /// A primary that has the same test write as a replica has lost next to nothing in its restart. It then has more than
 /// a replica that is known to be behind a position which the primary had.
-fn likely_lags(
-    input: &FailoverInput<'_>,
-    answers: &[Answer<'_>],
-    replica: &Answer<'_>,
-    primary: &Answer<'_>,
-) -> bool {
+fn likely_lags(input: &FailoverInput<'_>, replica: &Answer<'_>, primary: &Answer<'_>) -> bool {
     let test_write = primary.candidate.test_write;
     let is_behind = |position| replica.position.compare(position) == Comparison::Behind;
     test_write.is_some()
         && test_write == replica.candidate.test_write
         && replica.position.compare(&primary.position) == Comparison::NotComparable
         && (is_behind(&input.primary) || is_behind(&input.chosen_at))
-        && proof(input, answers, replica).is_none()
 }
 
 /// The answers which prove that `chosen` has every acknowledged write. None if there are too few.
@@ -196,7 +190,7 @@ fn proof(
     let heard: BTreeSet<NodeId> = covered.map(|it| it.candidate.node).collect();
     let proves = input
         .assignment
-        .proves_complete(&heard, input.policy.write_acks);
+        .proves_complete(&heard, input.policy.acks_in_force());
     (proves && heard.contains(&chosen.candidate.node)).then_some(heard)
 }
 

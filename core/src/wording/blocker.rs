@@ -6,7 +6,7 @@ use super::{agreeing, counted, listed, quoted};
 use crate::decision::{
     Blocker, BlockerKind, Missing, PassedOver, ProofGap, SwitchoverStep, Unusable,
 };
-use crate::{NodeName, RunbookCode, ServiceName, Subject, runbook};
+use crate::{LossPolicy, NodeName, RunbookCode, ServiceName, Subject, runbook};
 use std::fmt::{self, Display, Formatter};
 
 const UNPROVEN: &str = "Tenure cannot prove that any candidate has every acknowledged write";
@@ -44,7 +44,9 @@ impl Blocker {
         if let Self::NotProven { service, gap, .. } = self {
             let next = match gap {
                 ProofGap::NoWriteAcks => {
-                    format!("To change that, run `tenure service set {service} write_acks=1`.")
+                    format!(
+                        "To change that, run `tenure service set {service} write_acks=1 loss=never`."
+                    )
                 }
                 ProofGap::TooFewHeard { .. }
                 | ProofGap::NoneInSyncHeard { .. }
@@ -181,6 +183,15 @@ impl Blocker {
                     [] => "may still be running".to_owned(),
                     all => format!("still answers {}", listed(all)),
                 }
+            ),
+            Self::NotProven {
+                gap: gap @ ProofGap::NoWriteAcks,
+                loss: LossPolicy::Bounded(bound),
+                storm: false,
+                ..
+            } => format!("{gap} No replica is known to be within loss_bound={bound} of it."),
+            Self::LossNotAccepted { loss, .. } => format!(
+                "With loss={loss} the primary does not wait for replicas, so a failover can lose its latest writes."
             ),
             Self::NotProven {
                 gap, storm: false, ..
@@ -368,6 +379,10 @@ fn advice(blocker: &Blocker) -> Option<String> {
              {service} --fenced`."
         ),
         Blocker::NotProven { service, gap, .. } => after_gap(service, gap),
+        Blocker::LossNotAccepted { service, .. } => format!(
+            "If the primary works, `tenure switchover {service}` moves it without a loss. Otherwise repeat \
+             `tenure failover` with --accept-loss."
+        ),
         Blocker::MayHaveMore { awaited, .. } => format!(
             "Bring {} back if you can. The wait ends by itself.",
             listed(awaited)
@@ -538,7 +553,7 @@ impl Display for ProofGap {
             ),
             Self::NoWriteAcks => write!(
                 f,
-                "The service has write_acks=0, so the latest writes may be on the old primary alone."
+                "The primary does not wait for replicas, so the latest writes may be on it alone."
             ),
             Self::TooFewHeard { missing, .. } | Self::NoneInSyncHeard { missing }
                 if missing.is_empty() =>

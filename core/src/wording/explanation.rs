@@ -84,6 +84,13 @@ impl Display for Fact {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
+            Self::Policy {
+                loss,
+                write_acks: 0,
+            } => write!(
+                f,
+                "the policy is loss={loss}, and writes wait for no replica"
+            ),
             Self::Policy { loss, write_acks } => write!(
                 f,
                 "the policy is loss={loss}, and {} must acknowledge each write",

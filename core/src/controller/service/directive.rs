@@ -23,7 +23,7 @@ impl ServiceState {
                 .filter(|_| !view.policy.needs_quorum),
             membership_record: Some(MembershipRecord::of(
                 view.assignment,
-                view.policy.write_acks,
+                view.policy.acks_in_force(),
             )),
             ..Directive::plain(view.name, view.assignment.epoch, DesiredRole::Standby)
         };

@@ -501,7 +501,7 @@ fn failover_activity(view: &View<'_>, failover: &Failover) -> Activity {
 }
 
 fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
-    let (loss, write_acks) = (view.policy.loss, view.policy.write_acks);
+    let (loss, write_acks) = (view.policy.loss, view.policy.acks_in_force());
     let mut facts =
         Vec::from_iter((!view.policy.stateless).then_some(Fact::Policy { loss, write_acks }));
     if let Some(primary) = view.primary_node() {

@@ -6,7 +6,7 @@ use super::{
     candidates::{self, Initiator},
     change::{Change, Promotion},
     observed::Observed,
-    replicas,
+    replicas, restraint,
 };
 use crate::controller::{TICK, effects::Effects};
 use crate::decision::{Blocker, Evidence, ProofGap};
@@ -296,14 +296,19 @@ fn choose_or_interim(
 }
 
 /// Chooses without an operator. In a storm, only a candidate that is proven complete takes over.
+/// Within the anti-flap window, the candidate must have all that the old primary has reported.
 pub(super) fn choose_automatically(
     view: &View<'_>,
     mut input: FailoverInput<'_>,
 ) -> Result<FailoverDecision, Blocker> {
     input.lossless |= view.is_storm();
+    if input.policy.loss != LossPolicy::Never && restraint::anti_flap(view).is_err() {
+        input.policy.loss = LossPolicy::Bounded(0);
+    }
     let mut decision = choose_or_interim(view, &input);
-    if let Err(Blocker::NotProven { storm, .. }) = &mut decision {
-        *storm = input.lossless;
+    if let Err(Blocker::NotProven { loss, storm, .. }) = &mut decision {
+        *storm = input.lossless || *loss != view.policy.loss;
+        *loss = view.policy.loss;
     }
     decision
 }

@@ -50,21 +50,21 @@ pub(super) fn not_leaving(view: &View<'_>) -> Result<(), Blocker> {
 
 /// As [`check`], for a primary that has failed.
 ///
-/// An operator who restarts each store in turn meets the primary more than once. So the anti-flap window lets a lossless
-/// failover pass after a proven exit. It does so once for each node, and a crash loop still ends in a blocker.
+/// An operator who restarts each store in turn meets the primary more than once. So the anti-flap
+/// window lets a failover without a known loss pass after a proven exit. It does so once for each
+/// node, and a crash loop still ends in a blocker.
 pub(super) fn check_after(
     view: &View<'_>,
     observed: &Observed,
     cause: Cause,
 ) -> Result<(), Blocker> {
-    let is_lossless = || {
+    let has_no_known_loss = || {
         view.policy.loss == LossPolicy::Never
-            || choose_automatically(view, candidates::from_heartbeats(view, observed))
-                .is_ok_and(|it| it.completeness.is_lossless())
+            || choose_automatically(view, candidates::from_heartbeats(view, observed)).is_ok()
     };
     match check(view) {
         Err(Blocker::AntiFlap { .. })
-            if cause == Cause::Exited && !has_failed_lately(view) && is_lossless() =>
+            if cause == Cause::Exited && !has_failed_lately(view) && has_no_known_loss() =>
         {
             Ok(())
         }

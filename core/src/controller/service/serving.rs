@@ -2,7 +2,7 @@
 //! (promise 10).
 
 use super::View;
-use crate::{Health, InstanceStatus, LossPolicy, NodeId, Note, Presence, PrimaryState, Writes};
+use crate::{Health, InstanceStatus, NodeId, Note, Presence, PrimaryState, Writes};
 
 /// What the heartbeats say about the writes of the assigned primary, and the agent's note.
 pub(super) fn writes(view: &View<'_>, primary: NodeId) -> (Writes, Note) {
@@ -73,8 +73,5 @@ fn may_be_linked(status: &InstanceStatus) -> bool {
 
 /// How many replicas must have a write before the primary may confirm it.
 pub(super) fn acks_needed(view: &View<'_>) -> usize {
-    match view.policy.loss {
-        LossPolicy::Never => usize::try_from(view.policy.write_acks).unwrap_or(usize::MAX),
-        LossPolicy::Bounded(_) | LossPolicy::Available => 0,
-    }
+    usize::try_from(view.policy.acks_in_force()).unwrap_or(usize::MAX)
 }

@@ -14,8 +14,8 @@ use super::{
 use crate::controller::{OperatorRequest, effects::Effects};
 use crate::decision::{Blocker, Evidence, Notice, ProofGap};
 use crate::{
-    Cause, Completeness, FenceProof, InstanceStatus, Lifecycle, Member, Millis, Moment, NodeId,
-    NodeRef, Position, Unmanaged, planner::failover::choose, status::count,
+    Cause, Completeness, FenceProof, InstanceStatus, Lifecycle, LossPolicy, Member, Millis, Moment,
+    NodeId, NodeRef, Position, Unmanaged, planner::failover::choose, status::count,
 };
 
 /// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
@@ -96,7 +96,7 @@ pub(super) fn on_failure(
     Ok(Stage::Failover(Failover {
         fence: failed.fence.filter(|_| !may_serve),
         only,
-        lossless: view.is_storm() || restraint::anti_flap(view).is_err(),
+        lossless: view.is_storm(),
         ..Failover::new(change, failed.evidence, view.now)
     }))
 }
@@ -337,6 +337,11 @@ fn fail_over(
         return Ok(restarted.go_on(view, change, claim, effects));
     }
     check_candidate(view, observed, to)?;
+    // No survey could prove anything, so the leader would fence the primary in vain.
+    if loss == Accepted::Nothing && view.policy.loss != LossPolicy::Never {
+        let (service, loss) = (view.name.clone(), view.policy.loss);
+        return Err(Blocker::LossNotAccepted { service, loss });
+    }
     Ok(Stage::Failover(Failover {
         only: to,
         lossless: loss == Accepted::Nothing,

@@ -13,7 +13,7 @@ pub(super) fn of(input: &FailoverInput<'_>, answers: &[Answer<'_>], best: &Answe
     if input.primary_wrote_alone {
         return ProofGap::PrimaryWroteAlone;
     }
-    let acks = usize::try_from(input.policy.write_acks).unwrap_or(usize::MAX);
+    let acks = usize::try_from(input.policy.acks_in_force()).unwrap_or(usize::MAX);
     if acks == 0 {
         return ProofGap::NoWriteAcks;
     }

@@ -186,7 +186,7 @@ fn linked_replicas_do_not_outweigh_a_report_of_a_restart() {
 fn a_restarted_primary_goes_on_in_a_new_epoch_only_if_no_replica_does_better() {
     for (offset, is_paused, goes_on) in [
         (99, false, false),
-        (100, false, false),
+        (100, false, true),
         (99, true, false),
         (100, true, true),
     ] {
@@ -198,7 +198,7 @@ fn a_restarted_primary_goes_on_in_a_new_epoch_only_if_no_replica_does_better() {
         (restarted.data_intact, restarted.report.position) = (false, position(offset));
         scene.says(1, restarted);
         assert_eq!(scene.bench.promotions() == [1], goes_on, "{offset}");
-        if !is_paused {
+        if !is_paused && !goes_on {
             scene.answer(0);
             assert_eq!(scene.account().fence, FenceProof::Exited);
         }

@@ -196,6 +196,22 @@ fn a_pause_puts_the_other_parts_in_doubt_if_they_differ() {
     }
 }
 
+/// The leader would count a member as in sync, although later writes still wait for no replica.
+#[test]
+fn a_primary_names_no_members_until_it_waits_for_the_replicas_that_it_should() {
+    let mut bench = Bench::new();
+    bench.promoted(1);
+    let mut changed = quiesced();
+    bench.ends(changed.clone(), Ok(proof()));
+    assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)]);
+    if let DesiredRole::Primary { write_acks, .. } = &mut changed.wanted {
+        *write_acks = 2;
+    }
+    // The new number waits for the end of the pause.
+    assert_eq!(bench.then(changed), None);
+    assert_eq!(bench.status().permits, []);
+}
+
 #[test]
 fn after_a_boot_no_routine_repair_runs_before_the_first_grant() {
     let mut bench = Bench::with(None);

@@ -115,14 +115,13 @@ fn with_anti_flap(loss: LossPolicy) -> Scene {
 }
 
 #[test]
-fn within_the_anti_flap_window_a_policy_that_allows_loss_fails_over_only_without_loss() {
-    for (has_proof, is_blocked) in [(true, false), (false, true)] {
+fn within_the_anti_flap_window_a_policy_that_allows_loss_fails_over_only_without_a_known_loss() {
+    for (reported, is_blocked) in [(100, false), (101, true)] {
         let mut scene = with_anti_flap(LossPolicy::Available);
         fail_over(&mut scene, 1, 2, exited());
-        if !has_proof {
-            scene.statuses.remove(&3);
-            scene.run(1_020);
-        }
+        let mut ahead = serving(2);
+        ahead.report.position = super::controller::position(reported);
+        scene.says(2, ahead);
         let primary_state = PrimaryState::Idle(Epoch(2));
         scene.says(
             2,

@@ -37,13 +37,12 @@ fn lacks(gap: ProofGap, change: Change) {
 }
 
 #[test]
-fn a_policy_can_allow_an_unproven_failover() {
-    let mut message = changed(|it| it.of(4).answered = false);
+fn nothing_is_proven_under_a_policy_that_allows_loss_although_all_answer() {
+    let mut message = message();
     message.lossless = true;
     for loss in [LossPolicy::Bounded(1), LossPolicy::Available] {
         message.loss = loss;
-        let gap = one_too_few(2, "n4", Unusable::NoAnswer);
-        assert_eq!(message.choose(), Err(unproven(gap, loss)));
+        assert_eq!(message.choose(), Err(unproven(ProofGap::NoWriteAcks, loss)));
     }
 }
 

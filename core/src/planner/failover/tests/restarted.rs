@@ -32,7 +32,7 @@ fn after_a_restart() -> Message {
 #[test]
 fn a_restarted_primary_is_preferred_only_to_a_replica_that_probably_lags() {
     assert!(!another_has_more(&after_a_restart().input(), NodeId(1)));
-    let cases: [(&str, Change); 5] = [
+    let cases: [(&str, Change); 4] = [
         ("the store makes no test writes", |it| {
             it.of(1).test_write = None;
             it.of(2).test_write = None;
@@ -45,9 +45,6 @@ fn a_restarted_primary_is_preferred_only_to_a_replica_that_probably_lags() {
         }),
         ("the replica was not behind", |it| {
             it.of(2).position = at("h", 100)
-        }),
-        ("the replica has every acknowledged write", |it| {
-            it.assignment = assignment(&[2], &[])
         }),
     ];
     for (case, change) in cases {
