@@ -6,7 +6,7 @@ use crate::failover::{
     world::{Place, Setup, World},
 };
 use tenure_core::{
-    Completeness, LossPolicy, Millis, NodeId,
+    Command, Completeness, LossPolicy, Millis, NodeId,
     controller::{Blocker, BlockerKind},
     decision::Evidence,
 };
@@ -87,20 +87,69 @@ fn a_new_leader_does_not_know_the_position_of_the_old_primary() {
     }
 }
 
+/// A world whose primary has exited, while both replicas answer but lack its last 100 writes or so.
+fn both_behind(loss: LossPolicy, seed: u64) -> World {
+    let mut world = begun(&Setup::new(seed, loss));
+    for replica in 2..=3 {
+        world.store_mut(replica).lag = Millis(600);
+    }
+    world.run(Millis(1_000));
+    world.kill_store(1);
+    world
+}
+
 #[test]
-fn a_proven_failover_is_lossless_under_every_policy() {
+fn the_bound_is_kept_although_every_replica_answers() {
+    let mut world = both_behind(LossPolicy::Bounded(10), 64);
+    world.run(Millis(5_000));
+    assert_eq!(world.epoch(), 1);
+    assert_eq!(world.blocked().unwrap().kind(), BlockerKind::NotProven);
+}
+
+#[test]
+fn a_failover_is_proven_only_if_writes_have_waited_for_replicas() {
     for loss in [
         LossPolicy::Never,
-        LossPolicy::Bounded(5),
+        LossPolicy::Bounded(1_000),
         LossPolicy::Available,
     ] {
-        let mut world = begun(&Setup::new(64, loss));
-        world.kill_store(1);
+        let mut world = both_behind(loss, 64);
         world.run_until(Millis(100), |world| world.moved_to(2));
+        let is_strict = loss == LossPolicy::Never;
         let completeness = world.receipt().account.completeness;
-        assert!(completeness.is_lossless(), "{loss}: {completeness}");
-        assert_eq!(world.assignment().loss.0, 0);
-        assert_eq!(lost(&world), 0);
+        assert_eq!(lost(&world) == 0, is_strict, "{loss}");
+        assert_eq!(completeness.is_lossless(), is_strict, "{loss}");
+        assert_eq!(world.assignment().loss.0, u64::from(!is_strict), "{loss}");
+    }
+}
+
+#[test]
+fn a_failover_that_may_lose_writes_fences_nothing_unless_the_operator_accepts_that() {
+    let mut world = begun(&Setup::new(80, LossPolicy::Available));
+    let ask = world.failover(None, false, false);
+    assert!(world.answer(ask, Millis(500)).is_err());
+    world.run(Millis(500));
+    super::seamless(&world);
+    let ask = world.failover(None, true, false);
+    assert!(world.answer(ask, Millis(500)).is_ok());
+}
+
+/// The primary hears of the new policy, but goes on without waiting until its driver has acted.
+#[test]
+fn a_stricter_policy_proves_nothing_before_the_primary_waits_for_replicas() {
+    for delay in (0..600).step_by(20) {
+        let mut world = begun(&Setup::new(81 + delay, LossPolicy::Available));
+        for replica in 2..=3 {
+            world.store_mut(replica).lag = Millis(40);
+        }
+        world.net.weather.slow_driver = (100, 600);
+        world.set_loss(LossPolicy::Never);
+        world.run(Millis(delay));
+        world.kill_store(1);
+        world.net.weather.slow_driver = (0, 0);
+        if world.comes(Millis(2_000), |world| world.moved_to(2)) {
+            assert_eq!(lost(&world), 0, "after {delay} ms");
+        }
     }
 }
 
@@ -337,12 +386,21 @@ fn the_position_of_a_frozen_primary_bounds_no_loss_for_a_new_leader() {
 fn a_successor_that_loses_its_data_before_it_serves_gets_another_receipt() {
     let mut world = begun(&Setup::new(66, LossPolicy::Available));
     world.kill_agent(2);
+    // The successor must not hear of its promotion before it loses its data.
+    world.stall_log_at(
+        |command| matches!(command, Command::Promote { .. }),
+        Millis(100),
+    );
     world.kill_store(1);
+    world.run_until(Millis(3_000), World::is_log_stalled);
+    world.cut_from_servers(3);
     world.run_until(Millis(3_000), |world| world.epoch() == 2);
     assert_eq!(world.primary(), 3);
     assert!(world.believes(3, 0).is_none());
     world.restart_store(3);
     world.store_mut(3).wipe();
+    world.run(Millis(50));
+    world.heal();
     world.run_until(Millis(10_000), |world| world.store(3).is_open());
     assert_eq!(world.store(3).epoch.0, 3);
 }

@@ -16,6 +16,7 @@ mod recoveries;
 mod restores;
 mod returns;
 mod rules;
+mod stalls;
 mod stateless;
 mod storm;
 mod years;

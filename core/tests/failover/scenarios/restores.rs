@@ -224,7 +224,7 @@ fn a_missing_answer_is_a_blocker_under_every_policy() {
             panic!("{}", world.describe())
         };
         assert_eq!(missing, [crate::fixture::node_name("n2")]);
-        let ask = world.failover(None, false, true);
+        let ask = world.failover(None, loss != LossPolicy::Never, true);
         let moved = world
             .answer(ask, Millis(10_000))
             .expect("it is vouched for");

@@ -53,12 +53,13 @@ fn ten_services_lost_together_all_move() {
     assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
-/// The survivors can prove completeness for `sure`, but not for `unsure`. Both allow loss, but not
-/// during a storm.
+/// The survivors can prove completeness for `sure`. `unsure` has no proof although all its replicas
+/// may answer, because its writes wait for none. It allows loss, but not during a storm.
 fn two_services(seed: u64) -> World {
     let setup = zones(seed)
-        .with("sure", primary(LossPolicy::Available), &[1, 5, 6])
-        .with("unsure", primary(LossPolicy::Available), &[2, 3, 5]);
+        .with("sure", primary(LossPolicy::Never), &[1, 5, 6])
+        .with("unsure", primary(LossPolicy::Available), &[2, 5, 6])
+        .with("beside", primary(LossPolicy::Never), &[5, 3, 4]);
     let mut world = World::new(&setup);
     world.run_until(Millis(5_000), whole);
     world.writing = true;

@@ -5,7 +5,7 @@ use super::{
     setting::{has_broken_clocks, is_named_by_hand},
 };
 use crate::world::{Place, World};
-use tenure_core::{Automation, Command, Millis, NodeId, Note, Scope};
+use tenure_core::{Automation, Command, LossPolicy, Millis, NodeId, Note, Outcome, Scope};
 
 /// Every node of a node's zone loses its power.
 pub fn zone_lost(world: &mut World, node: u64) {
@@ -175,6 +175,20 @@ pub fn change_service_lease(world: &mut World) {
         .expect("not empty");
     world.set_lease(&service, Millis(lease));
     world.count("lease of a service changed");
+}
+
+/// Sometimes makes writes wait for replicas, or lets them go on without.
+pub fn change_loss_policy(world: &mut World) {
+    if !has_leader(world) || !world.dice.percent(30) {
+        return;
+    }
+    let loss = match world.loss() {
+        LossPolicy::Never => LossPolicy::Available,
+        LossPolicy::Bounded(_) | LossPolicy::Available => LossPolicy::Never,
+    };
+    if matches!(world.try_set_loss(loss), Outcome::Done(_)) {
+        world.count("loss policy changed");
+    }
 }
 
 pub fn change_objective(world: &mut World) {

@@ -375,6 +375,7 @@ fn servers_back(world: &mut World) {
 pub fn heal(world: &mut World) {
     world.ghost = None;
     world.heal();
+    world.release_log();
     world.net.weather = Weather::default();
     servers_back(world);
     // Wait for a leader. A stalled server may need up to 6 s to resume.

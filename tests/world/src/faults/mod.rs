@@ -21,6 +21,7 @@ mod plan;
 mod run;
 mod setting;
 mod shrink;
+mod stalls;
 mod tally;
 mod timed;
 

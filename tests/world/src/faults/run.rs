@@ -5,9 +5,10 @@ use super::{
     kinds::{befall, heal},
     plan::Plan,
     setting::{
-        drift, has_restores, has_service_leases, heals_within, is_named_by_hand, items_heal_within,
-        setting, stays_cut, vary_programs, vary_stores,
+        drift, has_log_stalls, has_policy_changes, has_restores, has_service_leases, heals_within,
+        is_named_by_hand, items_heal_within, setting, stays_cut, vary_programs, vary_stores,
     },
+    stalls,
     tally::Tally,
     timed,
 };
@@ -98,6 +99,12 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
         if has_service_leases(plan.seed) {
             big::change_service_lease(world);
         }
+        if has_log_stalls(plan.seed) {
+            stalls::sometimes(world);
+        }
+        if has_policy_changes(plan.seed) {
+            big::change_loss_policy(world);
+        }
         world.count(step.kind().1);
         world.run(step.span);
         if (plan.seed + step.number).is_multiple_of(SETTLED_EVERY) {
@@ -133,7 +140,8 @@ fn comes_to_rest(world: &mut World) {
     let within = heals_within(world);
     let whole = world.comes(within, World::is_whole)
         || (world.overrule_other_restore() && world.comes(within, World::is_whole));
-    let strict = world.is_strict();
+    let has_admitted_loss = has_policy_changes(world.seed) && world.assignment().loss.0 > 0;
+    let strict = world.is_strict() && !has_admitted_loss;
     if !whole {
         let any = world.loss() == LossPolicy::Available;
         assert!(

@@ -46,6 +46,20 @@ pub fn has_service_leases(seed: u64) -> bool {
     seed % SERVICE_LEASES == 4
 }
 
+/// In one of this many seeds, the servers' disks stall while their heartbeats succeed.
+const LOG_STALLS: u64 = 5;
+
+pub fn has_log_stalls(seed: u64) -> bool {
+    seed % LOG_STALLS == 2
+}
+
+/// In one of this many seeds, operators change whether writes wait for replicas.
+const POLICY_CHANGES: u64 = 9;
+
+pub fn has_policy_changes(seed: u64) -> bool {
+    seed % POLICY_CHANGES == 1 && !is_stateless(seed) && !has_restores(seed)
+}
+
 /// One of this many seeds ends with a permanent network cut.
 const STAYS_CUT: u64 = 4;
 
@@ -95,11 +109,6 @@ pub fn setting(seed: u64) -> Setup {
             ..of_first
         };
         setup = setup.with("beside", Policy::Primary(beside), &[nodes, 1, 2]);
-        // Clients wait for the same number of replicas in both services.
-        setup.client_acks = 1;
-        if let Policy::Primary(first) = &mut setup.services[0].1 {
-            first.write_acks = 1;
-        }
     }
     if let (Policy::Primary(first), true) = (&mut setup.services[0].1, is_stateless(seed)) {
         *first = PrimaryPolicy {

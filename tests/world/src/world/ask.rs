@@ -211,15 +211,21 @@ impl World {
         self.first_policy().1.loss
     }
 
-    /// Changes the loss policy of the first service.
+    /// Changes the loss policy of the first service, as an operator who accepts a loss does.
     pub fn set_loss(&mut self, loss: LossPolicy) {
-        let (known, policy) = self.first_policy();
         self.checks.loss_allowed |= loss != LossPolicy::Never;
-        self.must(Command::UpdateService {
+        let outcome = self.try_set_loss(loss);
+        assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+    }
+
+    /// Asks for another loss policy. Every receipt that admits no loss is still checked.
+    pub fn try_set_loss(&mut self, loss: LossPolicy) -> Outcome {
+        let (known, policy) = self.first_policy();
+        self.commit(Command::UpdateService {
             name: known.name.clone(),
             expected: known.modified,
             policy: Policy::Primary(PrimaryPolicy { loss, ..policy }),
-        });
+        })
     }
 
     /// Changes the outage objective of the first service.

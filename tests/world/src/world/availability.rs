@@ -22,6 +22,8 @@ pub enum Excuse {
     TooFewInstances,
     /// An acknowledged write may be only on instances that are away, or that have crashed since.
     NotProvable,
+    /// Under `loss=bounded`, only a leader that has heard the primary to its end can bound the loss.
+    BoundNotShown,
     /// The replica with the most data must not become primary.
     BestIsIneligible,
     /// The primary's agent cannot log in, so it cannot tell whether writes work.
@@ -161,6 +163,9 @@ impl World {
             return Some(Excuse::TooFewInstances);
         }
         let (assignment, (_, policy)) = (self.assignment(), self.first_policy());
+        if matches!(policy.loss, LossPolicy::Bounded(_)) {
+            return Some(Excuse::BoundNotShown);
+        }
         let (witnesses, missing): (Vec<NodeId>, Vec<NodeId>) = assignment
             .acknowledgers()
             .partition(|it| replicas.contains(&it.0) && self.can_testify(it.0));

@@ -3,7 +3,7 @@
 use super::World;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    Epoch, Millis, Moment,
+    Assignment, Epoch, Millis, Moment,
     agent::{AgentInput, WriteRight},
 };
 
@@ -20,7 +20,6 @@ pub enum Fence {
 
 /// A write that was acknowledged to a client.
 #[derive(Debug, Clone, Copy)]
-
 pub struct Ack {
     pub number: u64,
     /// The write's position in the store's log, from 1.
@@ -29,6 +28,8 @@ pub struct Ack {
     /// The epoch in which the store was promoted.
     pub epoch: Epoch,
     pub when: Moment,
+    /// For how many replicas the store has waited.
+    pub waited_for: usize,
 }
 
 #[derive(Clone, Default)]
@@ -76,6 +77,19 @@ impl World {
             recent.len() < PROMOTIONS_MAX,
             "n{node} was promoted {PROMOTIONS_MAX} times within {PROMOTIONS_WINDOW}"
         );
+    }
+
+    /// Promise 2, checked when a promotion is committed: its fence proof is still true.
+    pub(super) fn check_still_fenced(&mut self, service: usize, replaced: &Assignment) {
+        let Some(primary) = replaced.primary.filter(|_| !self.checks.clocks_broken) else {
+            return;
+        };
+        if self.believes(primary.node.0, service) == Some(replaced.epoch) {
+            let (node, epoch) = (primary.node.0, replaced.epoch);
+            self.broken(&format!(
+                "the successor of n{node} is committed, but n{node} serves in epoch {epoch}"
+            ));
+        }
     }
 
     pub fn broken(&mut self, what: &str) {
@@ -171,7 +185,7 @@ impl World {
         if let Some(latest) = self.checks.latest.get(&service)
             && ack.epoch < latest.epoch
             && ack.number > latest.number
-            && self.client_acks > 0
+            && ack.waited_for > 0
             && !self.checks.clocks_broken
             && !self.checks.loss_allowed
             && self.was_proven(service, ack.epoch, latest.epoch)

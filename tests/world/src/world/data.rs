@@ -125,9 +125,11 @@ impl World {
         }
     }
 
-    /// A write is acknowledged once enough replicas have it, while its primary lives.
+    /// A client counts a write as done once the replicas have it for which the store itself waits.
+    /// A client that waited for more would hide a proof which counts acknowledgements that are not
+    /// in force.
     fn acknowledge(&mut self, node: u64, service: usize) {
-        let (needed, now) = (self.client_acks, self.now);
+        let now = self.now;
         if !self.runs(node) {
             return;
         }
@@ -140,7 +142,7 @@ impl World {
         let mut acked: Vec<Ack> = Vec::new();
         while let Some((number, at)) = store.pending.front().copied() {
             let has = store.acks.values().filter(|has| **has >= at).count();
-            if has < needed {
+            if has < store.acks_needed {
                 break;
             }
             store.pending.pop_front();
@@ -150,6 +152,7 @@ impl World {
                 node,
                 epoch: store.epoch,
                 when: now,
+                waited_for: store.acks_needed,
             });
         }
         for ack in acked {

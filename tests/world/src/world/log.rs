@@ -1,11 +1,12 @@
 //! The replicated log: proposals are committed, lost, committed late, or committed without an
-//! answer.
+//! answer. The log can also stall while the leader keeps its quorum, because Raft's heartbeats need
+//! no disk.
 
 use super::{Event, Place, World};
 use std::collections::BTreeMap;
 use tenure_core::{
-    Command, Envelope, LossPolicy, Millis, Note, Outcome, Policy, controller::ControllerInput,
-    invariants,
+    Command, Envelope, FenceProof, LossPolicy, Millis, Moment, Note, Outcome, Policy,
+    controller::ControllerInput, invariants,
 };
 
 /// The undecided proposals.
@@ -14,6 +15,16 @@ pub struct Log {
     open: BTreeMap<u64, Proposed>,
     next: u64,
     committed: u64,
+    /// No proposal of the leader is committed before this moment.
+    stalled_until: Moment,
+    /// A stall that begins with the next proposal of some kind.
+    stall_ahead: Option<StallAhead>,
+}
+
+#[derive(Clone, Copy)]
+struct StallAhead {
+    begins_with: fn(&Command) -> bool,
+    span: Millis,
 }
 
 #[derive(Clone)]
@@ -24,13 +35,44 @@ struct Proposed {
     command: Command,
     /// Whether the proposer has received the answer "outcome unknown".
     is_answered: bool,
-    waited: u64,
+    /// When the proposer gets that answer, if the proposal is still undecided. None means never.
+    unknown_at: Option<Moment>,
 }
 
 impl World {
+    /// Lets the servers' disks hang from now on, for this long.
+    pub fn stall_log(&mut self, span: Millis) {
+        self.log.stalled_until = self.now.after(span);
+        self.note(&format!("the log stalls for {span}"));
+    }
+
+    /// Lets the servers' disks hang just before they store the next command of this kind.
+    pub fn stall_log_at(&mut self, begins_with: fn(&Command) -> bool, span: Millis) {
+        self.log.stall_ahead = Some(StallAhead { begins_with, span });
+    }
+
+    /// Ends the present stall, and calls off one that has not begun.
+    pub fn release_log(&mut self) {
+        (self.log.stalled_until, self.log.stall_ahead) = (Moment(0), None);
+    }
+
+    pub fn is_log_stalled(&self) -> bool {
+        self.now < self.log.stalled_until
+    }
+
     pub(super) fn propose(&mut self, server: u64, proposal: u64, command: Command) {
         let Some(term) = self.server(server).leads else {
             return;
+        };
+        let ahead = &mut self.log.stall_ahead;
+        if let Some(stall) = ahead.take_if(|stall| (stall.begins_with)(&command)) {
+            self.stall_log(stall.span);
+        }
+        // The leader must be safe whenever its driver stops waiting, and also if it never does.
+        let timeouts = [Some(Millis(1_000)), Some(Millis(10_000)), None];
+        let timeout = match self.is_log_stalled() {
+            true => self.dice.pick(timeouts).expect("not empty"),
+            false => timeouts[0],
         };
         let number = self.log.next;
         self.log.next += 1;
@@ -40,21 +82,22 @@ impl World {
             proposal,
             command,
             is_answered: false,
-            waited: 0,
+            unknown_at: timeout.map(|timeout| self.now.after(timeout)),
         };
         self.log.open.insert(number, proposed);
         let decided = self.lasts(2_000, self.net.weather.slow_log);
         self.at(decided, Event::Decide(number));
     }
 
-    /// Commits a proposal whose proposer still leads and reaches a majority; otherwise it waits.
+    /// Commits a proposal whose proposer still leads and reaches a majority of working disks.
+    /// Otherwise the proposal waits.
     pub(super) fn decide(&mut self, number: u64) {
         let Some(open) = self.log.open.get(&number) else {
             return;
         };
         let (server, term) = (open.server, open.term);
         let leads = term == self.term && self.server(server).leads == Some(term);
-        if leads && self.has_quorum(server) {
+        if leads && self.has_quorum(server) && !self.is_log_stalled() {
             let open = self.log.open.remove(&number).expect("the proposal is open");
             return self.decided(open);
         }
@@ -63,8 +106,7 @@ impl World {
             .open
             .get_mut(&number)
             .expect("the proposal is open");
-        open.waited += 1;
-        if open.waited == 20 && !open.is_answered {
+        if open.unknown_at.is_some_and(|at| self.now >= at) && !open.is_answered {
             open.is_answered = true;
             let proposal = open.proposal;
             self.count("outcome unknown");
@@ -161,8 +203,19 @@ impl World {
         self.log.committed += 1;
         if let Outcome::Rejected(_) = &applied.outcome {
             self.count("rejected");
-        } else if let Command::Promote { service, to, .. } = &envelope.command {
+        } else if let Command::Promote {
+            service,
+            to,
+            account,
+            ..
+        } = &envelope.command
+        {
             self.check_promotion_rate(self.index(service), to.node.0);
+            // An operator's word may be wrong.
+            if account.fence != FenceProof::Operator {
+                let replaced = before.assignment(service).expect("it was replaced");
+                self.check_still_fenced(self.index(service), replaced);
+            }
         }
         self.note_entry(&envelope.command, &applied.outcome);
         self.tell_entry(&envelope.command, &applied.outcome);

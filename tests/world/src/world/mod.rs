@@ -82,8 +82,6 @@ pub struct World {
     pub longest_lease: Millis,
     /// Whether clients write.
     pub writing: bool,
-    /// How many replicas a client waits for.
-    pub client_acks: usize,
     /// The latest term that had a leader.
     pub term: u64,
     /// Earlier states, for restores.
@@ -128,7 +126,6 @@ impl World {
             quorum_at: Moment(0),
             longest_lease: setup.automation.fast_lease,
             writing: false,
-            client_acks: setup.client_acks,
             term: 0,
             backups: Vec::new(),
             ghost: None,

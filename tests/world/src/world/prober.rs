@@ -207,6 +207,7 @@ impl World {
     pub fn check_settled(&mut self) {
         let mut copy = self.clone();
         (copy.net.weather, copy.noting) = Default::default();
+        copy.release_log();
         // The forecast assumes that linked replicas receive the writes in flight.
         for node in copy.node_ids() {
             copy.store_mut(node).lag = Millis(0);

@@ -38,8 +38,6 @@ pub struct Setup {
     pub copy_time: Millis,
     /// The driver of the services with data.
     pub driver: MakeDriver,
-    /// How many replicas a client waits for.
-    pub client_acks: usize,
     /// Whether the first node of each service is its primary to begin with.
     pub assigned: bool,
 }
@@ -62,7 +60,6 @@ impl Setup {
             flavor: Flavor::Plain,
             copy_time: Millis(0),
             driver: ONE_STEP,
-            client_acks: usize::try_from(policy.write_acks).expect("in range"),
             assigned: true,
         }
     }

@@ -1,0 +1,63 @@
+//! Stalls of the log. The leader keeps its quorum and grants leases, but none of its proposals is
+//! decided, for longer than any timeout.
+
+use crate::world::{Place, World};
+use tenure_core::{Command, Millis};
+
+/// How long a stall that is aimed at a proposal waits for it.
+const PROPOSED_WITHIN: Millis = Millis(6_000);
+
+/// Sometimes stalls the log: at any moment, or just as the leader proposes a change.
+pub fn sometimes(world: &mut World) {
+    if !world.dice.percent(25) || world.primary() == 0 {
+        return;
+    }
+    let most = world.dice.pick([2_000, 20_000, 20_000]).expect("not empty");
+    let span = Millis(most / 2 + world.dice.below(most / 2));
+    match world.dice.below(3) {
+        0 => world.stall_log(span),
+        1 => at_a_promotion(world, span),
+        _ => at_a_change_of_members(world, span),
+    }
+}
+
+/// The old primary could serve again during the stall.
+fn at_a_promotion(world: &mut World, span: Millis) {
+    world.stall_log_at(|command| matches!(command, Command::Promote { .. }), span);
+    if world.dice.percent(50) {
+        world.switchover(None);
+    } else {
+        world.stall_node(world.primary(), world.longest_lease.plus(Millis(500)));
+    }
+    if world.comes(PROPOSED_WITHIN, World::is_log_stalled) {
+        world.count("log stalled at a promotion");
+        world.run(span);
+    }
+    world.release_log();
+}
+
+/// A replica is frozen until the leader proposes to drop it. It then returns while the others are
+/// cut off, so the primary would be glad of its acknowledgements. Last, the primary dies.
+fn at_a_change_of_members(world: &mut World, span: Millis) {
+    let primary = world.primary();
+    let replicas: Vec<u64> = world.node_ids().filter(|node| *node != primary).collect();
+    let dropped = world.dice.pick(replicas.clone()).expect("a replica");
+    world.stall_log_at(
+        |command| matches!(command, Command::SetMembers { .. }),
+        span,
+    );
+    world.freeze_store(dropped);
+    let has_stalled = world.comes(PROPOSED_WITHIN, World::is_log_stalled);
+    world.thaw_store(dropped);
+    if has_stalled {
+        world.count("log stalled at a change of members");
+        for other in replicas.into_iter().filter(|node| *node != dropped) {
+            world.net.cut_both(Place::Node(primary), Place::Node(other));
+        }
+        let until_just_after = span.plus(Millis(world.dice.below(100)));
+        world.run(until_just_after);
+        world.kill_store(primary);
+        world.heal();
+    }
+    world.release_log();
+}
