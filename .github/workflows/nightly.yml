@@ -66,7 +66,7 @@ jobs:
         run: |
           # The checkout has no tags.
           git fetch --depth 1 origin 'refs/tags/v*:refs/tags/v*'
-          tag=$(git -c versionsort.suffix=- tag --list 'v*' --sort=-version:refname | grep -vx v0.1.0 | head -n 1)
+          tag=$(git -c versionsort.suffix=- tag --list 'v*' --sort=-version:refname | grep -vx -e v0.1.0 -e v0.2.0 | head -n 1)
           # Before the first release, the current program runs beside itself.
           [ -n "$tag" ] || exit 0
           git worktree add --detach "$RUNNER_TEMP/released" "$tag"
