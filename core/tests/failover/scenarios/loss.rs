@@ -3,7 +3,7 @@
 use super::begun;
 use crate::failover::{
     store::Flavor,
-    world::{Place, Setup, World},
+    world::{Place, Setup, Stall, World},
 };
 use tenure_core::{
     Command, Completeness, LossPolicy, Millis, NodeId,
@@ -389,7 +389,10 @@ fn a_successor_that_loses_its_data_before_it_serves_gets_another_receipt() {
     // The successor must not hear of its promotion before it loses its data.
     world.stall_log_at(
         |command| matches!(command, Command::Promote { .. }),
-        Millis(100),
+        Stall {
+            span: Millis(100),
+            proposal_timeout: None,
+        },
     );
     world.kill_store(1);
     world.run_until(Millis(3_000), World::is_log_stalled);

@@ -1,16 +1,15 @@
 //! A log that commits nothing, although its leader keeps a quorum and grants leases.
 
 use super::{begun, done, seamless, world};
-use crate::failover::world::{Place, Setup, World};
+use crate::failover::world::{Place, Setup, Stall, World};
 use tenure_core::{
     Command, LossPolicy, Millis, NodeId, PrimaryPolicy, Severity, controller::Blocker,
 };
 
-/// Longer than any timeout of the leader.
-const STALL: Millis = Millis(60_000);
-
-/// The seed decides when the leader hears that an outcome is unknown, and whether it ever does.
-const SEEDS: std::ops::Range<u64> = 410..414;
+/// Stalls that last longer than any timeout of the leader.
+fn stalls() -> [Stall; 3] {
+    Stall::of_each_kind(Millis(60_000))
+}
 
 fn is_promotion(command: &Command) -> bool {
     matches!(command, Command::Promote { .. })
@@ -32,9 +31,9 @@ fn release_while_the_successor_lags(world: &mut World) {
 
 #[test]
 fn the_old_primary_stays_fenced_while_a_switchover_can_still_be_committed() {
-    for seed in SEEDS {
-        let mut world = world(seed);
-        world.stall_log_at(is_promotion, STALL);
+    for stall in stalls() {
+        let mut world = world(400);
+        world.stall_log_at(is_promotion, stall);
         world.switchover(Some(2));
         world.run_until(Millis(1_000), World::is_log_stalled);
         assert!(!world.comes(Millis(30_000), World::serves));
@@ -45,9 +44,9 @@ fn the_old_primary_stays_fenced_while_a_switchover_can_still_be_committed() {
 
 #[test]
 fn a_primary_that_wakes_up_stays_fenced_while_its_failover_can_still_be_committed() {
-    for seed in SEEDS {
-        let mut world = world(seed);
-        world.stall_log_at(is_promotion, STALL);
+    for stall in stalls() {
+        let mut world = world(401);
+        world.stall_log_at(is_promotion, stall);
         world.stall_node(1, Millis(3_000));
         world.run_until(Millis(2_000), World::is_log_stalled);
         assert!(!world.comes(Millis(30_000), World::serves));
@@ -58,33 +57,35 @@ fn a_primary_that_wakes_up_stays_fenced_while_its_failover_can_still_be_committe
 
 #[test]
 fn a_member_stays_detached_while_its_removal_can_still_be_committed() {
-    let mut world = world(402);
-    world.stall_log_at(
-        |command| matches!(command, Command::SetMembers { .. }),
-        STALL,
-    );
-    world.freeze_store(3);
-    world.run_until(Millis(10_000), World::is_log_stalled);
-    // Only n3 could acknowledge writes now, and no failover would look for them there.
-    world.thaw_store(3);
-    world.net.cut_both(Place::Node(1), Place::Node(2));
-    world.net.cut_both(Place::Node(2), Place::Node(3));
-    world.run(Millis(30_000));
-    world.power_off(3);
-    world.run(Millis(2_000));
-    world.release_log();
-    world.run_until(Millis(100), |world| {
-        !world.assignment().in_sync.contains(&NodeId(3))
-    });
-    world.kill_store(1);
-    world.run_until(Millis(3_000), |world| world.moved_to(2));
-    done(world);
+    for stall in stalls() {
+        let mut world = world(402);
+        world.stall_log_at(
+            |command| matches!(command, Command::SetMembers { .. }),
+            stall,
+        );
+        world.freeze_store(3);
+        world.run_until(Millis(10_000), World::is_log_stalled);
+        // Only n3 could acknowledge writes now, and no failover would look for them there.
+        world.thaw_store(3);
+        world.net.cut_both(Place::Node(1), Place::Node(2));
+        world.net.cut_both(Place::Node(2), Place::Node(3));
+        world.run(Millis(30_000));
+        world.power_off(3);
+        world.run(Millis(2_000));
+        world.release_log();
+        world.run_until(Millis(100), |world| {
+            !world.assignment().in_sync.contains(&NodeId(3))
+        });
+        world.kill_store(1);
+        world.run_until(Millis(3_000), |world| world.moved_to(2));
+        done(world);
+    }
 }
 
 #[test]
 fn a_switchover_pauses_no_write_while_the_log_commits_nothing() {
     let mut world = world(403);
-    world.stall_log(STALL);
+    world.stall_log(stalls()[0]);
     let ask = world.switchover(None);
     let answer = world.answer(ask, Millis(1_500));
     assert!(
@@ -103,7 +104,7 @@ fn a_program_is_not_stopped_while_the_log_commits_nothing() {
     let mut world = World::new(&Setup::of(404, 3, PrimaryPolicy::stateless()));
     world.run_programs(Millis(300));
     world.run_until(Millis(5_000), World::is_whole);
-    world.stall_log(STALL);
+    world.stall_log(stalls()[0]);
     let ask = world.switchover(None);
     assert!(!world.comes(Millis(3_000), |world| !world.serves()));
     assert!(world.answers[&ask].is_err());
@@ -112,7 +113,7 @@ fn a_program_is_not_stopped_while_the_log_commits_nothing() {
 #[test]
 fn a_pause_that_outlasts_its_budget_is_critical() {
     let mut world = begun(&Setup::new(405, LossPolicy::Never));
-    world.stall_log_at(is_promotion, STALL);
+    world.stall_log_at(is_promotion, stalls()[0]);
     world.switchover(None);
     world.run_until(Millis(1_000), World::is_log_stalled);
     assert_eq!(health(&world), Severity::Warning);

@@ -9,22 +9,43 @@ use tenure_core::{
     controller::ControllerInput, invariants,
 };
 
+/// Outside a stall, the leader hears after this time that a proposal's outcome is unknown.
+const PROPOSAL_TIMEOUT: Millis = Millis(1_000);
+
 /// The undecided proposals.
 #[derive(Clone, Default)]
 pub struct Log {
     open: BTreeMap<u64, Proposed>,
     next: u64,
     committed: u64,
-    /// No proposal of the leader is committed before this moment.
-    stalled_until: Moment,
+    /// The latest stall, and when it ends. No proposal of the leader is committed before that.
+    stalled: Option<(Stall, Moment)>,
     /// A stall that begins with the next proposal of some kind.
     stall_ahead: Option<StallAhead>,
+}
+
+/// A time for which the servers' disks hang.
+#[derive(Debug, Clone, Copy)]
+pub struct Stall {
+    pub span: Millis,
+    /// After this time the leader hears that a proposal's outcome is unknown. None means never.
+    pub proposal_timeout: Option<Millis>,
+}
+
+impl Stall {
+    /// The leader must be safe whenever its driver stops waiting, and also if it never does.
+    pub fn of_each_kind(span: Millis) -> [Self; 3] {
+        [Some(PROPOSAL_TIMEOUT), Some(Millis(10_000)), None].map(|proposal_timeout| Self {
+            span,
+            proposal_timeout,
+        })
+    }
 }
 
 #[derive(Clone, Copy)]
 struct StallAhead {
     begins_with: fn(&Command) -> bool,
-    span: Millis,
+    stall: Stall,
 }
 
 #[derive(Clone)]
@@ -40,24 +61,29 @@ struct Proposed {
 }
 
 impl World {
-    /// Lets the servers' disks hang from now on, for this long.
-    pub fn stall_log(&mut self, span: Millis) {
-        self.log.stalled_until = self.now.after(span);
-        self.note(&format!("the log stalls for {span}"));
+    /// Lets the servers' disks hang from now on.
+    pub fn stall_log(&mut self, stall: Stall) {
+        self.log.stalled = Some((stall, self.now.after(stall.span)));
+        self.note(&format!("the log stalls: {stall:?}"));
     }
 
     /// Lets the servers' disks hang just before they store the next command of this kind.
-    pub fn stall_log_at(&mut self, begins_with: fn(&Command) -> bool, span: Millis) {
-        self.log.stall_ahead = Some(StallAhead { begins_with, span });
+    pub fn stall_log_at(&mut self, begins_with: fn(&Command) -> bool, stall: Stall) {
+        self.log.stall_ahead = Some(StallAhead { begins_with, stall });
     }
 
     /// Ends the present stall, and calls off one that has not begun.
     pub fn release_log(&mut self) {
-        (self.log.stalled_until, self.log.stall_ahead) = (Moment(0), None);
+        (self.log.stalled, self.log.stall_ahead) = (None, None);
+    }
+
+    fn stall(&self) -> Option<Stall> {
+        let (stall, until) = self.log.stalled?;
+        (self.now < until).then_some(stall)
     }
 
     pub fn is_log_stalled(&self) -> bool {
-        self.now < self.log.stalled_until
+        self.stall().is_some()
     }
 
     pub(super) fn propose(&mut self, server: u64, proposal: u64, command: Command) {
@@ -65,15 +91,12 @@ impl World {
             return;
         };
         let ahead = &mut self.log.stall_ahead;
-        if let Some(stall) = ahead.take_if(|stall| (stall.begins_with)(&command)) {
-            self.stall_log(stall.span);
+        if let Some(ahead) = ahead.take_if(|ahead| (ahead.begins_with)(&command)) {
+            self.stall_log(ahead.stall);
         }
-        // The leader must be safe whenever its driver stops waiting, and also if it never does.
-        let timeouts = [Some(Millis(1_000)), Some(Millis(10_000)), None];
-        let timeout = match self.is_log_stalled() {
-            true => self.dice.pick(timeouts).expect("not empty"),
-            false => timeouts[0],
-        };
+        let timeout = self
+            .stall()
+            .map_or(Some(PROPOSAL_TIMEOUT), |stall| stall.proposal_timeout);
         let number = self.log.next;
         self.log.next += 1;
         let proposed = Proposed {

@@ -22,6 +22,7 @@ mod stores;
 mod watching;
 
 pub use drivers::{MakeDriver, ONE_STEP, driver_of};
+pub use log::Stall;
 pub use network::{Place, Weather};
 pub use setup::{Setup, policy, service};
 pub use stores::node_of;
