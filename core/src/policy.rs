@@ -79,7 +79,7 @@ pub struct PrimaryPolicy {
     #[n(0)] pub loss: LossPolicy,
     /// How many replicas there should be; fewer is a warning. 0 to 64.
     #[n(1)] pub replicas: u32,
-    /// How many replicas must have a write before it is acknowledged, if `loss` is `never`; 0 to `replicas`.
+    /// How many replicas must have a write before it is acknowledged, under loss=never; 0 to `replicas`.
     #[n(2)] pub write_acks: u32,
     /// How long the leader limits automatic failovers after a failover; up to a day.
     #[n(3)] pub anti_flap_ms: Millis,

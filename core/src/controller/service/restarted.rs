@@ -74,7 +74,7 @@ impl<'a> Restarted<'a> {
         !view.policy.stateless
             && !view
                 .assignment
-                .proves_complete(&may_have_more.collect(), view.policy.write_acks)
+                .proves_complete(&may_have_more.collect(), view.policy.acks_in_force())
             && has_earlier_data(self.status)
             && are_back.count() >= needed
             && !replicas().any(has_later_data)
