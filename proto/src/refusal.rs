@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_hold_carries_its_number_and_sentence() {
-        let why = "The switchover was cancelled, because another command changed the primary. \
+        let why = "The switchover was cancelled, because another entry in the servers' log has overtaken it. \
                    Run `tenure status` to see who is primary now.";
         let sent = blocked(&Blocker::SwitchoverOvertaken);
         assert_eq!(sent.detail, why);
