@@ -4,7 +4,7 @@ use crate::fixture::*;
 use tenure_core::{
     Attributes, Command, Created, Incarnation, Key, Lifecycle, NodeId, NodeRef, RejectCode,
     Revision, Subject,
-    copies::{CopiesCommand, ItemName, Placing},
+    copies::{Checksum, CopiesCommand, ItemName, Placing, Reported},
     limits::WEIGHT_MAX,
 };
 
@@ -306,4 +306,41 @@ fn a_joining_node_is_removed_only_after_its_copies() {
         .expect("the catalog exists");
     let stored = catalog.stored(&item).expect("it was placed");
     assert_eq!(stored.copies, []);
+}
+
+/// Promise 9: only an operator may give up the last copy of a write.
+#[test]
+fn a_node_with_a_needed_copy_is_emptied_only_if_the_loss_is_accepted() {
+    let mut world = World::small();
+    let on_git = |what| Command::Copies {
+        service: service("git"),
+        what,
+    };
+    let item = ItemName::new("network/1").expect("a valid value");
+    let placing = Placing {
+        item: item.clone(),
+        wanted: 1,
+        nodes: vec![NodeId(4)],
+    };
+    let written = Reported {
+        item,
+        replaces: 0,
+        version: 1,
+        checksum: Checksum::new(b"one").ok(),
+        size: 1,
+        storage_nodes: vec![NodeId(4)],
+        directories: Vec::new(),
+    };
+    world.must(add_instance("git", 4, 100));
+    world.must(on_git(CopiesCommand::Place(vec![placing])));
+    world.must(on_git(CopiesCommand::Report(vec![written])));
+    let empty = |accept_loss| {
+        on_git(CopiesCommand::Empty {
+            node: NodeId(4),
+            accept_loss,
+        })
+    };
+    let reject = world.must_reject(empty(false));
+    assert_eq!(reject.code, RejectCode::CopiesNeeded);
+    world.must(empty(true));
 }
