@@ -27,15 +27,15 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("web", &["core", "client", "server"]),
     ("agent", &["core", "host", "proto", "client", GARBLE, PORTS]),
     (
-        "stores/redis",
+        "agent/drivers/redis",
         &["core", "host", "client", "agent", GARBLE, PORTS, WORLD],
     ),
     (
-        "stores/mysql",
+        "agent/drivers/mysql",
         &["core", "host", "client", "agent", PORTS, WORLD],
     ),
     (
-        "copies",
+        "agent/drivers/copies",
         &["core", "host", "identity", "proto", "client", "agent"],
     ),
     // The demo uses what users have. The client does not export the types of the core.
@@ -47,9 +47,9 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "host",
             "server",
             "agent",
-            "stores/redis",
-            "stores/mysql",
-            "copies",
+            "agent/drivers/redis",
+            "agent/drivers/mysql",
+            "agent/drivers/copies",
             "client",
             "web",
             "demo",
@@ -83,9 +83,9 @@ const EVERYTHING: &[&str] = &[
     "server",
     "client",
     "agent",
-    "stores/redis",
-    "stores/mysql",
-    "copies",
+    "agent/drivers/redis",
+    "agent/drivers/mysql",
+    "agent/drivers/copies",
     "web",
     "demo",
     "cli",
@@ -108,10 +108,16 @@ const OWNED: &[(&str, &[&str])] = &[
     // The server hashes the passwords of its Sentinel port, and a storage node checks the ids of Git objects.
     (
         "ring",
-        &["identity", "agent", "stores/mysql", "server", "copies"],
+        &[
+            "identity",
+            "agent",
+            "agent/drivers/mysql",
+            "server",
+            "agent/drivers/copies",
+        ],
     ),
     ("rustls-webpki", &["identity", "agent"]),
-    ("mysql_async", &["stores/mysql", "tests", "benches"]),
+    ("mysql_async", &["agent/drivers/mysql", "tests", "benches"]),
     ("bincode", &["storage"]),
     (
         "tonic",

@@ -9,7 +9,7 @@ const CRATES: &[&str] = &[
     "agent",
     "cli",
     "client",
-    "copies",
+    "agent/drivers/copies",
     "core",
     "demo",
     "host",
@@ -17,14 +17,14 @@ const CRATES: &[&str] = &[
     "proto",
     "server",
     "storage",
-    "stores/mysql",
-    "stores/redis",
+    "agent/drivers/mysql",
+    "agent/drivers/redis",
     "web",
 ];
 
 /// One file of the product.
 pub struct File {
-    /// The directory of its crate, such as `stores/redis`.
+    /// The directory of its crate, such as `agent/drivers/redis`.
     pub package: &'static str,
     /// Its path in the repository.
     pub path: String,

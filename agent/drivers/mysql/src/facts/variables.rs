@@ -134,7 +134,7 @@ pub fn settings_table() -> String {
 mod tests {
     #[test]
     fn the_documentation_has_the_table() {
-        let page = include_str!("../../../../docs/guides/mysql.md");
+        let page = include_str!("../../../../../docs/guides/mysql.md");
         let table = super::settings_table();
         assert!(
             page.contains(&table),

@@ -533,7 +533,7 @@ mod tests {
 
     #[test]
     fn the_manual_names_every_right() {
-        let manual = include_str!("../../../docs/guides/redis.md");
+        let manual = include_str!("../../../../docs/guides/redis.md");
         let code = include_str!("commands.rs").split('`').skip(1).step_by(2);
         let rights = Vec::from_iter(code.filter(|it| it.starts_with('+')));
         assert!(rights.contains(&"+replicaof"), "{rights:?}");

@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn the_documentation_has_the_table() {
         let (page, table) = (
-            include_str!("../../../../docs/guides/redis.md"),
+            include_str!("../../../../../docs/guides/redis.md"),
             super::settings_table(),
         );
         assert!(

@@ -73,7 +73,7 @@ async fn the_rights_in_the_documentation_are_enough_for_a_proxy() {
         servers,
         mut drivers,
     } = Group::start(2, PLAIN).await;
-    let page = include_str!("../../../docs/guides/proxy.md");
+    let page = include_str!("../../../../docs/guides/proxy.md");
     let line = page.lines().find_map(|it| it.strip_prefix("redis-cli "));
     let words = line.unwrap().split(' ').map(|it| it.trim_matches('\''));
     assert!(servers[0].client().ask(&Vec::from_iter(words)).is("OK"));

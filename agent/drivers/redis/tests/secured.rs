@@ -50,7 +50,7 @@ async fn the_password_is_required_and_also_used_for_following() {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn the_rights_in_the_documentation_are_enough() {
-    let page = include_str!("../../../docs/guides/redis.md");
+    let page = include_str!("../../../../docs/guides/redis.md");
     let (_, rest) = page.split_once("redis-cli ACL SETUSER ").unwrap();
     let (rights, _) = rest.split_once("```").unwrap();
     let words = rights.split_whitespace().filter(|word| *word != "\\");
@@ -272,7 +272,7 @@ fn a_secret_that_others_can_read_is_refused() {
             &key,
         ),
     ] {
-        let example = include_str!("../../../examples/agent.toml");
+        let example = include_str!("../../../../examples/agent.toml");
         write_secret(&config, &format!("{example}{settings}"));
         let loaded = tenure_agent::AgentConfig::load(&config)
             .and_then(|it| it.with_stores(&[tenure_redis::KIND]))

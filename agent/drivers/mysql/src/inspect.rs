@@ -507,7 +507,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_same_grants() {
-        let manual = include_str!("../../../docs/guides/mysql.md").replace("\n ", "");
+        let manual = include_str!("../../../../docs/guides/mysql.md").replace("\n ", "");
         for dialect in [Dialect::MariaDb, Dialect::MySql] {
             for statement in grants(&rights(dialect), "'tenure'@'%'", &[]) {
                 assert!(manual.contains(&statement), "{statement}");

@@ -5,15 +5,15 @@ use std::path::Path;
 use tenure_agent::driver::{InstanceAt, Journal};
 use tenure_core::{Endpoint, ServiceName};
 
-use crate::facts::notes::Notes;
+use crate::facts::Notes;
 
 #[test]
 fn every_released_journal_is_read() {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released");
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/released");
     let paths = releases.read_dir().unwrap().map(|it| it.unwrap().path());
     for directory in paths.filter(|it| it.is_dir()) {
         let instance = InstanceAt {
-            service: ServiceName::new("cache").unwrap(),
+            service: ServiceName::new("sql").unwrap(),
             endpoint: Endpoint::new("db-1:1").unwrap(),
             directory,
         };

@@ -224,7 +224,7 @@ async fn is_watched(connector: &Connector) -> bool {
 mod tests {
     #[test]
     fn the_manual_names_every_right() {
-        let manual = include_str!("../../../../docs/guides/redis.md");
+        let manual = include_str!("../../../../../docs/guides/redis.md");
         for right in [super::RIGHTS, super::SINCE_7]
             .iter()
             .flat_map(|it| it.split(' '))
