@@ -11,32 +11,59 @@ use xtask::{ci, source};
 /// more belongs in `tests`.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("core", &[WORLD]),
-    ("host", &[]),
-    ("identity", &["core", "host", GARBLE]),
-    ("proto", &["core", "identity", GARBLE]),
+    ("proto/host", &[]),
+    ("proto/identity", &["core", "proto/host", GARBLE]),
+    ("proto", &["core", "proto/identity", GARBLE]),
     ("proto/generate", &[]),
     ("storage", &["core", GARBLE]),
     (
         "server",
         &[
-            "core", "host", "identity", "proto", "storage", GARBLE, PORTS,
+            "core",
+            "proto/host",
+            "proto/identity",
+            "proto",
+            "storage",
+            GARBLE,
+            PORTS,
         ],
     ),
-    ("client", &["core", "host", "identity", "proto", GARBLE]),
+    (
+        "client",
+        &["core", "proto/host", "proto/identity", "proto", GARBLE],
+    ),
     ("testing", &["core", "client", "server", PORTS]),
     ("web", &["core", "client", "server"]),
-    ("agent", &["core", "host", "proto", "client", GARBLE, PORTS]),
+    (
+        "agent",
+        &["core", "proto/host", "proto", "client", GARBLE, PORTS],
+    ),
     (
         "agent/drivers/redis",
-        &["core", "host", "client", "agent", GARBLE, PORTS, WORLD],
+        &[
+            "core",
+            "proto/host",
+            "client",
+            "agent",
+            GARBLE,
+            PORTS,
+            WORLD,
+        ],
     ),
     (
         "agent/drivers/mysql",
-        &["core", "host", "client", "agent", PORTS, WORLD],
+        &["core", "proto/host", "client", "agent", PORTS, WORLD],
     ),
     (
         "agent/drivers/copies",
-        &["core", "host", "identity", "proto", "client", "agent"],
+        &[
+            "core",
+            "proto/host",
+            "proto/identity",
+            "proto",
+            "client",
+            "agent",
+        ],
     ),
     // The demo uses what users have. The client does not export the types of the core.
     ("demo", &["core", "client"]),
@@ -44,7 +71,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         "cli",
         &[
             "core",
-            "host",
+            "proto/host",
             "server",
             "agent",
             "agent/drivers/redis",
@@ -75,8 +102,8 @@ const PORTS: &str = "tests/free-ports";
 
 const EVERYTHING: &[&str] = &[
     "core",
-    "host",
-    "identity",
+    "proto/host",
+    "proto/identity",
     "proto",
     "proto/generate",
     "storage",
@@ -109,14 +136,14 @@ const OWNED: &[(&str, &[&str])] = &[
     (
         "ring",
         &[
-            "identity",
+            "proto/identity",
             "agent",
             "agent/drivers/mysql",
             "server",
             "agent/drivers/copies",
         ],
     ),
-    ("rustls-webpki", &["identity", "agent"]),
+    ("rustls-webpki", &["proto/identity", "agent"]),
     ("mysql_async", &["agent/drivers/mysql", "tests", "benches"]),
     ("bincode", &["storage"]),
     (
