@@ -182,6 +182,6 @@ test('a page that is cut off goes grey, says its age, and recovers', async () =>
 });
 
 test('the vendored library is the one that its page names', () => {
-  const read = (name) => require('node:fs').readFileSync(`${__dirname}/../../web/ui/vendor/${name}`, 'utf8');
+  const read = (name) => require('node:fs').readFileSync(`${__dirname}/../../server/web/ui/vendor/${name}`, 'utf8');
   assert.ok(read('README.md').includes(createHash('sha256').update(read('preact.js')).digest('hex')));
 });

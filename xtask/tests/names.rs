@@ -65,7 +65,7 @@ fn no_file_uses_a_retired_word() {
         "CHANGELOG.md",
         "xtask/tests/names.rs",
         "xtask/tests/messages.rs",
-        "web/ui/vendor/",
+        "server/web/ui/vendor/",
     ];
     let mut complaints = Vec::new();
     for file in source::files(&root()).expect("the sources") {

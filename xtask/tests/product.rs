@@ -19,7 +19,7 @@ const CRATES: &[&str] = &[
     "storage",
     "agent/drivers/mysql",
     "agent/drivers/redis",
-    "web",
+    "server/web",
 ];
 
 /// One file of the product.
