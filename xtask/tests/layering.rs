@@ -66,7 +66,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         ],
     ),
     // The demo uses what users have. The client does not export the types of the core.
-    ("demo", &["core", "client"]),
+    ("cli/demo", &["core", "client"]),
     (
         "cli",
         &[
@@ -79,7 +79,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "agent/drivers/copies",
             "client",
             "server/web",
-            "demo",
+            "cli/demo",
             GARBLE,
         ],
     ),
@@ -114,7 +114,7 @@ const EVERYTHING: &[&str] = &[
     "agent/drivers/mysql",
     "agent/drivers/copies",
     "server/web",
-    "demo",
+    "cli/demo",
     "cli",
     "tests",
     "tests/recorder",
@@ -130,7 +130,10 @@ const EVERYTHING: &[&str] = &[
 const OWNED: &[(&str, &[&str])] = &[
     ("openraft", &["storage", "server", "tests"]),
     ("sled", &["storage"]),
-    ("clap", &["cli", "demo", "benches", "xtask", "tests/system"]),
+    (
+        "clap",
+        &["cli", "cli/demo", "benches", "xtask", "tests/system"],
+    ),
     // The agent derives the passwords of stores, and reads the dates of their certificates.
     // The server hashes the passwords of its Sentinel port, and a storage node checks the ids of Git objects.
     (

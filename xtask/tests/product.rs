@@ -11,7 +11,7 @@ const CRATES: &[&str] = &[
     "client",
     "agent/drivers/copies",
     "core",
-    "demo",
+    "cli/demo",
     "proto/host",
     "proto/identity",
     "proto",
