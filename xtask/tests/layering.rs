@@ -32,7 +32,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         "client",
         &["core", "proto/host", "proto/identity", "proto", GARBLE],
     ),
-    ("testing", &["core", "client", "server", PORTS]),
+    ("client/test-support", &["core", "client", "server", PORTS]),
     ("server/web", &["core", "client", "server"]),
     (
         "agent",

@@ -17,7 +17,7 @@ async fn the_only_node_gets_the_lease() -> Result<(), Box<dyn std::error::Error>
 
 #[test]
 fn the_readme_shows_a_test_that_runs() {
-    let readme = include_str!("../../client/README.md");
+    let readme = include_str!("../../README.md");
     let (_, rest) = readme.split_once("```rust,ignore\n#[tokio::test]").unwrap();
     let (example, _) = rest.split_once("```").unwrap();
     assert!(include_str!("cluster.rs").contains(example));
