@@ -1,11 +1,11 @@
 //! A cluster inside a test.
 
 use std::net::TcpStream;
-use tenure_testing::TestCluster;
+use tenure_test_support::TestCluster;
 
 #[tokio::test]
 async fn the_only_node_gets_the_lease() -> Result<(), Box<dyn std::error::Error>> {
-    let cluster = tenure_testing::TestCluster::start().await?;
+    let cluster = tenure_test_support::TestCluster::start().await?;
     let settings = "kind=primary stateless=true";
     cluster.add_service("cron", settings).await?;
     let node = cluster.client().node("a").instance("cron").join().await?;

@@ -6,7 +6,7 @@ use tenure_client::store::{
     Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, PrimaryGoal, Purpose,
     Store, StoreError, Validity, WriteAccess,
 };
-use tenure_testing::{ConformanceError, check_store};
+use tenure_test_support::{ConformanceError, check_store};
 
 /// What a flawed store ignores.
 #[derive(Clone, Copy, PartialEq)]
