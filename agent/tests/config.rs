@@ -56,7 +56,7 @@ fn the_example_is_accepted() {
 
 #[test]
 fn the_file_among_the_examples_is_accepted() {
-    let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/agent.toml");
+    let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples/agent.toml");
     let config = AgentConfig::load(&example).expect("valid");
     assert_eq!(config.services().count(), 1);
 }

@@ -1,5 +1,5 @@
-# Tests of examples/alerts.yml, for `promtool test rules`. Each check lists all alerts that fire at its time.
-rule_files: [../../examples/alerts.yml]
+# Tests of docs/examples/alerts.yml, for `promtool test rules`. Each check lists all alerts that fire at its time.
+rule_files: [../../docs/examples/alerts.yml]
 evaluation_interval: 15s
 tests:
   - name: an election is no alert, a lost quorum is

@@ -6,8 +6,8 @@ use testkit::tools;
 
 use super::scrape::piped;
 
-pub const RULES: &str = include_str!("../../examples/alerts.yml");
-pub const DASHBOARD: &str = include_str!("../../examples/dashboard.json");
+pub const RULES: &str = include_str!("../../docs/examples/alerts.yml");
+pub const DASHBOARD: &str = include_str!("../../docs/examples/dashboard.json");
 pub const PAGE: &str = include_str!("../../docs/reference/metrics.md");
 
 pub fn alerts() -> impl Iterator<Item = &'static str> {

@@ -77,7 +77,7 @@ fn free() -> SocketAddr {
 async fn pools_follow_the_primary_through_the_local_proxy_and_through_haproxy() {
     let mut deployment = Deployment::unattended(Plan::default()).await;
     let (local, primary, replicas) = (free(), free(), free());
-    let mut example = include_str!("../../examples/haproxy.cfg")
+    let mut example = include_str!("../../docs/examples/haproxy.cfg")
         .replace("127.0.0.1:3306\n", &format!("{primary}\n"))
         .replace("127.0.0.1:3307\n", &format!("{replicas}\n"));
     for node in ALL {

@@ -30,8 +30,9 @@ impl Programs {
         let path = |file: &str| tools::in_repository(file).display().to_string();
         let example = |file| std::fs::read_to_string(path(file)).expect("an example");
         let [envoy, resolved, exporter] = [free(), free(), free()];
-        let mut yaml = example("examples/envoy.yaml").replace("6379", &envoy.port().to_string());
-        let mut conf = example("examples/resolved.conf");
+        let mut yaml =
+            example("docs/examples/envoy.yaml").replace("6379", &envoy.port().to_string());
+        let mut conf = example("docs/examples/resolved.conf");
         conf += &format!(
             "LLMNR=no\nMulticastDNS=no\nDNSStubListener=no\nDNSStubListenerExtra={resolved}\n"
         );

@@ -8,7 +8,7 @@
 //! | [`cluster::in_process::Servers`] | servers inside the test's process; `tests/stores/deployment.rs` adds agents and stores |
 //!
 //! All four take [`cluster::Options`], so they are secure and have relaxed timing unless a test asks otherwise.
-//! [`deployment::example`] fills a deployment with the records of `examples/topology.toml`. [`redis`] and [`mariadb`] start one
+//! [`deployment::example`] fills a deployment with the records of `docs/examples/topology.toml`. [`redis`] and [`mariadb`] start one
 //! store, [`failover::writers`] write during a failover, and [`tools`] finds outside programs.
 
 pub mod chaos;

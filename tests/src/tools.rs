@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::process::Process;
 
-/// The path of a file of the repository, such as `examples/agent.toml`.
+/// The path of a file of the repository, such as `docs/examples/agent.toml`.
 #[must_use]
 pub fn in_repository(path: &str) -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));

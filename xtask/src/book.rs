@@ -24,7 +24,6 @@ const CONTENTS: &[&str] = &[
     "client/README.md",
     "client/examples",
     "docs",
-    "examples",
 ];
 
 /// Writes the book to `target/book/html`. Uses the `mdbook` in `PATH`, or else installs one from conda-forge.

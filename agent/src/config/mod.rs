@@ -139,7 +139,7 @@ impl std::fmt::Debug for ServiceConfig {
     }
 }
 
-/// The valid configuration of one node's agent. `examples/agent.toml` explains every key.
+/// The valid configuration of one node's agent. `docs/examples/agent.toml` explains every key.
 ///
 /// ```
 /// # let text = r#"

@@ -166,7 +166,7 @@ mod tests {
     use tenure_core::{Millis, Policy};
     use tenure_garble::{frugally, garbled_text};
 
-    const EXAMPLE: &str = include_str!("../../../examples/topology.toml");
+    const EXAMPLE: &str = include_str!("../../../docs/examples/topology.toml");
 
     #[test]
     fn the_example_is_valid_and_omitted_keys_have_defaults() {

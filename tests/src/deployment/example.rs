@@ -1,4 +1,4 @@
-//! The eleven nodes of `examples/topology.toml`, for tests of the command line and of the page.
+//! The eleven nodes of `docs/examples/topology.toml`, for tests of the command line and of the page.
 //!
 //! Only `redis-server` can be real. The other instances and the items are records: nothing runs, and no node has data.
 
@@ -46,7 +46,7 @@ impl Example {
         let wait = Wait::seconds(90);
         let cluster = Cluster::start(options).await?;
         let (client, credentials) = (cluster.client().clone(), cluster.admin().credentials());
-        let file = tools::in_repository("examples/topology.toml");
+        let file = tools::in_repository("docs/examples/topology.toml");
         let mut text = std::fs::read_to_string(&file).map_err(Error::file("read", &file))?;
         let deployment = match stores {
             Stores::Records => Deployment::start(cluster, &[], Vec::new(), wait).await?,

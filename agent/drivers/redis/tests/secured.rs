@@ -272,7 +272,7 @@ fn a_secret_that_others_can_read_is_refused() {
             &key,
         ),
     ] {
-        let example = include_str!("../../../../examples/agent.toml");
+        let example = include_str!("../../../../docs/examples/agent.toml");
         write_secret(&config, &format!("{example}{settings}"));
         let loaded = tenure_agent::AgentConfig::load(&config)
             .and_then(|it| it.with_stores(&[tenure_redis::KIND]))
