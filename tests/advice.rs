@@ -75,8 +75,8 @@ impl Operator {
             .await;
         let mut findings = status.expect("a status").findings.into_iter();
         findings
-            .find(|it| it.what.runbook() == code)
-            .map(|it| it.to_string())
+            .find(|finding| finding.what.runbook() == code)
+            .map(|finding| finding.to_string())
     }
 
     /// Waits for a finding, and returns the commands that it prints.
@@ -86,7 +86,7 @@ impl Operator {
             let quoted = message.split('`').skip(1).step_by(2);
             let all = Vec::from_iter(
                 quoted
-                    .filter_map(|it| it.strip_prefix("tenure "))
+                    .filter_map(|span| span.strip_prefix("tenure "))
                     .map(str::to_owned),
             );
             (!all.is_empty()).then_some(all)

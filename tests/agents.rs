@@ -121,14 +121,17 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
     let history = history.expect("the history");
     let mut by_leader = history
         .iter()
-        .filter(|it| it.actor.as_str() == "controller");
-    let is_named = by_leader.any(|it| it.reason.as_str() == "user ada from 127.0.0.1: the first");
+        .filter(|entry| entry.actor.as_str() == "controller");
+    let is_named =
+        by_leader.any(|entry| entry.reason.as_str() == "user ada from 127.0.0.1: the first");
     assert!(is_named, "{history:?}");
 
     // The primary has no replica yet.
     let refused = deployment.switchover(None).await.expect_err("blocked");
     assert!(
-        refused.blocked().is_some_and(|it| it.code.is_some()),
+        refused
+            .blocked()
+            .is_some_and(|blocked| blocked.code.is_some()),
         "{refused}"
     );
     let (_, forecasts) = admin.what_if_lost(&node(1)).await.expect("a forecast");
@@ -148,7 +151,10 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
             .receipts(tenure_proto::v1::ReceiptsRequest::default())
             .await;
         let shown = shown.expect("receipts").into_inner().receipts;
-        assert_eq!(Vec::from_iter(shown.iter().map(|it| it.epoch)), [2, 1]);
+        assert_eq!(
+            Vec::from_iter(shown.iter().map(|receipt| receipt.epoch)),
+            [2, 1]
+        );
     }
     deployment.stop().await;
 }
@@ -210,7 +216,7 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
     let admin = deployment.client.admin();
     eventually("the leader names the second agent", async || {
         let (_, heard) = admin.hearing().await.ok()?;
-        let own = heard.into_iter().find(|it| it.node.0 == 3)?;
+        let own = heard.into_iter().find(|hearing| hearing.node.0 == 3)?;
         own.doubled.map(drop)
     })
     .await;
@@ -294,7 +300,7 @@ async fn a_nodes_incarnation_grows_although_the_servers_have_lost_its_last_join(
         }
     }));
     let advice = [RegistrationProblem::JoinedLaterRestore(Era(1))];
-    let advised = timeout(BOUND, problems.wait_for(|it| *it == advice)).await;
+    let advised = timeout(BOUND, problems.wait_for(|problems| *problems == advice)).await;
     drop(advised.expect("advice").expect("the registrar runs"));
 
     ops.confirm_recovery(Some(Era(1))).await.expect("era 2");

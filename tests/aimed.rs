@@ -128,7 +128,7 @@ async fn no_acknowledged_write_is_lost<S: Target>(dialect: Dialect, rounds_by_de
         .deployment
         .nodes
         .iter()
-        .map(|it| it.agent.log())
+        .map(|node| node.agent.log())
         .collect();
     shapes::check_log(&logs).unwrap_or_else(|error| panic!("{error}"));
 }

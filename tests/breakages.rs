@@ -27,7 +27,11 @@ fn selected(all: Vec<Breakage>) -> Vec<Breakage> {
     let Ok(texts) = std::env::var("TENURE_BREAKAGES") else {
         return all.into_iter().step_by(SAMPLE).collect();
     };
-    let is_wanted = |it: &Breakage| texts.split(',').any(|text| it.to_string().contains(text));
+    let is_wanted = |breakage: &Breakage| {
+        texts
+            .split(',')
+            .any(|text| breakage.to_string().contains(text))
+    };
     all.into_iter().filter(is_wanted).collect()
 }
 

@@ -13,7 +13,7 @@ const WAIT: Wait = Wait::seconds(60);
 /// Waits for a line with all of these texts, in the log of any of the processes.
 async fn line_with(processes: &[&Process], texts: &[&str]) -> String {
     let find = async || {
-        let logs: String = processes.iter().map(|it| it.log()).collect();
+        let logs: String = processes.iter().map(|process| process.log()).collect();
         let is_it = |line: &&str| texts.iter().all(|text| line.contains(text));
         let found = logs.lines().find(is_it).map(str::to_owned);
         found.ok_or(logs)
@@ -32,7 +32,7 @@ async fn one_search_finds_a_failover_in_the_logs_of_leader_and_agents() {
 
     let [old, new] = [1, 2].map(|epoch| format!("service{{service=redis-server epoch={epoch}}}"));
     let server = deployment.cluster.servers()[0].process();
-    let agents: Vec<_> = deployment.nodes.iter().map(|it| &it.agent).collect();
+    let agents: Vec<_> = deployment.nodes.iter().map(|node| &node.agent).collect();
     line_with(&agents, &[&old, "process is gone"]).await;
     line_with(&[server], &[&old, "exited"]).await;
     line_with(&[server], &[&new, "proposing"]).await;
@@ -45,7 +45,7 @@ async fn one_search_finds_a_failover_in_the_logs_of_leader_and_agents() {
     line_with(&agents, &[&new, "made redis-server a replica of"]).await;
     line_with(&[server], &[&new, "the new primary takes writes"]).await;
     let log = server.log();
-    let is_noise = |it: &&str| it.contains("INFO") && it.contains("openraft");
+    let is_noise = |line: &&str| line.contains("INFO") && line.contains("openraft");
     assert_eq!(log.lines().find(is_noise), None);
     assert!(!log.contains("request{"), "{log}");
 }

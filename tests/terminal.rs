@@ -20,7 +20,7 @@ pub fn commands(page: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut language = None;
     let page = page.replace("\\\n", "");
-    for line in page.lines().map(str::trim).filter(|it| !it.is_empty()) {
+    for line in page.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if let Some(name) = line.strip_prefix("```") {
             language = language.is_none().then_some(name);
             continue;
@@ -31,7 +31,9 @@ pub fn commands(page: &str) -> Vec<String> {
             Some(_) => {
                 for key in ["ExecStart=", "ForceCommand "] {
                     let command = line.strip_prefix(key);
-                    found.extend(command.map(|it| it.replace("/usr/bin/tenure", "tenure")));
+                    found.extend(
+                        command.map(|command| command.replace("/usr/bin/tenure", "tenure")),
+                    );
                 }
             }
             None if line.starts_with('|') => found.extend(commands_in_row(line)),
@@ -105,7 +107,10 @@ impl<'a> Terminal<'a> {
                 self.cluster
                     .environment(self.cluster.client().credentials()),
             )
-            .envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|it| (it, "test")))
+            .envs(
+                ["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"]
+                    .map(|variable| (variable, "test")),
+            )
             .env("GIT_CONFIG_NOSYSTEM", "1")
             .env("PATH", format!("{}:{path}", programs.display()))
             .stdin(Stdio::null())
@@ -128,7 +133,7 @@ impl<'a> Terminal<'a> {
     pub async fn run(&mut self, line: &str) -> String {
         let outcome = self.attempt(line).await;
         let printed = outcome.unwrap_or_else(|why| panic!("{line}\n{why}"));
-        if let Some(token) = printed.lines().find(|it| it.starts_with("tenure1-")) {
+        if let Some(token) = printed.lines().find(|line| line.starts_with("tenure1-")) {
             self.token = token.to_owned();
         }
         printed

@@ -28,7 +28,7 @@ async fn passes(script: &str, options: Options) {
         let stores = deployment
             .nodes
             .iter_mut()
-            .map(|it| &mut it.stores[0].process);
+            .map(|node| &mut node.stores[0].process);
         let pids = json!({"server": servers, "store": stores.map(pid).collect::<Vec<_>>()});
         let now = json!({"servers": apis, "credentials": credentials, "pids": pids});
         std::fs::write(dir.join("deployment.new"), now.to_string()).expect("a file");

@@ -112,7 +112,11 @@ impl Startup {
             tasks.spawn(checks::serve(listener, Protocol::Line, context.clone()));
         }
         let client = self.client()?;
-        for copies in self.drivers.values().filter_map(|it| it.copies.as_ref()) {
+        for copies in self
+            .drivers
+            .values()
+            .filter_map(|driver| driver.copies.as_ref())
+        {
             copies.attach(&client, &self.config.node);
         }
         tasks.spawn(client.access().keep_credentials());

@@ -65,7 +65,7 @@ impl Audit {
             let mut mirror = client.mirror(&filter);
             while let Ok(records) = mirror.next().await {
                 others.send_replace(self.others(records));
-                let is_order = |it: &Record| matches!(it, Record::Pause(it) if it.leaving() == Some(&self.service));
+                let is_order = |record: &Record| matches!(record, Record::Pause(record) if record.leaving() == Some(&self.service));
                 self.leaving
                     .send_if_modified(|all| match records.values().any(is_order) {
                         true => all.insert(self.service.clone()),
@@ -80,7 +80,7 @@ impl Audit {
         let mut others = Others::default();
         for record in records.values() {
             if let Record::Assignment(assignment) = record {
-                others.primary = assignment.primary.map(|it| it.node);
+                others.primary = assignment.primary.map(|primary| primary.node);
             }
         }
         for record in records.values() {
@@ -104,8 +104,8 @@ impl Audit {
             sleep(pause).await;
             let others = others.borrow().clone();
             let mut found = self.round(&others).await;
-            let kinds = Vec::from_iter(found.iter().map(|it| it.kind.clone()));
-            found.retain(|it| before.contains(&it.kind));
+            let kinds = Vec::from_iter(found.iter().map(|fault| fault.kind.clone()));
+            found.retain(|fault| before.contains(&fault.kind));
             pause = match kinds.len() {
                 0 => EVERY,
                 all if all > found.len() => AGAIN_AFTER,
@@ -121,7 +121,7 @@ impl Audit {
             others
                 .endpoints
                 .values()
-                .map(|it| self.tools.profile(Some(it))),
+                .map(|endpoint| self.tools.profile(Some(endpoint))),
         );
         let (own, theirs) = tokio::join!(self.tools.profile(None), theirs);
         let mut faults = Vec::new();
@@ -136,7 +136,7 @@ impl Audit {
             }
             Profile::default()
         });
-        let of_others = theirs.iter().flatten().flat_map(|it| &it.lacks);
+        let of_others = theirs.iter().flatten().flat_map(|profile| &profile.lacks);
         for lack in own.lacks.iter().chain(of_others) {
             add(
                 &FaultKind::Instance(self.service.clone()),
@@ -158,11 +158,11 @@ impl Audit {
             let mismatch = FaultKind::Mismatch { service, other };
             own.clashes(&profile)
                 .iter()
-                .for_each(|it| add(&mismatch, it));
+                .for_each(|clash| add(&mismatch, clash));
             if others.is_standby && others.primary == Some(other) {
                 own.differences(&profile)
                     .iter()
-                    .for_each(|it| add(&mismatch, it));
+                    .for_each(|difference| add(&mismatch, difference));
             }
         }
         faults
@@ -173,7 +173,11 @@ impl Audit {
         if lack.statements.is_empty() {
             return what.to_owned();
         }
-        let statements = Vec::from_iter(lack.statements.iter().map(|it| it.trim_end_matches(';')));
+        let statements = Vec::from_iter(
+            lack.statements
+                .iter()
+                .map(|statement| statement.trim_end_matches(';')),
+        );
         let whole = format!("{what}. On {}, run `{}`", self.name, statements.join("; "));
         // Half a statement could do harm.
         match Note::new(&whole) {

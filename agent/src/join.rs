@@ -51,14 +51,18 @@ pub(crate) fn client(
     let mut options = Options::default()
         .with_actor(format!("agent of {}", config.node))
         .with_credentials(credentials);
-    if config.services.iter().all(|it| it.driver == "peer") {
+    if config
+        .services
+        .iter()
+        .all(|service| service.driver == "peer")
+    {
         options.keepalive = Options::KEEPALIVE_SLOW;
     }
     // The configuration may list only the servers that existed when the node joined.
     let learnt = options
         .credentials
         .as_ref()
-        .map(|it| it.servers())
+        .map(|credentials| credentials.servers())
         .unwrap_or_default();
     let servers = config
         .servers
@@ -165,8 +169,9 @@ fn explain(config: &AgentConfig, error: JoinError) -> Error {
 pub(crate) fn watch_stores(config: &AgentConfig, client: &Client, tasks: &mut JoinSet<()>) {
     let services = config.services.iter();
     let connecting = config.kinds.iter().filter(|kind| kind.connects_to_others);
-    let stores = services.filter(|it| connecting.clone().any(|kind| kind.name == it.driver));
-    let names: BTreeSet<_> = stores.map(|it| it.name.clone()).collect();
+    let stores =
+        services.filter(|service| connecting.clone().any(|kind| kind.name == service.driver));
+    let names: BTreeSet<_> = stores.map(|service| service.name.clone()).collect();
     if !names.is_empty() {
         tasks.spawn(prefetch_addresses(client.clone(), names));
     }

@@ -73,7 +73,7 @@ impl Launch {
             let why = format!("{service} is not registered, because {why}");
             tracing::error!("{why}");
             self.left_out.push(why);
-            self.config.services.retain(|it| it.name != service);
+            self.config.services.retain(|config| config.name != service);
             self.drivers.remove(&service);
         }
         let drivers = self.drivers()?;
@@ -171,18 +171,25 @@ impl Launch {
     /// Refuses a loopback endpoint in a cluster of several machines. Every other agent would take its own store for this
     /// one, and make that store follow itself.
     fn check_endpoints(&self) -> Result<(), Error> {
-        let ip = |it: &Endpoint| it.as_str().parse::<SocketAddr>().ok().map(|it| it.ip());
+        let ip = |endpoint: &Endpoint| {
+            endpoint
+                .as_str()
+                .parse::<SocketAddr>()
+                .ok()
+                .map(|address| address.ip())
+        };
         let is_elsewhere =
-            |it: &&Endpoint| ip(it).is_some_and(|ip| UdpSocket::bind((ip, 0)).is_err());
-        let is_loopback = |it: &Endpoint| {
-            it.as_str().starts_with("localhost:")
-                || ip(it).is_some_and(|it| it.is_loopback() || it.is_unspecified())
+            |endpoint: &&Endpoint| ip(endpoint).is_some_and(|ip| UdpSocket::bind((ip, 0)).is_err());
+        let is_loopback = |endpoint: &Endpoint| {
+            endpoint.as_str().starts_with("localhost:")
+                || ip(endpoint)
+                    .is_some_and(|address| address.is_loopback() || address.is_unspecified())
         };
         let Some(service) = self
             .config
             .services
             .iter()
-            .find(|it| is_loopback(&it.endpoint))
+            .find(|service| is_loopback(&service.endpoint))
         else {
             return Ok(());
         };
@@ -391,7 +398,10 @@ impl Handle {
     /// # Errors
     /// As for [`Handle::stop`].
     pub async fn shut_down(mut self, within: Duration) -> Result<(), Error> {
-        let hands_over = self.config.services().any(|(_, it)| it == OnStop::HandOver);
+        let hands_over = self
+            .config
+            .services()
+            .any(|(_, on_stop)| on_stop == OnStop::HandOver);
         if hands_over && !self.leave(within).await {
             tracing::warn!(
                 "the agent is stopping although other nodes have not yet taken over all of its roles. Run `tenure \

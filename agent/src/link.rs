@@ -66,7 +66,7 @@ impl Servers {
                     .map(|why| fault(FaultKind::Server(session.api), why)),
             );
         }
-        faults.extend(audits.iter().flat_map(|it| it.borrow().clone()));
+        faults.extend(audits.iter().flat_map(|audit| audit.borrow().clone()));
         faults
     }
 }
@@ -92,7 +92,12 @@ impl Link for Servers {
             });
         }
         beat.self_tests.faults.extend(self.faults());
-        beat.self_tests.proxies = self.proxies.borrow().iter().map(|it| it.status()).collect();
+        beat.self_tests.proxies = self
+            .proxies
+            .borrow()
+            .iter()
+            .map(|report| report.status())
+            .collect();
         self.sessions.heartbeat(beat);
     }
 

@@ -39,8 +39,12 @@ async fn a_primary_is_promoted_by_a_grant_and_fenced_when_it_ends() {
     assert_eq!(idle.primary_state, PrimaryState::Idle(Epoch(0)));
     rig.grant(LEASE, primary(Epoch(1)));
     let holds = |kept: &PersistentService| kept.writes_in == Some(Epoch(1));
-    rig.receives(|it| it.promotion().is_some_and(|goal| goal.epoch == Epoch(1)))
-        .await;
+    rig.receives(|request| {
+        request
+            .promotion()
+            .is_some_and(|goal| goal.epoch == Epoch(1))
+    })
+    .await;
     assert!(
         rig.kept_when_promoted().is_some_and(|kept| holds(&kept)),
         "the lease is saved before the promotion"
@@ -65,7 +69,7 @@ async fn a_fence_cancels_a_request_that_hangs() {
         .await;
     rig.hang_steps();
     rig.grant(LEASE, primary(Epoch(1)));
-    rig.receives(|it| it.promotion().is_some()).await;
+    rig.receives(|request| request.promotion().is_some()).await;
     rig.receives(StoreRequest::is_fence).await;
     rig.beat(|status| status.primary_state == PrimaryState::Idle(Epoch(1)))
         .await;

@@ -34,7 +34,7 @@ endpoint = "10.0.0.11:6380"
 
 fn parse(text: &str) -> Result<AgentConfig, String> {
     AgentConfig::parse(Path::new("agent.toml"), text)
-        .and_then(|it| it.with_stores(&[]))
+        .and_then(|config| config.with_stores(&[]))
         .map_err(|error| error.to_string())
 }
 

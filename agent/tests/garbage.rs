@@ -48,7 +48,7 @@ program = ["/bin/true"]
 #[test]
 fn the_configuration_is_valid_before_garbling() {
     let taken = AgentConfig::parse(Path::new("agent.toml"), RIGHT);
-    assert_eq!(taken.map(|it| it.services().count()), Ok(3));
+    assert_eq!(taken.map(|config| config.services().count()), Ok(3));
 }
 
 proptest! {

@@ -18,9 +18,12 @@ pub fn svg(title: &str, section: &Section, report: &Report) -> String {
     for (line, row) in section
         .rows
         .iter()
-        .filter_map(|it| Some((it, report.row(it.metric)?)))
+        .filter_map(|line| Some((line, report.row(line.metric)?)))
     {
-        let samples = section.columns.iter().flat_map(|it| row.samples(it.system));
+        let samples = section
+            .columns
+            .iter()
+            .flat_map(|column| row.samples(column.system));
         let scale = LONGEST / samples.copied().fold(f64::MIN_POSITIVE, f64::max);
         y += 10;
         parts.push(text(16.0, y + 20, "head", line.heading));

@@ -24,7 +24,7 @@ const PAGE: &str = "docs/concepts/performance.md";
 #[derive(Parser)]
 struct Options {
     /// Measure only these sections of the page
-    #[arg(value_parser = SECTIONS.map(|it| it.name))]
+    #[arg(value_parser = SECTIONS.map(|section| section.name))]
     sections: Vec<String>,
     /// The program to measure
     #[arg(long, env = "TENURE_PROGRAM", default_value = "target/release/tenure")]
@@ -36,8 +36,8 @@ struct Options {
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    let is_wanted = |it: &&Section| {
-        options.sections.is_empty() || options.sections.iter().any(|name| name == it.name)
+    let is_wanted = |section: &&Section| {
+        options.sections.is_empty() || options.sections.iter().any(|name| name == section.name)
     };
     let mut code = ExitCode::SUCCESS;
     for section in SECTIONS.iter().filter(is_wanted) {
@@ -61,7 +61,7 @@ fn update(section: &Section, options: &Options) -> Result<(), Error> {
         measure(section, &options.tenure, &samples)?;
     }
     let report = Report::read(&samples)?;
-    let measured_at = samples.metadata().and_then(|it| it.modified());
+    let measured_at = samples.metadata().and_then(|metadata| metadata.modified());
     let measured_at = measured_at.map_err(Error::file("date", &samples))?;
     let mut text = table::markdown(section, &report, measured_at)?;
     if let Some(title) = section.chart {

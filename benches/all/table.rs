@@ -21,9 +21,17 @@ pub fn markdown(
         let missing = || Error::Refused(format!("there is no sample of {:?}", line.metric));
         report.row(line.metric).ok_or_else(missing)
     };
-    let has_peer = section.columns.iter().any(|it| it.side == Side::Peer);
+    let has_peer = section
+        .columns
+        .iter()
+        .any(|column| column.side == Side::Peer);
     let mut head = vec![String::new()];
-    head.extend(section.columns.iter().map(|it| it.heading.to_owned()));
+    head.extend(
+        section
+            .columns
+            .iter()
+            .map(|column| column.heading.to_owned()),
+    );
     head.extend(has_peer.then(|| "Faster".to_owned()));
     let mut table = vec![head.clone(), vec!["---".to_owned(); head.len()]];
     let mut samples = usize::MAX;
@@ -39,7 +47,11 @@ pub fn markdown(
         cells.resize(head.len(), String::new());
         table.push(cells);
     }
-    let table = String::from_iter(table.iter().map(|it| format!("| {} |\n", it.join(" | "))));
+    let table = String::from_iter(
+        table
+            .iter()
+            .map(|cells| format!("| {} |\n", cells.join(" | "))),
+    );
     Ok(format!(
         "{table}\n<sub>At least {samples} samples, {}\nCommand: `cargo xtask bench {} {}`</sub>",
         conditions(&report.conditions, measured_at),
@@ -55,10 +67,12 @@ fn cells(line: &Line, row: &Row, columns: &[Column]) -> Vec<String> {
     } else {
         format!("{} ({})", line.heading, row.unit)
     };
-    let figures = columns.iter().map(|it| match row.samples(it.system) {
-        samples @ [_, ..] if is_count => format!("{:.0}", samples.iter().sum::<f64>()),
-        samples => spread(samples),
-    });
+    let figures = columns
+        .iter()
+        .map(|column| match row.samples(column.system) {
+            samples @ [_, ..] if is_count => format!("{:.0}", samples.iter().sum::<f64>()),
+            samples => spread(samples),
+        });
     std::iter::once(heading).chain(figures).collect()
 }
 
@@ -72,9 +86,9 @@ fn winner(row: &Row, columns: &[Column]) -> Option<String> {
             median
         })
     };
-    let peers = columns.iter().filter(|it| it.side == Side::Peer);
+    let peers = columns.iter().filter(|column| column.side == Side::Peer);
     let (peer, theirs) = peers
-        .filter_map(|it| Some((it.heading, cost(it)?)))
+        .filter_map(|column| Some((column.heading, cost(column)?)))
         .min_by(|a, b| a.1.total_cmp(&b.1))?;
     let lead = theirs / cost(&columns[0])?;
     Some(if lead >= CLEAR_LEAD {

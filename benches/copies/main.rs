@@ -146,7 +146,7 @@ async fn compare(
             times.push(began.elapsed().as_secs_f64() * 1e3);
         }
     }
-    let [ours, plain] = times.map(|it| summary::median(&it).unwrap_or(f64::NAN));
+    let [ours, plain] = times.map(|times| summary::median(&times).unwrap_or(f64::NAN));
     vec![
         job.to_owned(),
         summary::readable(ours),
@@ -242,7 +242,7 @@ async fn large(deployment: &Deployment, megabytes: usize) -> String {
     let most = deployment
         .stores
         .iter()
-        .filter_map(|it| peak(it.process.pid()?))
+        .filter_map(|store| peak(store.process.pid()?))
         .max()
         .unwrap_or_default();
     format!(

@@ -83,7 +83,9 @@ impl Aim {
     ) -> Outcome {
         let Self(faults, metric, limit) = *self;
         let seen = systems.iter().map(|system| {
-            let all = faults.iter().flat_map(|it| samples(system, *it, metric));
+            let all = faults
+                .iter()
+                .flat_map(|fault| samples(system, *fault, metric));
             limit.judge(&all.copied().collect::<Vec<_>>())
         });
         let which = match faults {

@@ -69,7 +69,10 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
             .buffered(at_once);
         let all: Vec<_> = all.try_collect().await?;
         for (fault, deployments) in options.faults().into_iter().zip(all) {
-            for error in deployments.iter().filter_map(|it| it.1.as_ref()) {
+            for error in deployments
+                .iter()
+                .filter_map(|deployment| deployment.1.as_ref())
+            {
                 text += &format!(
                     "{}: {fault}: a deployment ended early: {error}\n",
                     setup.name()
@@ -78,7 +81,7 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
             for (at, (library, ..)) in USUAL.iter().enumerate() {
                 let seen: Vec<&Seen> = deployments
                     .iter()
-                    .flat_map(|it| &it.0)
+                    .flat_map(|deployment| &deployment.0)
                     .map(|round| &round[at])
                     .collect();
                 rows.push(row(format!("{fault}, {library}, {}", setup.name()), &seen));
@@ -102,11 +105,11 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
 
 /// One row of the table, and one line about its errors.
 fn row(title: String, seen: &[&Seen]) -> (Vec<String>, String) {
-    let gaps: Vec<f64> = seen.iter().map(|it| it.gap_ms as f64).collect();
-    let ms = |value: Option<f64>| value.map_or("-".to_owned(), |it| format!("{it:.0}"));
-    let sum = |of: fn(&Seen) -> usize| seen.iter().map(|it| of(it)).sum::<usize>().to_string();
+    let gaps: Vec<f64> = seen.iter().map(|seen| seen.gap_ms as f64).collect();
+    let ms = |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.0}"));
+    let sum = |of: fn(&Seen) -> usize| seen.iter().map(|seen| of(seen)).sum::<usize>().to_string();
     let mut errors = BTreeMap::<&str, usize>::new();
-    for error in seen.iter().flat_map(|it| &it.errors) {
+    for error in seen.iter().flat_map(|seen| &seen.errors) {
         *errors.entry(error).or_default() += 1;
     }
     let errors = format!("{title}: {errors:?}\n");
@@ -114,10 +117,10 @@ fn row(title: String, seen: &[&Seen]) -> (Vec<String>, String) {
         title,
         seen.len().to_string(),
         ms(median(&gaps)),
-        ms(range(&gaps).map(|it| it.1)),
-        sum(|it| it.errors.len()),
-        sum(|it| it.acknowledged),
-        sum(|it| it.lost),
+        ms(range(&gaps).map(|range| range.1)),
+        sum(|seen| seen.errors.len()),
+        sum(|seen| seen.acknowledged),
+        sum(|seen| seen.lost),
     ];
     (row, errors)
 }
@@ -194,7 +197,7 @@ async fn round(stack: &mut impl Stack, apps: &mut [App], fault: Fault) -> Result
         }
         Fault::Switchover => {
             // Sentinel refuses until it has a recent report from a replica.
-            let ask = async || stack.switchover().await.map_err(|it| it.to_string());
+            let ask = async || stack.switchover().await.map_err(|error| error.to_string());
             SETTLE.until("a switchover", ask).await?;
             followed.await?;
         }

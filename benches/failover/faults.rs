@@ -216,8 +216,14 @@ async fn lose_server(stack: &mut impl Stack) -> Result<Timeline, Error> {
 /// Waits until the writers know a successor of `old`, and the successor has acknowledged a write.
 async fn moved(writers: &Writers, old: SocketAddr, since: Moment) -> Result<Moved, Error> {
     let mut named = writers.follower.named.clone();
-    let elsewhere = |it: &Named| it.at >= since && it.address.is_some_and(|other| other != old);
-    let noticed = async { named.wait_for(elsewhere).await.map_or(since, |it| it.at) };
+    let elsewhere =
+        |named: &Named| named.at >= since && named.address.is_some_and(|other| other != old);
+    let noticed = async {
+        named
+            .wait_for(elsewhere)
+            .await
+            .map_or(since, |named| named.at)
+    };
     let (noticed, first) = tokio::join!(
         timeout(FAILOVER_BOUND, noticed),
         writers.moved(old, since, FAILOVER_BOUND)
@@ -250,7 +256,7 @@ impl Observed {
                 self.max(metric, at.0 as f64);
             }
         }
-        if let Some(outcome) = receipt.returned.as_ref().map(|it| it.rejoin) {
+        if let Some(outcome) = receipt.returned.as_ref().map(|returned| returned.rejoin) {
             self.notes.insert(format!("the old primary {outcome}"));
         }
     }

@@ -265,7 +265,10 @@ mod tests {
             report.add("tenure", fault, metric, value);
         }
         report.judge(aims);
-        let outcome = report.aims.iter().find(|it| it.aim.contains(name));
+        let outcome = report
+            .aims
+            .iter()
+            .find(|outcome| outcome.aim.contains(name));
         let seen = &outcome.expect("there is such an aim").seen;
         assert_eq!(seen[0].met, None, "Sentinel has no samples");
         (seen[1].met, seen[1].figure.clone())

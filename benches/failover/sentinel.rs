@@ -124,7 +124,7 @@ impl Sentinel {
         let node = self
             .stores
             .iter()
-            .position(|it| it.address() == self.primary);
+            .position(|store| store.address() == self.primary);
         node.ok_or_else(|| format!("no node has the address {}", self.primary))
     }
 }
@@ -137,14 +137,17 @@ async fn confirms(sentinel: SocketAddr, primary: SocketAddr) -> Result<(), Strin
     let master = link::ask::<Fields>(sentinel, &["SENTINEL", "MASTER", NAME]).await;
     let replicas = link::ask::<Vec<Fields>>(sentinel, &["SENTINEL", "REPLICAS", NAME]).await;
     let (master, replicas) = (master.map_err(failed)?, replicas.map_err(failed)?);
-    let has =
-        |fields: &Fields, name: &str, value: &str| fields.get(name).is_some_and(|it| it == value);
+    let has = |fields: &Fields, name: &str, value: &str| {
+        fields.get(name).is_some_and(|field| field == value)
+    };
     let confirmed = named == Some(primary)
         && has(&master, "flags", "master")
         && has(&master, "port", &primary.port().to_string())
         && has(&master, "num-other-sentinels", &(SENTINELS - 1).to_string())
         && replicas.len() == NODES - 1
-        && replicas.iter().all(|it| has(it, "flags", "slave"));
+        && replicas
+            .iter()
+            .all(|replica| has(replica, "flags", "slave"));
     let reason =
         || format!("{sentinel} reports the primary {master:?} and the replicas {replicas:?}");
     confirmed.then_some(()).ok_or_else(reason)

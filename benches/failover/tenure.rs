@@ -137,7 +137,12 @@ impl<S: Measured> Tenure<S> {
             .map_err(Error::Refused)?;
         let status = client.admin().status(Consistency::Linearizable).await;
         let term = status.map_err(Error::failed("asking for the term"))?.term;
-        Ok((resolved.assignment.map_or(0, |it| it.epoch.0), term))
+        Ok((
+            resolved
+                .assignment
+                .map_or(0, |assignment| assignment.epoch.0),
+            term,
+        ))
     }
 }
 

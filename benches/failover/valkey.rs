@@ -129,7 +129,10 @@ impl Valkey {
         for store in &self.stores[..NODES] {
             store.replicates(primary).await?;
         }
-        let node = self.stores.iter().position(|it| it.address() == primary);
+        let node = self
+            .stores
+            .iter()
+            .position(|store| store.address() == primary);
         node.ok_or_else(|| format!("no node has the address {primary}"))
     }
 }

@@ -74,7 +74,8 @@ async fn bench(options: &Options) -> Result<(), Error> {
 
     let (local, other) = (host.free_address()?, host.free_address()?);
     let durable = host.free_address()?;
-    let [first, second] = [durable, local].map(|it| config::proxy(it, Redis::SERVICE, "primary"));
+    let [first, second] =
+        [durable, local].map(|address| config::proxy(address, Redis::SERVICE, "primary"));
     let table =
         format!("{first}connections_max = 11000\n{second}durable = false\nconnections_max = 400\n");
     let app = deployment.cluster.agent_config(host, NODES + 1)?;
@@ -120,7 +121,7 @@ async fn bench(options: &Options) -> Result<(), Error> {
 
 fn child_of(parent: Option<u32>) -> Option<u32> {
     let all = procfs::process::all_processes().ok()?;
-    let mut all = all.filter_map(|it| it.ok()?.stat().ok());
-    let child = all.find(|it| Some(it.ppid.cast_unsigned()) == parent)?;
+    let mut all = all.filter_map(|process| process.ok()?.stat().ok());
+    let child = all.find(|stat| Some(stat.ppid.cast_unsigned()) == parent)?;
     Some(child.pid.cast_unsigned())
 }

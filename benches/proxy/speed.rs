@@ -63,7 +63,10 @@ async fn turn((_, address, pid): &Path, arguments: &str, requests: u32) -> Resul
         .map_err(Error::failed("redis-benchmark"))?;
     let used = pid.map_or(0.0, processor_us) - before;
     let text = String::from_utf8_lossy(&output.stdout);
-    let figures: Vec<f64> = text.split('"').filter_map(|it| it.parse().ok()).collect();
+    let figures: Vec<f64> = text
+        .split('"')
+        .filter_map(|field| field.parse().ok())
+        .collect();
     let [rate, _mean, _min, p50, _p95, p99, _max] = figures[..] else {
         return Err(Error::failed("redis-benchmark")(format!("{output:?}")));
     };
@@ -72,7 +75,8 @@ async fn turn((_, address, pid): &Path, arguments: &str, requests: u32) -> Resul
 
 /// The processor time of all threads of a process.
 fn processor_us(pid: u32) -> f64 {
-    let threads = procfs::process::Process::new(pid.cast_signed()).and_then(|it| it.tasks());
+    let threads =
+        procfs::process::Process::new(pid.cast_signed()).and_then(|process| process.tasks());
     let times = threads
         .into_iter()
         .flatten()

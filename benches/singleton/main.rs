@@ -164,7 +164,7 @@ async fn bench(options: &Options, data: &Path) -> Result<(), Error> {
 fn start_etcd(launcher: &Launcher, network: &Network) -> Result<(Vec<Process>, String), Error> {
     let hosts = &network.hosts[..3];
     let list = |form: &dyn Fn(std::net::Ipv4Addr) -> String| {
-        Vec::from_iter(hosts.iter().map(|it| form(it.ip))).join(",")
+        Vec::from_iter(hosts.iter().map(|host| form(host.ip))).join(",")
     };
     let (cluster, mut all) = (list(&|ip| format!("{ip}=http://{ip}:2380")), Vec::new());
     for host in hosts {
@@ -176,10 +176,11 @@ fn start_etcd(launcher: &Launcher, network: &Network) -> Result<(Vec<Process>, S
         ];
         args.extend(
             ["listen-peer", "initial-advertise-peer"]
-                .map(|it| format!("--{it}-urls=http://{ip}:2380")),
+                .map(|option| format!("--{option}-urls=http://{ip}:2380")),
         );
         args.extend(
-            ["listen-client", "advertise-client"].map(|it| format!("--{it}-urls=http://{ip}:2379")),
+            ["listen-client", "advertise-client"]
+                .map(|option| format!("--{option}-urls=http://{ip}:2379")),
         );
         let mut etcd = launcher.process(host, &format!("etcd-{ip}"), "etcd".as_ref(), args);
         etcd.start()?;
@@ -210,8 +211,8 @@ async fn measure(
     let starts = || -> Vec<[i32; 4]> {
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         text.lines()
-            .filter_map(|it| {
-                Vec::from_iter(it.split(' ').flat_map(str::parse))
+            .filter_map(|line| {
+                Vec::from_iter(line.split(' ').flat_map(str::parse))
                     .try_into()
                     .ok()
             })
@@ -224,7 +225,7 @@ async fn measure(
         .await
     };
     let send = |pid: i32, signal| {
-        let _gone = Pid::from_raw(pid).map(|it| kill_process(it, signal));
+        let _gone = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
     };
     start(0).await?;
     tokio::time::sleep(settle).await;
@@ -233,7 +234,7 @@ async fn measure(
     let at = usize::try_from(at).unwrap_or_default();
     let front = wrappers[at]
         .pid()
-        .and_then(|it| it.try_into().ok())
+        .and_then(|pid| pid.try_into().ok())
         .unwrap_or_default();
     if matches!(fault, Fault::Cut) {
         network.cut(3 + at).map_err(Error::failed("cutting"))?;
@@ -245,7 +246,7 @@ async fn measure(
         Fault::WrapperKilled => send(front, Signal::KILL),
         Fault::AllKilled => [parent, front, program]
             .into_iter()
-            .for_each(|it| send(it, Signal::KILL)),
+            .for_each(|pid| send(pid, Signal::KILL)),
         Fault::Cut => {}
     }
     start(before).await?;
@@ -257,7 +258,11 @@ async fn measure(
     // `etcdctl` leaves its program running.
     [program, child]
         .into_iter()
-        .chain(starts()[before..].iter().flat_map(|it| [it[1], it[3]]))
-        .for_each(|it| send(it, Signal::KILL));
+        .chain(
+            starts()[before..]
+                .iter()
+                .flat_map(|start| [start[1], start[3]]),
+        )
+        .for_each(|pid| send(pid, Signal::KILL));
     Ok(took.as_secs_f64() * 1e3)
 }

@@ -93,7 +93,7 @@ impl Crowd {
     pub fn interruptions(&self) -> usize {
         self.processes
             .iter()
-            .map(|it| it.log().matches(INTERRUPTED).count())
+            .map(|process| process.log().matches(INTERRUPTED).count())
             .sum()
     }
 }

@@ -147,7 +147,7 @@ impl LightMember {
         let reports = light
             .stores
             .values_mut()
-            .map(|it| it.observed(running(role)))
+            .map(|store| store.observed(running(role)))
             .collect();
         light.handle(reports);
         light

@@ -68,9 +68,9 @@ impl Trio {
                 .list(&assignments)
                 .await
                 .map_err(|error| error.to_string())?;
-            let late = all
-                .iter()
-                .find(|it| matches!(it, Record::Assignment(it) if it.in_sync.len() < 3));
+            let late = all.iter().find(
+                |record| matches!(record, Record::Assignment(record) if record.in_sync.len() < 3),
+            );
             late.map_or(Ok(()), |late| Err(format!("{late:?}")))
         };
         WAIT.until("all instances in sync", in_sync).await?;
@@ -107,7 +107,7 @@ impl Trio {
         tokio::time::sleep(REST).await;
         if follow
             .current()
-            .is_none_or(|it| it.member.node != self.first)
+            .is_none_or(|primary| primary.member.node != self.first)
         {
             return Err(Error::Refused(
                 "a primary has stopped without a fault: the deployment is overloaded".to_owned(),
@@ -119,7 +119,7 @@ impl Trio {
             .map_err(Error::failed("the fault"))?;
         while follow
             .current()
-            .is_none_or(|it| it.member.node == self.first)
+            .is_none_or(|primary| primary.member.node == self.first)
         {
             let changed =
                 tokio::time::timeout_at((began + FAILOVER_BOUND).into(), follow.changed());

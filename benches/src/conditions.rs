@@ -49,8 +49,9 @@ impl Machine {
                 .to_string_lossy()
                 .into_owned(),
             file_system: file_system_of(&dir, &mounts()).unwrap_or_else(|| "unknown".to_owned()),
-            load_average: LoadAverage::current()
-                .map_or(f64::NAN, |it| (f64::from(it.one) * 100.0).round() / 100.0),
+            load_average: LoadAverage::current().map_or(f64::NAN, |load| {
+                (f64::from(load.one) * 100.0).round() / 100.0
+            }),
             fdatasync_growing_ms: growing,
             fdatasync_preallocated_ms: preallocated,
         })
@@ -68,8 +69,8 @@ fn processor() -> Option<String> {
 }
 
 fn mounts() -> Vec<MountInfo> {
-    let mounts = Process::myself().and_then(|it| it.mountinfo());
-    mounts.map(|it| it.0).unwrap_or_default()
+    let mounts = Process::myself().and_then(|process| process.mountinfo());
+    mounts.map(|mounts| mounts.0).unwrap_or_default()
 }
 
 /// The type of the innermost mount above `dir`.

@@ -134,10 +134,10 @@ impl Report {
             systems
                 .iter()
                 .skip(1)
-                .map(|it| format!("{it} / {}", systems[0])),
+                .map(|system| format!("{system} / {}", systems[0])),
         );
         let rows = Vec::from_iter(self.rows.iter().map(|row| row.cells(&systems)));
-        let notes = String::from_iter(self.notes.iter().map(|it| format!("Note: {it}\n")));
+        let notes = String::from_iter(self.notes.iter().map(|note| format!("Note: {note}\n")));
         format!("{}\n{}{notes}", self.conditions.text(), table(&head, &rows))
     }
 }
@@ -146,15 +146,15 @@ impl Row {
     /// A system's samples, in the order in which they were taken.
     #[must_use]
     pub fn samples(&self, system: &str) -> &[f64] {
-        let column = self.columns.iter().find(|it| it.system == system);
-        column.map_or(&[], |it| &it.samples)
+        let column = self.columns.iter().find(|column| column.system == system);
+        column.map_or(&[], |column| &column.samples)
     }
 
     fn cells(&self, systems: &[String]) -> Vec<String> {
         let mut cells = vec![self.metric.clone(), self.unit.clone()];
-        cells.extend(systems.iter().map(|it| spread(self.samples(it))));
-        let mut medians = systems.iter().map(|it| median(self.samples(it)));
-        let base = medians.next().flatten().filter(|it| *it != 0.0);
+        cells.extend(systems.iter().map(|system| spread(self.samples(system))));
+        let mut medians = systems.iter().map(|system| median(self.samples(system)));
+        let base = medians.next().flatten().filter(|median| *median != 0.0);
         cells.extend(medians.map(|own| match own.zip(base) {
             Some((own, base)) => format!("{:.2}", own / base),
             None => "-".to_owned(),
@@ -173,7 +173,7 @@ impl Conditions {
             machine: Machine::look(dir).map_err(Error::file("time fdatasync in", dir))?,
             versions: programs
                 .iter()
-                .map(|it| version_of(it))
+                .map(|program| version_of(program))
                 .collect::<Result<_, _>>()?,
             method,
         })

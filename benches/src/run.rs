@@ -46,8 +46,12 @@ pub fn version_of(program: &Path) -> Result<String, Error> {
     let output = std::process::Command::new(program).arg(option).output();
     let output = output.map_err(Error::file("run", program))?;
     let printed = String::from_utf8_lossy(&output.stdout);
-    let is_version =
-        |word: &&str| word.contains('.') && word.chars().all(|it| it == '.' || it.is_ascii_digit());
+    let is_version = |word: &&str| {
+        word.contains('.')
+            && word
+                .chars()
+                .all(|character| character == '.' || character.is_ascii_digit())
+    };
     let version = printed.split([' ', '=', '-', '\n']).find(is_version);
     let name = program.file_name().unwrap_or_default().display();
     Ok(format!(

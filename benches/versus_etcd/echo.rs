@@ -148,7 +148,7 @@ impl EchoConnection {
             .overhear(EchoMessage::default())
             .await?
             .into_inner();
-        Ok(messages.map(|it| number_of(&it?.payload)).boxed())
+        Ok(messages.map(|message| number_of(&message?.payload)).boxed())
     }
 
     pub async fn echo(&mut self) -> Result<(), CallError> {

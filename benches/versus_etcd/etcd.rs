@@ -107,7 +107,7 @@ impl Cluster {
             let args = arguments(at, *client, *peer, &peers.join(","), data.path());
             let args = args
                 .into_iter()
-                .map(|it| it.replace("http://", scheme))
+                .map(|argument| argument.replace("http://", scheme))
                 .chain(tls_args.clone().unwrap_or_default())
                 .chain(options.etcd_args.iter().cloned())
                 .collect();

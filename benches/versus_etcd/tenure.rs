@@ -71,7 +71,7 @@ impl Cluster {
         let tls = servers
             .admin()
             .credentials()
-            .map(|it| Tls::of(it.path()))
+            .map(|credentials| Tls::of(credentials.path()))
             .transpose();
         let tls = tls.map_err(testkit::Error::file(
             "read the credentials file in",

@@ -55,7 +55,10 @@ pub async fn run(
             .connect(&addresses[watcher % addresses.len()])
             .await?;
         let changes = connection.watch(WATCHED_KEY).await.map_err(not_opened)?;
-        Ok(stream::unfold(changes, async |mut it| Some((it.next().await, it))).boxed())
+        Ok(stream::unfold(changes, async |mut changes| {
+            Some((changes.next().await, changes))
+        })
+        .boxed())
     };
     measure(watchers, watch, changes, async |number| {
         writer.write(WATCHED_KEY, number).await
@@ -98,7 +101,7 @@ async fn measure(
     let (arrivals, mut arrived) = mpsc::unbounded_channel();
     let mut tasks = JoinSet::new();
     let mut opened = stream::iter(0..watchers)
-        .map(|it| watch(it))
+        .map(|watcher| watch(watcher))
         .buffer_unordered(OPENED_AT_ONCE);
     while let Some(numbers) = opened.try_next().await? {
         tasks.spawn(report(numbers, arrivals.clone()));
@@ -116,7 +119,7 @@ async fn report(mut numbers: Numbers, arrivals: mpsc::UnboundedSender<Arrival>) 
     while let Some(number) = numbers.next().await {
         let over = number.is_err();
         if arrivals
-            .send(number.map(|it| (it, Instant::now())))
+            .send(number.map(|number| (number, Instant::now())))
             .is_err()
             || over
         {

@@ -35,7 +35,7 @@ impl AgentFile {
             .parse()
             .map_err(|why: toml_edit::TomlError| failed(&why.message()))?;
         for key in ["services", "proxies"] {
-            if let Some(inline) = document.get_mut(key).filter(|it| it.is_array()) {
+            if let Some(inline) = document.get_mut(key).filter(|entry| entry.is_array()) {
                 *inline = std::mem::take(inline)
                     .into_array_of_tables()
                     .unwrap_or_default()
@@ -59,7 +59,7 @@ impl AgentFile {
         let written = self
             .path
             .canonicalize()
-            .and_then(|it| tenure_host::secret::write(&it, new.as_bytes()));
+            .and_then(|path| tenure_host::secret::write(&path, new.as_bytes()));
         written
             .map(|()| true)
             .map_err(|why| CommandError::local(format!("cannot write {why}")))
@@ -83,10 +83,10 @@ impl AgentFile {
 
     /// The services whose store is Redis, MariaDB or MySQL.
     pub fn databases(&self) -> Vec<ServiceName> {
-        let all = self
-            .tables("services")
-            .filter(|it| text(it, "driver").is_some_and(|it| DATABASES.contains(&it)));
-        all.filter_map(|it| text(it, "name")?.parse().ok())
+        let all = self.tables("services").filter(|table| {
+            text(table, "driver").is_some_and(|driver| DATABASES.contains(&driver))
+        });
+        all.filter_map(|table| text(table, "name")?.parse().ok())
             .collect()
     }
 
@@ -115,25 +115,26 @@ impl AgentFile {
         self.change_tables("services", |all| {
             let own = all
                 .iter_mut()
-                .find(|it| text(it, "name") == Some(service.as_str()));
-            let settings = own.and_then(|it| {
-                it.entry("settings")
+                .find(|table| text(table, "name") == Some(service.as_str()));
+            let settings = own.and_then(|table| {
+                table
+                    .entry("settings")
                     .or_insert(toml_edit::table())
                     .as_table_like_mut()
             });
-            settings.map(|it| it.entry(key).or_insert(setting.into()));
+            settings.map(|settings| settings.entry(key).or_insert(setting.into()));
         });
     }
 
     /// Removes a service. Its proxies stay, because applications may still use them.
     pub fn remove_service(&mut self, service: &ServiceName) {
         self.change_tables("services", |all| {
-            all.retain(|it| text(it, "name") != Some(service.as_str()))
+            all.retain(|table| text(table, "name") != Some(service.as_str()))
         });
         self.change_tables("proxies", |all| {
             for proxy in all
                 .iter_mut()
-                .filter(|it| text(it, "service") == Some(service.as_str()))
+                .filter(|table| text(table, "service") == Some(service.as_str()))
             {
                 proxy.remove("publish");
             }
@@ -144,24 +145,27 @@ impl AgentFile {
     pub fn published(&self, service: &ServiceName) -> Option<&str> {
         let mut own = self
             .tables("proxies")
-            .filter(|it| text(it, "service") == Some(service.as_str()));
-        own.find_map(|it| text(it, "publish"))
+            .filter(|proxy| text(proxy, "service") == Some(service.as_str()));
+        own.find_map(|proxy| text(proxy, "publish"))
     }
 
     /// Whether the proxy at this address leads durably to the primary of the service. None if there is no proxy.
     pub fn is_durable_proxy(&self, listen: &str, service: &ServiceName) -> Option<bool> {
         let proxy = self
             .tables("proxies")
-            .find(|it| text(it, "listen") == Some(listen))?;
+            .find(|proxy| text(proxy, "listen") == Some(listen))?;
         let is_plain = proxy.get("durable").and_then(Item::as_bool) == Some(false);
-        let is_to_primary = text(proxy, "role").is_none_or(|it| it == "primary");
+        let is_to_primary = text(proxy, "role").is_none_or(|role| role == "primary");
         Some(text(proxy, "service") == Some(service.as_str()) && is_to_primary && !is_plain)
     }
 
     /// Publishes the proxy at this address, and adds it if there is none.
     pub fn publish(&mut self, service: &ServiceName, listen: &str) {
         self.change_tables("proxies", |all| {
-            if all.iter().all(|it| text(it, "listen") != Some(listen)) {
+            if all
+                .iter()
+                .all(|proxy| text(proxy, "listen") != Some(listen))
+            {
                 all.push(Table::from_iter([
                     ("service", service.as_str()),
                     ("listen", listen),
@@ -169,7 +173,7 @@ impl AgentFile {
             }
             for proxy in all
                 .iter_mut()
-                .filter(|it| text(it, "listen") == Some(listen))
+                .filter(|proxy| text(proxy, "listen") == Some(listen))
             {
                 proxy["publish"] = value(listen);
             }

@@ -84,7 +84,7 @@ fn the_help_lists_every_command_in_a_group() {
     let help = cli.render_help().to_string();
     let shown = cli
         .get_subcommands()
-        .filter(|it| !it.is_hide_set() && it.get_name() != "help");
+        .filter(|command| !command.is_hide_set() && command.get_name() != "help");
     let names: Vec<&str> = shown.map(Clap::get_name).collect();
     assert!(
         names.len() <= 30,

@@ -73,8 +73,8 @@ impl Context {
                 Err(why @ Error::Unreachable { .. })
                     if reach.credentials.is_none() && self.global.server.is_empty() =>
                 {
-                    Home::find().require_rights().map_err(|it| {
-                        it.and("Or get credentials of your own with `tenure invite user`.")
+                    Home::find().require_rights().map_err(|error| {
+                        error.and("Or get credentials of your own with `tenure invite user`.")
                     })?;
                     Err(CommandError::from(why).and(&format!(
                         "These are the addresses of `tenure dev`, which were tried because {} has no credentials \

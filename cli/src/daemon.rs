@@ -120,8 +120,12 @@ pub fn reloaded(result: Result<Vec<(&str, bool)>, String>) {
         }
         Ok(changes) => {
             let keys = |wanted| {
-                let keys =
-                    Vec::from_iter(changes.iter().filter(|it| it.1 == wanted).map(|it| it.0));
+                let keys = Vec::from_iter(
+                    changes
+                        .iter()
+                        .filter(|change| change.1 == wanted)
+                        .map(|change| change.0),
+                );
                 if keys.is_empty() {
                     "nothing".to_owned()
                 } else {
@@ -135,7 +139,7 @@ pub fn reloaded(result: Result<Vec<(&str, bool)>, String>) {
             )
         }
     };
-    match result.is_ok_and(|changes| changes.iter().all(|it| it.1)) {
+    match result.is_ok_and(|changes| changes.iter().all(|change| change.1)) {
         true => tracing::info!("{said}"),
         false => tracing::warn!("{said}"),
     }

@@ -36,7 +36,7 @@ impl Home {
     /// `TENURE_DIR` if it is set. Otherwise the system's directories for root, and the user's own for others.
     pub fn find() -> Self {
         if let Some(dir) =
-            std::env::var_os("TENURE_DIR").and_then(|it| std::path::absolute(it).ok())
+            std::env::var_os("TENURE_DIR").and_then(|dir| std::path::absolute(dir).ok())
         {
             return Self {
                 config: dir.clone(),
@@ -116,7 +116,7 @@ impl Home {
     }
 
     pub fn is_of_units(&self) -> bool {
-        rustix::process::geteuid().is_root() && self.owner().is_some_and(|it| it != 0)
+        rustix::process::geteuid().is_root() && self.owner().is_some_and(|owner| owner != 0)
     }
 
     /// The files in [`Self::config`] that Tenure's units or root rely on. There are none if the
@@ -290,7 +290,7 @@ impl Reach {
             .or_else(|| Home::find().any_credentials());
         let until = Instant::now() + global.deadline();
         let is_own = global.credentials.is_none() && global.server.is_empty();
-        while let Some(path) = credentials.as_ref().filter(|it| is_own && !it.exists()) {
+        while let Some(path) = credentials.as_ref().filter(|path| is_own && !path.exists()) {
             if Instant::now() >= until {
                 return Err(CommandError::local(format!(
                     "the server on this machine has never run, so its credentials file {} does not exist yet. \
@@ -313,10 +313,14 @@ impl Reach {
         // Ignore a damaged file here. A command that needs the credentials file reports the error later.
         let known = credentials
             .as_ref()
-            .and_then(|it| Credentials::load(it).ok());
-        let known = known.map(|it| it.servers()).unwrap_or_default();
+            .and_then(|path| Credentials::load(path).ok());
+        let known = known
+            .map(|credentials| credentials.servers())
+            .unwrap_or_default();
         // `--server` with an unknown loopback address means an open cluster, such as that of `tenure dev`.
-        let is_other = |it: &Endpoint| it.as_str().starts_with("127.0.0.1:") && !known.contains(it);
+        let is_other = |server: &Endpoint| {
+            server.as_str().starts_with("127.0.0.1:") && !known.contains(server)
+        };
         if global.credentials.is_none()
             && !global.server.is_empty()
             && global.server.iter().all(is_other)
@@ -325,7 +329,7 @@ impl Reach {
         }
         let servers = match [&global.server, &known]
             .into_iter()
-            .find(|it| !it.is_empty())
+            .find(|servers| !servers.is_empty())
         {
             Some(servers) => servers.iter().map(Endpoint::to_string).collect(),
             None => tenure_client::Client::DEV_SERVERS.map(str::to_owned).into(),

@@ -31,7 +31,7 @@ use std::process::ExitCode;
 #[must_use]
 pub fn main() -> ExitCode {
     let matches = commands::parser().try_get_matches();
-    let cli = match matches.and_then(|it| Cli::from_arg_matches(&it)) {
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(why) => return usage(&why),
     };
@@ -66,7 +66,7 @@ fn runtime(threads: Option<usize>) -> Result<tokio::runtime::Runtime, CommandErr
 
 /// Prints help, the version, or a usage error. Only a usage error is a failure.
 fn usage(why: &clap::Error) -> ExitCode {
-    if why.use_stderr() && std::env::args_os().any(|it| it == "--json") {
+    if why.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
         output::Out::new(true).failure(&CommandError::invalid(why.render()));
         return Exit::Unknown.into();
     }

@@ -12,7 +12,7 @@ fn pages() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut pages = Vec::new();
     let mut paths = Vec::from(
-        ["docs", "README.md", "ARCHITECTURE.md", "client/README.md"].map(|it| root.join(it)),
+        ["docs", "README.md", "ARCHITECTURE.md", "client/README.md"].map(|path| root.join(path)),
     );
     while let Some(path) = paths.pop() {
         if path.is_dir() {
@@ -21,7 +21,7 @@ fn pages() -> Vec<String> {
                     .unwrap()
                     .map(|entry| entry.unwrap().path()),
             );
-        } else if path.extension().is_some_and(|it| it == "md") {
+        } else if path.extension().is_some_and(|extension| extension == "md") {
             pages.push(fs::read_to_string(path).unwrap());
         }
     }
@@ -31,12 +31,14 @@ fn pages() -> Vec<String> {
 /// The first subcommand or long option in `arguments` that does not exist. Values may be placeholders.
 fn unknown_word<'a>(mut command: &clap::Command, arguments: &'a str) -> Option<&'a str> {
     let arguments = arguments.split(['#', '|', ';', '>', '&']).next()?;
-    let mut words = arguments.split_whitespace().take_while(|it| *it != "--");
+    let mut words = arguments
+        .split_whitespace()
+        .take_while(|word| *word != "--");
     while let Some(word) = words.next() {
         let word = word.trim_matches(['[', ']']);
         if let Some(long) = word.strip_prefix("--") {
             let mut options = command.get_arguments();
-            let Some(option) = options.find(|it| it.get_long() == Some(long)) else {
+            let Some(option) = options.find(|option| option.get_long() == Some(long)) else {
                 return Some(word);
             };
             if option.get_action().takes_values() {
@@ -61,8 +63,8 @@ fn every_command_and_option_on_the_pages_exists() {
     let pages = pages().concat().replace("target/release/", "");
     let pieces = pages.split(['`', '\n']);
     let lines: Vec<&str> = pieces
-        .map(|it| it.trim_start().trim_start_matches("$ "))
-        .filter_map(|it| it.strip_prefix("tenure "))
+        .map(|piece| piece.trim_start().trim_start_matches("$ "))
+        .filter_map(|piece| piece.strip_prefix("tenure "))
         .collect();
     assert!(lines.len() > 50, "only {} commands", lines.len());
     for line in lines {
@@ -77,7 +79,7 @@ fn server_error(text: &str) -> Option<String> {
 
 fn agent_error(text: &str) -> Option<String> {
     let parsed = tenure_agent::AgentConfig::parse(Path::new("agent.toml"), text)
-        .and_then(|it| it.with_stores(&crate::agent::STORES));
+        .and_then(|config| config.with_stores(&crate::agent::STORES));
     parsed.err().map(|error| error.to_string())
 }
 
@@ -91,7 +93,9 @@ fn the_example_file_of_a_server_is_valid() {
 /// The keys in one section of the reference, with their defaults.
 fn documented(heading: &str) -> BTreeMap<String, String> {
     let mut sections = REFERENCE.split("\n## ");
-    let section = sections.find(|it| it.starts_with(heading)).unwrap();
+    let section = sections
+        .find(|section| section.starts_with(heading))
+        .unwrap();
     let row = |line: &str| {
         let cells = line.strip_prefix("| `")?.split(" | ");
         let mut cells = cells.map(|cell| cell.replace(['`', ','], ""));
@@ -157,7 +161,11 @@ fn the_reference_has_every_replicated_setting_with_its_default() {
 
 /// Adds the help of each command without subcommands.
 fn describe(command: &clap::Command, path: &str, page: &mut String) {
-    let below = Vec::from_iter(command.get_subcommands().filter(|it| !it.is_hide_set()));
+    let below = Vec::from_iter(
+        command
+            .get_subcommands()
+            .filter(|subcommand| !subcommand.is_hide_set()),
+    );
     if below.is_empty() {
         let help = command
             .clone()

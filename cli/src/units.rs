@@ -49,7 +49,7 @@ impl Units {
                 "/usr/lib/systemd/system/tenure-agent.service",
             ]
             .iter()
-            .all(|it| Path::new(it).exists());
+            .all(|path| Path::new(path).exists());
         is_packaged.then_some(Self {
             user: home.owner()?,
         })
@@ -91,9 +91,10 @@ impl Units {
     ) -> Result<bool, CommandError> {
         let rights = || -> io::Result<(String, bool)> {
             // The store has named the path, and it goes into a file that systemd obeys.
-            let is_plain = |it: &&str| {
-                it.chars()
-                    .all(|it| it.is_ascii_alphanumeric() || "/._-@".contains(it))
+            let is_plain = |path: &&str| {
+                path.chars().all(|character| {
+                    character.is_ascii_alphanumeric() || "/._-@".contains(character)
+                })
             };
             let path = owns
                 .to_str()
@@ -116,9 +117,10 @@ impl Units {
             ];
             let closed = needed
                 .iter()
-                .filter(|(it, for_others)| it.mode() & for_others == 0);
-            let mut groups =
-                Vec::from_iter(closed.map(|(it, _)| format!("SupplementaryGroups={}\n", it.gid())));
+                .filter(|(metadata, for_others)| metadata.mode() & for_others == 0);
+            let mut groups = Vec::from_iter(
+                closed.map(|(metadata, _)| format!("SupplementaryGroups={}\n", metadata.gid())),
+            );
             groups.dedup();
             Ok((
                 format!("[Service]\n{}ReadWritePaths=-{path}\n", groups.concat()),
@@ -172,8 +174,8 @@ impl Units {
         )?;
         changed |= self.start(&socket)?;
         if let Some(password) = password {
-            let (login, quoted) = (own_file(service, "stop.cnf"), |it: &str| {
-                format!("\"{}\"", it.escape_debug())
+            let (login, quoted) = (own_file(service, "stop.cnf"), |text: &str| {
+                format!("\"{}\"", text.escape_debug())
             });
             let options = format!(
                 "[client]\nuser=tenure\npassword={}\nprotocol=tcp\nhost={}\nport={}\n",
@@ -208,7 +210,7 @@ impl Units {
             .into_iter()
             .flatten()
             .flatten()
-            .map(|it| it.path())
+            .map(|entry| entry.path())
         {
             if fs::remove_file(directory.join(drop_in_name(service))).is_ok() {
                 let _has_others = fs::remove_dir(directory);
@@ -219,11 +221,12 @@ impl Units {
         }
         self.systemctl(&["daemon-reload"])?;
         // For a unit such as `mariadb@second`, the file is that of another server.
-        let is_own = helper.is_some_and(|it| {
-            !it.lines()
-                .any(|it| it.starts_with("unit") && it.contains('@'))
+        let is_own = helper.is_some_and(|helper| {
+            !helper
+                .lines()
+                .any(|line| line.starts_with("unit") && line.contains('@'))
         });
-        Ok(option_file().filter(|it| is_own && it.exists()))
+        Ok(option_file().filter(|file| is_own && file.exists()))
     }
 
     fn drop_in(self, unit: &str, service: &ServiceName, text: &str) -> Result<bool, CommandError> {
@@ -268,7 +271,7 @@ fn option_file() -> Option<PathBuf> {
         OPTION_DIRECTORIES
             .iter()
             .map(Path::new)
-            .find(|it| it.is_dir())?
+            .find(|directory| directory.is_dir())?
             .join(OPTION_FILE),
     )
 }

@@ -25,7 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         // A writer may have stored a later version meanwhile. No order deletes or replaces that.
         if copies
             .get(&what.item)
-            .is_none_or(|it| it.version <= what.version)
+            .is_none_or(|copy| copy.version <= what.version)
         {
             match what.kind {
                 OrderKind::Drop => drop(copies.remove(&what.item)),

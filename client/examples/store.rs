@@ -80,7 +80,7 @@ impl State {
             {
                 // A copy that comes late must not take words away.
                 if self.history != epoch.0 || words.len() > self.words.len() {
-                    self.words = words.iter().map(|it| (*it).to_owned()).collect();
+                    self.words = words.iter().map(|word| (*word).to_owned()).collect();
                 }
                 self.history = epoch.0;
                 *copied = Some(Instant::now());
@@ -132,7 +132,7 @@ impl Store for Words {
             (Goal::Primary(goal), Some(lease)) => {
                 state.history = goal.epoch.0;
                 state.replicas.extend(goal.members.values().cloned());
-                let pause = Duration::from_millis(goal.pause.map_or(0, |it| it.0));
+                let pause = Duration::from_millis(goal.pause.map_or(0, |pause| pause.0));
                 Role::Primary {
                     lease: lease.clone(),
                     write_acks: goal.acks.enforced() as usize,

@@ -113,7 +113,7 @@ pub(crate) async fn call<T, F>(
 where
     F: Future<Output = Result<T, Status>>,
 {
-    attempts(shared, plan, send).await.map(|it| it.answer)
+    attempts(shared, plan, send).await.map(|sent| sent.answer)
 }
 
 async fn attempts<T, F>(
@@ -329,7 +329,7 @@ impl<'a> Run<'a> {
     /// An error of the transport names no server, so it would not tell where a firewall drops the packets.
     fn last_with_addresses(&self) -> String {
         let silent = self.tried.iter().map(String::as_str);
-        let unnamed = Vec::from_iter(silent.filter(|it| !self.last.contains(it)));
+        let unnamed = Vec::from_iter(silent.filter(|address| !self.last.contains(address)));
         if self.refused.is_some() || unnamed.is_empty() {
             return self.last.clone();
         }

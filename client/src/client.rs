@@ -99,7 +99,7 @@ impl Client {
     pub fn with_own_connections(&self) -> Result<Self, Error> {
         let servers = self.shared.servers.all();
         Self::new(
-            servers.iter().map(|it| it.api().to_owned()),
+            servers.iter().map(|server| server.api().to_owned()),
             self.shared.options.clone(),
         )
     }

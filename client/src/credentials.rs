@@ -163,7 +163,7 @@ impl Credentials {
     #[doc(hidden)]
     pub fn follow_file(&self) {
         let mut reloader = self.0.reloader.lock();
-        if reloader.as_ref().is_some_and(|it| !it.is_finished()) {
+        if reloader.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }
         let credentials = Arc::downgrade(&self.0);

@@ -191,7 +191,7 @@ impl Error {
                 code: BlockerKind::ALL
                     .iter()
                     .copied()
-                    .find(|it| it.number() == *code),
+                    .find(|kind| kind.number() == *code),
                 number: *code,
                 why: detail,
                 blocker: blocker.as_deref(),

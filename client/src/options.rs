@@ -77,7 +77,7 @@ impl Options {
         if self
             .user_agent
             .as_ref()
-            .is_some_and(|it| !it.bytes().all(|byte| byte.is_ascii_graphic()))
+            .is_some_and(|agent| !agent.bytes().all(|byte| byte.is_ascii_graphic()))
         {
             let why = "the option user_agent must be printable ASCII without spaces";
             return Err(Error::Invalid(why.to_owned()));

@@ -176,9 +176,9 @@ impl Pledge for PledgeHandler {
         let request = PledgeRequest::try_from(request.into_inner());
         let request = request.map_err(|why| Status::invalid_argument(why.to_string()))?;
         #[cfg(feature = "tls")]
-        if remote
-            .is_some_and(|it| it.presented().and_then(node_of) != Some(request.leaseholder.node))
-        {
+        if remote.is_some_and(|remote| {
+            remote.presented().and_then(node_of) != Some(request.leaseholder.node)
+        }) {
             return Err(Status::permission_denied(
                 "a node may request a pledge only for itself",
             ));
@@ -283,8 +283,9 @@ impl PledgeSender {
             Ok(Ok(answer)) if answer.get_ref().pledged => Ok(()),
             Ok(Ok(_)) => Err("the agent at that address refuses".to_owned()),
             Ok(Err(status)) => {
-                let causes =
-                    std::iter::successors(std::error::Error::source(&status), |it| it.source());
+                let causes = std::iter::successors(std::error::Error::source(&status), |error| {
+                    error.source()
+                });
                 Err(causes
                     .last()
                     .map_or(status.message().to_owned(), ToString::to_string))
@@ -326,7 +327,7 @@ impl PledgeSender {
         let security = self
             .credentials
             .as_ref()
-            .map(|it| Security::Mutual(it.tls_identity().clone(), expect));
+            .map(|credentials| Security::Mutual(credentials.tls_identity().clone(), expect));
         security.unwrap_or_default()
     }
 }

@@ -153,8 +153,8 @@ async fn a_slow_peer_spares_the_followers_until_the_leader_misses_a_heartbeat() 
         let mut beat = beat(sequence);
         beat.statuses[0].report.role = Some((tenure_core::InstanceRole::Peer, Epoch(0)));
         sessions.heartbeat(beat);
-        until(&cluster, "the heartbeat arrived", |it| {
-            heard(it, sequence).len() >= servers
+        until(&cluster, "the heartbeat arrived", |cluster| {
+            heard(cluster, sequence).len() >= servers
         })
         .await;
         for at in (0..3).filter(|_| sequence == 1) {

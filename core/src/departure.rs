@@ -25,7 +25,7 @@ impl InstanceFacts {
 impl State {
     /// Whether a service exists and has no data, so that any of its instances can be spared.
     pub(crate) fn is_without_data(&self, service: &ServiceName) -> bool {
-        match self.services().get(service).map(|it| it.policy) {
+        match self.services().get(service).map(|service| service.policy) {
             Some(Policy::Primary(policy)) => policy.stateless,
             Some(Policy::Peers(_)) => true,
             Some(Policy::Copies(_)) | None => false,
@@ -47,9 +47,9 @@ impl State {
     pub fn has_node_left(&self, node: NodeId) -> bool {
         let mut instances = self
             .services_on(node)
-            .filter_map(|it| self.instance(it, node))
+            .filter_map(|service| self.instance(service, node))
             .peekable();
-        instances.peek().is_some() && instances.all(|it| self.has_left(it))
+        instances.peek().is_some() && instances.all(|instance| self.has_left(instance))
     }
 
     /// The user with whose shared credentials a node has joined.
@@ -67,8 +67,10 @@ impl State {
         let has_label = self
             .nodes()
             .get(&node)
-            .is_some_and(|it| it.labels.get(EPHEMERAL) == Some("true"));
+            .is_some_and(|node| node.labels.get(EPHEMERAL) == Some("true"));
         (has_label || self.sponsor_of(node).is_some())
-            && self.services_on(node).all(|it| self.is_without_data(it))
+            && self
+                .services_on(node)
+                .all(|service| self.is_without_data(service))
     }
 }

@@ -83,7 +83,7 @@ impl State {
     pub(crate) fn epoch_after(&self, now: &Assignment) -> Epoch {
         let (era, service) = (self.era(), self.services().get(&now.service));
         let next = era.epoch_after(now.epoch);
-        match service.map(|it| it.policy) {
+        match service.map(|service| service.policy) {
             Some(crate::Policy::Primary(it)) if it.stateless => next.max(Epoch(era.floor())),
             _ => next,
         }
@@ -151,8 +151,8 @@ impl HighWaterMark {
     }
 
     pub(crate) fn further(self, other: Self) -> Self {
-        std::cmp::max_by_key(self, other, |it| {
-            (it.revision.era(), it.term, it.revision, it.grant)
+        std::cmp::max_by_key(self, other, |mark| {
+            (mark.revision.era(), mark.term, mark.revision, mark.grant)
         })
     }
 }
@@ -208,6 +208,6 @@ impl State {
     pub fn is_catalog_suspect(&self, service: &ServiceName) -> bool {
         let era = self.era();
         let pause = || self.pauses.get(&Scope::Service(service.clone()));
-        era > Era(0) && pause().is_some_and(|it| it.modified == era.first_revision())
+        era > Era(0) && pause().is_some_and(|pause| pause.modified == era.first_revision())
     }
 }

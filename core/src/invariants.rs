@@ -197,7 +197,7 @@ fn bounds(state: &State, found: &mut Found) {
     let routine = state
         .history
         .values()
-        .filter(|it| !it.what.is_about_access())
+        .filter(|entry| !entry.what.is_about_access())
         .count();
     let fits = within(routine, settings.history_max.max(queued))
         && state.history.len().saturating_sub(routine) <= crate::limits::ACCESS_HISTORY_MAX;

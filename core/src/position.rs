@@ -200,7 +200,7 @@ impl Position {
     #[must_use]
     pub fn shared_with(&self, other: &Self) -> Option<u64> {
         let shared = self.shares().filter_map(|(history, own)| {
-            let (_, theirs) = other.shares().find(|(it, _)| *it == history)?;
+            let (_, theirs) = other.shares().find(|(other, _)| *other == history)?;
             Some(own.min(theirs))
         });
         shared.max()
@@ -221,7 +221,10 @@ impl Position {
     /// Each history of this position, with the offset up to which the data follow it.
     fn shares(&self) -> impl Iterator<Item = (&HistoryId, u64)> {
         let own = self.history().zip(self.offset());
-        let ancestors = self.ancestry().iter().map(|it| (&it.history, it.until));
+        let ancestors = self
+            .ancestry()
+            .iter()
+            .map(|ancestor| (&ancestor.history, ancestor.until));
         own.into_iter()
             .chain(ancestors)
             .scan(u64::MAX, |least, (history, until)| {
@@ -243,13 +246,13 @@ impl Position {
         else {
             return self.clone();
         };
-        let lineage = primary.ancestry().iter().map(|it| &it.history);
+        let lineage = primary.ancestry().iter().map(|ancestor| &ancestor.history);
         let mut lineage = primary.history().into_iter().chain(lineage);
-        let Some(generation) = lineage.position(|it| it == history) else {
+        let Some(generation) = lineage.position(|other| other == history) else {
             return self.clone();
         };
         let (later, earlier) = primary.ancestry().split_at(generation);
-        let forks = later.iter().map(|it| it.until);
+        let forks = later.iter().map(|ancestor| ancestor.until);
         let offset = forks.fold(*offset, Ord::min);
         let ancestry = if earlier.is_empty() {
             ancestry
@@ -276,14 +279,19 @@ impl Position {
         else {
             return self.clone();
         };
-        let oldest = ancestry.last().map_or(history, |it| &it.history);
+        let oldest = ancestry
+            .last()
+            .map_or(history, |ancestor| &ancestor.history);
         let histories = earlier.history().into_iter();
-        let mut histories = histories.chain(earlier.ancestry().iter().map(|it| &it.history));
-        let known = histories.position(|it| it == oldest);
+        let mut histories =
+            histories.chain(earlier.ancestry().iter().map(|ancestor| &ancestor.history));
+        let known = histories.position(|history| history == oldest);
         let older = earlier.ancestry().iter().skip(known.unwrap_or(usize::MAX));
         let mut older: Vec<Ancestor> = older.cloned().collect();
         while ancestry.len().saturating_add(older.len()) > ANCESTRY_MAX
-            && let Some(at) = older.iter().rposition(|it| !is_in_use(&it.history))
+            && let Some(at) = older
+                .iter()
+                .rposition(|ancestor| !is_in_use(&ancestor.history))
         {
             let dropped = older.remove(at);
             // The data follow an older history no further than they follow the dropped one.
@@ -298,12 +306,12 @@ impl Position {
     /// The newest of this position's histories that `other` names too.
     pub(crate) fn newest_shared(&self, other: &Self) -> Option<&HistoryId> {
         let mut histories = self.shares().map(|(history, _)| history);
-        histories.find(|it| other.names(it))
+        histories.find(|history| other.names(history))
     }
 
     /// Whether this is the position's own history, or one of its ancestors.
     fn names(&self, history: &HistoryId) -> bool {
-        self.shares().any(|(it, _)| it == history)
+        self.shares().any(|(own, _)| own == history)
     }
 }
 
@@ -405,7 +413,7 @@ pub(crate) mod tests {
         ];
         for (earlier, replica, expected) in rows {
             let (earlier, replica) = (position(earlier), position(replica));
-            let is_in_use = |it: &HistoryId| replica.newest_shared(&earlier) == Some(it);
+            let is_in_use = |history: &HistoryId| replica.newest_shared(&earlier) == Some(history);
             let continued = position("f:9 e:8").continuing(&earlier, is_in_use);
             assert_eq!(continued, position(expected));
         }

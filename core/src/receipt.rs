@@ -278,8 +278,8 @@ impl Account {
 
     /// Why a program has failed, in its own words or those of `tenure run`.
     pub(crate) fn program_failure(&self) -> Option<&crate::Note> {
-        self.evidence.iter().find_map(|it| {
-            let Evidence::ProgramFailed { note, .. } = it else {
+        self.evidence.iter().find_map(|evidence| {
+            let Evidence::ProgramFailed { note, .. } = evidence else {
                 return None;
             };
             Some(note)
@@ -290,7 +290,7 @@ impl Account {
     pub(crate) fn is_resignation(&self) -> bool {
         self.evidence
             .iter()
-            .any(|it| matches!(it, crate::decision::Evidence::Resigned { .. }))
+            .any(|evidence| matches!(evidence, crate::decision::Evidence::Resigned { .. }))
     }
 }
 
@@ -298,8 +298,8 @@ impl Receipt {
     /// The position that the new primary had when it was chosen.
     pub(crate) fn chosen_at(&self) -> &Position {
         let mut rows = self.account.considered.iter();
-        let chosen = rows.find(|it| it.node == self.to.node);
-        chosen.map_or(&Position::Unknown, |it| &it.position)
+        let chosen = rows.find(|row| row.node == self.to.node);
+        chosen.map_or(&Position::Unknown, |chosen| &chosen.position)
     }
 
     /// Whether an operator has yet to acknowledge something: a failover, a possible loss, or writes that came back.

@@ -157,7 +157,7 @@ impl Rules<'_> {
                 let has_gateways = || {
                     self.state
                         .instances(service)
-                        .any(|it| it.report.facts.is_gateway)
+                        .any(|instance| instance.report.facts.is_gateway)
                 };
                 let is_application = self.caller.rights.role == AccessRole::Service;
                 require(
@@ -240,7 +240,11 @@ impl Rules<'_> {
     /// requests.
     fn own_client(&self, id: ClientId) -> Result<(), Denied> {
         self.writes()?;
-        let owner = self.state.clients.get(&id).and_then(|it| it.owner.as_ref());
+        let owner = self
+            .state
+            .clients
+            .get(&id)
+            .and_then(|client| client.owner.as_ref());
         owner.map_or(Ok(()), |owner| self.is(owner))
     }
 

@@ -300,8 +300,8 @@ pub(crate) fn of_gap(gap: &ProofGap) -> RunbookCode {
     match gap {
         ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing } => {
             let is_silent =
-                |it: &Missing| matches!(it.why, Unusable::NoAnswer | Unusable::NotLinked);
-            let is_restarted = |it: &Missing| it.why == Unusable::Restarted;
+                |missing: &Missing| matches!(missing.why, Unusable::NoAnswer | Unusable::NotLinked);
+            let is_restarted = |missing: &Missing| missing.why == Unusable::Restarted;
             if missing.is_empty() || missing.iter().any(is_silent) {
                 RunbookCode::ReplicasMissing
             } else if missing.iter().all(is_restarted) {

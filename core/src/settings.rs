@@ -102,8 +102,8 @@ impl State {
     pub fn of_agent(&self, node: NodeId) -> Option<&AgentFacts> {
         let mut own = self
             .services_on(node)
-            .filter_map(|it| self.instance(it, node));
-        own.find_map(|it| it.report.facts.agent.as_ref())
+            .filter_map(|service| self.instance(service, node));
+        own.find_map(|instance| instance.report.facts.agent.as_ref())
     }
 
     /// The highest feature level that all these servers and all agents support. None if a server's level is unknown.

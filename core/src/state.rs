@@ -114,7 +114,7 @@ impl State {
     #[must_use]
     pub fn is_kept_by_agents(&self, service: &ServiceName) -> bool {
         let mut instances = self.instances(service);
-        let speaks = instances.any(|it| it.report.role.is_some());
+        let speaks = instances.any(|instance| instance.report.role.is_some());
         speaks || self.receipts(service).next().is_some()
     }
 
@@ -164,7 +164,7 @@ impl State {
     #[must_use]
     pub fn is_leaving(&self, service: &ServiceName) -> bool {
         let pause = self.pauses.get(&Scope::Service(service.clone()));
-        pause.is_some_and(|it| it.leaving().is_some())
+        pause.is_some_and(|pause| pause.leaving().is_some())
     }
 
     /// Receipts of a service, oldest first.
@@ -329,7 +329,11 @@ impl State {
             .chain(self.copies_records())
             .chain(self.access.records().map(Record::Access))
             .chain(self.deliveries.values().cloned().map(Record::Delivery))
-            .chain(self.catalogs.keys().filter_map(|it| self.floor(it)))
+            .chain(
+                self.catalogs
+                    .keys()
+                    .filter_map(|service| self.floor(service)),
+            )
     }
 
     /// The automation settings, if they were ever set.
@@ -368,7 +372,10 @@ impl State {
 
     fn delete_history(&mut self, revision: Revision) {
         self.derived.routine_history.remove(&revision);
-        if let Some(topic) = self.history.remove(&revision).map(|it| it.what.topic())
+        if let Some(topic) = self
+            .history
+            .remove(&revision)
+            .map(|entry| entry.what.topic())
             && let Some(entries) = self.derived.topics.get_mut(&topic)
         {
             entries.remove(&revision);
@@ -403,7 +410,7 @@ impl State {
         let (service, node) = (instance.service.clone(), instance.node);
         if self
             .instance(&service, node)
-            .is_none_or(|it| it.endpoint != instance.endpoint)
+            .is_none_or(|known| known.endpoint != instance.endpoint)
         {
             self.forget_endpoint(&service, node);
             let there = self.derived.endpoints.entry(instance.endpoint.clone());
@@ -419,7 +426,10 @@ impl State {
     }
 
     fn forget_endpoint(&mut self, service: &ServiceName, node: NodeId) {
-        let Some(endpoint) = self.instance(service, node).map(|it| it.endpoint.clone()) else {
+        let Some(endpoint) = self
+            .instance(service, node)
+            .map(|instance| instance.endpoint.clone())
+        else {
             return;
         };
         let there = self.derived.endpoints.entry(endpoint.clone()).or_default();
@@ -666,7 +676,7 @@ impl State {
     #[must_use]
     pub fn named(&self, node: NodeId) -> NodeRef {
         let known = self.nodes().get(&node);
-        known.map_or(NodeRef::Id(node), |it| NodeRef::Name(it.name.clone()))
+        known.map_or(NodeRef::Id(node), |known| NodeRef::Name(known.name.clone()))
     }
 
     /// CAs, identities and join tokens.
@@ -689,8 +699,8 @@ impl State {
             Principal::Server(id) => self
                 .servers
                 .get(id)
-                .is_some_and(|it| it.status == ServerStatus::Admitted),
-            Principal::Node(id) => self.nodes.get(id).is_some_and(|it| it.is_present()),
+                .is_some_and(|server| server.status == ServerStatus::Admitted),
+            Principal::Node(id) => self.nodes.get(id).is_some_and(|node| node.is_present()),
             Principal::User(_) => true,
         };
         require(is_present, Denied::Removed)?;
@@ -712,7 +722,10 @@ impl State {
         now: Timestamp,
     ) -> Result<&Identity, Denied> {
         let known = self.access.identities.get(who);
-        require(known.is_none_or(|it| it.has_key(key)), Denied::UnknownKey)?;
+        require(
+            known.is_none_or(|identity| identity.has_key(key)),
+            Denied::UnknownKey,
+        )?;
         self.identity(who, now)
     }
 

@@ -42,7 +42,7 @@ pub enum Severity {
 impl Severity {
     /// The severity of the worst finding.
     pub fn worst<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Self {
-        let all = findings.into_iter().map(|it| it.severity);
+        let all = findings.into_iter().map(|finding| finding.severity);
         all.max().unwrap_or(Self::Ok)
     }
 
@@ -370,7 +370,7 @@ impl LogState {
                 Warning,
             )
         } else {
-            let durable = durable.filter(|it| *it < committed)?;
+            let durable = durable.filter(|durable| *durable < committed)?;
             (Problem::NotDurable { durable, committed }, Warning)
         };
         Some(what.of(Subject::Server(server), severity))
@@ -429,7 +429,7 @@ impl State {
         if latest.is_some() && latest < self.ca_rotated_at(now) {
             return Some(Problem::BackupBeforeRotation.of(Subject::Cluster, Warning));
         }
-        let since = latest.or(self.history().values().next().map(|it| it.stamp))?;
+        let since = latest.or(self.history().values().next().map(|entry| entry.stamp))?;
         // A backup from the future has an unknown age.
         (now.0.abs_diff(since.0) > AGE_MAX.0)
             .then(|| Problem::NoRecentBackup(latest).of(Subject::Cluster, Warning))
@@ -441,13 +441,16 @@ impl State {
     /// Entries from after `now` do not count, because no backup could ever be newer than they are.
     #[must_use]
     pub fn ca_rotated_at(&self, now: Timestamp) -> Option<Timestamp> {
-        let rotations = self.history().values().filter(|it| {
+        let rotations = self.history().values().filter(|entry| {
             matches!(
-                it.what,
+                entry.what,
                 HistoryEvent::Changed(Subject::Ca) | HistoryEvent::RotationFinished
             )
         });
-        rotations.map(|it| it.stamp).filter(|it| *it <= now).max()
+        rotations
+            .map(|entry| entry.stamp)
+            .filter(|stamp| *stamp <= now)
+            .max()
     }
 
     /// The health of an instance. A report from an earlier incarnation of its node does not count.
@@ -464,8 +467,8 @@ impl State {
     pub(crate) fn unheard_health(&self, service: &ServiceName, node: NodeId) -> Health {
         let instance = self
             .instance(service, node)
-            .filter(|it| it.report.role.is_none());
-        let fails = instance.is_some_and(|it| self.health(it) == Health::Failing);
+            .filter(|instance| instance.report.role.is_none());
+        let fails = instance.is_some_and(|instance| self.health(instance) == Health::Failing);
         if fails {
             Health::Failing
         } else {
@@ -479,9 +482,9 @@ impl State {
         let is_down = self
             .pins()
             .get(&node)
-            .is_some_and(|it| it.kind == PinKind::Down);
+            .is_some_and(|pin| pin.kind == PinKind::Down);
         let node = self.nodes().get(&node);
-        node.is_some_and(|it| it.lifecycle == Lifecycle::Active && it.weight > 0) && !is_down
+        node.is_some_and(|node| node.lifecycle == Lifecycle::Active && node.weight > 0) && !is_down
     }
 
     /// Whether the log says that a service's primary has taken its role in the present epoch. That does not prove that
@@ -491,9 +494,10 @@ impl State {
         self.assignment(service).is_some_and(|assignment| {
             let instance = assignment
                 .primary
-                .and_then(|it| self.instance(service, it.node));
-            instance
-                .is_some_and(|it| it.report.role == Some((InstanceRole::Primary, assignment.epoch)))
+                .and_then(|primary| self.instance(service, primary.node));
+            instance.is_some_and(|instance| {
+                instance.report.role == Some((InstanceRole::Primary, assignment.epoch))
+            })
         })
     }
 
@@ -518,7 +522,7 @@ impl State {
         }
         for node in self.nodes().values() {
             let pin = self.pins().get(&node.id);
-            if pin.is_some_and(|it| it.reason.as_str() == crate::Pin::AWAY) {
+            if pin.is_some_and(|pin| pin.reason.as_str() == crate::Pin::AWAY) {
                 found.push(Problem::Ineligible(node.name.clone()).of((&node.name).into(), Warning));
             }
             if matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance) {
@@ -539,13 +543,18 @@ impl State {
         let admitted = self
             .servers()
             .values()
-            .filter(|it| it.status == ServerStatus::Admitted);
-        let absent = admitted.filter(|it| group.iter().all(|(id, _)| *id != it.id));
-        let absent = absent
-            .map(|it| Problem::NotJoined(it.raft.to_string()).of(Subject::Server(it.id), Warning));
+            .filter(|server| server.status == ServerStatus::Admitted);
+        let absent = admitted.filter(|server| group.iter().all(|(id, _)| *id != server.id));
+        let absent = absent.map(|server| {
+            Problem::NotJoined(server.raft.to_string()).of(Subject::Server(server.id), Warning)
+        });
         let voters = count(group.iter().filter(|(_, votes)| *votes));
         // Until agents guard a primary, no failover depends on the quorum.
-        let is_needed = || self.assignments.keys().any(|it| self.is_kept_by_agents(it));
+        let is_needed = || {
+            self.assignments
+                .keys()
+                .any(|service| self.is_kept_by_agents(service))
+        };
         let few = (voters < 3 && is_needed())
             .then(|| Problem::TooFewVoters(voters).of(Subject::Servers, Warning));
         absent.chain(few).collect()
@@ -559,8 +568,8 @@ impl State {
             let concern = self
                 .identity(who, now)
                 .ok()
-                .and_then(|it| access::concern(it, now));
-            found.extend(concern.map(|it| it.about(self.subject(who))));
+                .and_then(|identity| access::concern(identity, now));
+            found.extend(concern.map(|concern| concern.about(self.subject(who))));
         }
         for invite in self.access.invites.values() {
             if invite.uses > 1 && self.invite(&invite.id, now).is_ok() {
@@ -568,7 +577,7 @@ impl State {
                 found.push(AccessProblem::JoinTokenForMany { id, uses }.about(Subject::Cluster));
             }
         }
-        if self.access.cas.iter().filter(|it| it.trusted).count() > 1 {
+        if self.access.cas.iter().filter(|ca| ca.trusted).count() > 1 {
             found.push(AccessProblem::RotationUnfinished.about(Subject::Ca));
         }
         found
@@ -578,25 +587,26 @@ impl State {
     pub(crate) fn unacknowledged(&self, service: &ServiceName) -> impl Iterator<Item = Finding> {
         let mut all = self
             .receipts(service)
-            .filter(|it| !it.account.is_resignation());
-        let latest = all
-            .rfind(|it| it.account.cause.is_failover() || !it.account.completeness.is_lossless());
+            .filter(|receipt| !receipt.account.is_resignation());
+        let latest = all.rfind(|receipt| {
+            receipt.account.cause.is_failover() || !receipt.account.completeness.is_lossless()
+        });
         let moved = latest
-            .filter(|it| !it.acknowledged)
-            .map(|it| Problem::FailedOver {
+            .filter(|receipt| !receipt.acknowledged)
+            .map(|receipt| Problem::FailedOver {
                 service: service.clone(),
-                to: self.named(it.to.node),
-                epoch: it.epoch,
-                at: it.stamp,
-                cause: it.account.cause,
-                program_failure: it.account.program_failure().cloned(),
-                completeness: it.account.completeness.clone(),
+                to: self.named(receipt.to.node),
+                epoch: receipt.epoch,
+                at: receipt.stamp,
+                cause: receipt.account.cause,
+                program_failure: receipt.account.program_failure().cloned(),
+                completeness: receipt.account.completeness.clone(),
             });
         let lost = self
             .receipts(service)
-            .filter(|it| it.amended)
-            .filter_map(|it| {
-                let (node, returned) = (self.named(it.from?.node), it.returned.as_ref()?);
+            .filter(|receipt| receipt.amended)
+            .filter_map(|receipt| {
+                let (node, returned) = (self.named(receipt.from?.node), receipt.returned.as_ref()?);
                 let tail = returned.tail.clone();
                 if returned.rejoin == crate::Rejoin::NotCompared {
                     return Some(Problem::NotCompared { node, tail });
@@ -604,14 +614,14 @@ impl State {
                 Some(Problem::WritesLost {
                     service: service.clone(),
                     node,
-                    epoch: it.epoch,
+                    epoch: receipt.epoch,
                     tail,
                 })
             });
         moved
             .into_iter()
             .chain(lost)
-            .map(|it| it.of(service.into(), Warning))
+            .map(|problem| problem.of(service.into(), Warning))
     }
 }
 

@@ -38,9 +38,9 @@ pub enum StopObstacle {
 /// The findings which mean that Tenure cannot tell the health of all services. They forbid any stop.
 #[must_use]
 pub fn of_cluster(findings: &[Finding]) -> Vec<StopObstacle> {
-    let hides_health = |it: &&Finding| {
+    let hides_health = |finding: &&Finding| {
         matches!(
-            it.what,
+            finding.what,
             Problem::NoQuorum | Problem::Incomplete | Problem::Unheard(NodeProblem::LostService)
         )
     };
@@ -63,7 +63,7 @@ pub fn of_server(
     let others = || {
         voters
             .iter()
-            .filter(|it| **it != server && !is_unfit(findings, **it))
+            .filter(|voter| **voter != server && !is_unfit(findings, **voter))
     };
     let left = count(others());
     let need = (count(voters.iter()) / 2).saturating_add(1);
@@ -71,27 +71,28 @@ pub fn of_server(
         return Some(StopObstacle::Quorum { server, left, need });
     }
     // This server may be the only one that such an agent reaches.
-    let misses_another = |it: &&Finding| matches!(&it.what, Problem::NoSession { api: missed, .. } if missed.as_str() != api);
+    let misses_another = |finding: &&Finding| matches!(&finding.what, Problem::NoSession { api: missed, .. } if missed.as_str() != api);
     // One of the servers that are left must be able to collect a majority of votes.
-    let votes_for = |candidate| count(others().filter(|it| are_linked(findings, candidate, **it)));
-    let can_elect = others().any(|it| votes_for(*it) >= need);
-    let parts_others = |it: &&Finding| {
+    let votes_for =
+        |candidate| count(others().filter(|voter| are_linked(findings, candidate, **voter)));
+    let can_elect = others().any(|candidate| votes_for(*candidate) >= need);
+    let parts_others = |finding: &&Finding| {
         !can_elect
-            && matches!(it.what, Problem::NoLinkTo(to) if to != server)
-            && it.subject != Subject::Server(server)
+            && matches!(finding.what, Problem::NoLinkTo(to) if to != server)
+            && finding.subject != Subject::Server(server)
     };
     findings
         .iter()
-        .find(|it| misses_another(it) || parts_others(it))
+        .find(|finding| misses_another(finding) || parts_others(finding))
         .cloned()
         .map(StopObstacle::Finding)
 }
 
 fn are_linked(findings: &[Finding], one: ServerId, other: ServerId) -> bool {
     let misses = |from, to| {
-        findings
-            .iter()
-            .any(|it| it.subject == Subject::Server(from) && it.what == Problem::NoLinkTo(to))
+        findings.iter().any(|finding| {
+            finding.subject == Subject::Server(from) && finding.what == Problem::NoLinkTo(to)
+        })
     };
     !misses(one, other) && !misses(other, one)
 }
@@ -121,11 +122,13 @@ pub fn of_node(
 ) -> Vec<StopObstacle> {
     let services = state
         .services_on(node)
-        .filter_map(|it| state.services().get(it));
-    let of_services = services.filter_map(|it| of_service(findings, state, it, node));
-    let blocked = forecasts.iter().filter(|it| it.decision.is_err());
-    let blocked = blocked.map(|it| StopObstacle::NoWrites {
-        service: it.service.clone(),
+        .filter_map(|name| state.services().get(name));
+    let of_services = services.filter_map(|service| of_service(findings, state, service, node));
+    let blocked = forecasts
+        .iter()
+        .filter(|forecast| forecast.decision.is_err());
+    let blocked = blocked.map(|forecast| StopObstacle::NoWrites {
+        service: forecast.service.clone(),
         node: state.named(node),
     });
     of_services.chain(blocked).collect()
@@ -138,36 +141,43 @@ fn of_service(
     id: NodeId,
 ) -> Option<StopObstacle> {
     let (subject, node) = (Subject::from(&service.name), state.named(id));
-    let primary = state.assignment(&service.name).and_then(|it| it.primary);
-    let is_primary = primary.is_some_and(|it| it.node == id);
-    let forbids = |it: &&Finding| {
+    let primary = state
+        .assignment(&service.name)
+        .and_then(|assignment| assignment.primary);
+    let is_primary = primary.is_some_and(|primary| primary.node == id);
+    let forbids = |finding: &&Finding| {
         // A program without data can start anywhere, whether it works now or not.
-        if matches!(it.what, Problem::ServingUnknown { .. }) {
+        if matches!(finding.what, Problem::ServingUnknown { .. }) {
             return false;
         }
-        let is_recovering = matches!(it.what, Problem::Moving(_) | Problem::ItemsLackCopies(_));
+        let is_recovering = matches!(
+            finding.what,
+            Problem::Moving(_) | Problem::ItemsLackCopies(_)
+        );
         let hinders_successor = is_primary
             && matches!(
-                it.what,
+                finding.what,
                 Problem::SuccessorLags { .. }
                     | Problem::ProxyMissesReplica { .. }
                     | Problem::InstanceUnreachable { .. }
             );
-        it.subject == subject
-            && (it.severity > Severity::Warning || is_recovering || hinders_successor)
+        finding.subject == subject
+            && (finding.severity > Severity::Warning || is_recovering || hinders_successor)
     };
     if let Some(finding) = findings.iter().find(forbids) {
         return Some(StopObstacle::Finding(finding.clone()));
     }
     let (policy, service) = (service.policy, service.name.clone());
-    if let Some(primary) = primary.filter(|it| !is_primary && is_handing_over(state, it.node)) {
+    if let Some(primary) =
+        primary.filter(|primary| !is_primary && is_handing_over(state, primary.node))
+    {
         let from = state.named(primary.node);
         return Some(StopObstacle::SwitchoverPending { service, from });
     }
     let left = count(
         serving_nodes(findings, state, &service)
             .iter()
-            .filter(|it| **it != id),
+            .filter(|other| **other != id),
     );
     let need = match policy {
         Policy::Primary(policy) => policy.write_acks.saturating_add(1),
@@ -187,7 +197,7 @@ fn of_service(
 
 fn is_handing_over(state: &State, node: NodeId) -> bool {
     let node = state.nodes().get(&node);
-    node.is_some_and(|it| matches!(it.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance))
+    node.is_some_and(|node| matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance))
 }
 
 /// The nodes whose instances of a service send heartbeats, are healthy, have their role and keep up.
@@ -195,14 +205,17 @@ fn is_handing_over(state: &State, node: NodeId) -> bool {
 pub fn serving_nodes(findings: &[Finding], state: &State, service: &ServiceName) -> Vec<NodeId> {
     let is_unheard = |node| {
         let subject = Subject::Node(state.named(node));
-        findings
-            .iter()
-            .any(|it| it.subject == subject && matches!(it.what, Problem::Unheard(_)))
+        findings.iter().any(|finding| {
+            finding.subject == subject && matches!(finding.what, Problem::Unheard(_))
+        })
     };
     let instances = state.instances(service);
-    let serving = instances
-        .filter(|it| has_its_role(state, it) && state.health(it).serves() && !is_unheard(it.node));
-    serving.map(|it| it.node).collect()
+    let serving = instances.filter(|instance| {
+        has_its_role(state, instance)
+            && state.health(instance).serves()
+            && !is_unheard(instance.node)
+    });
+    serving.map(|instance| instance.node).collect()
 }
 
 /// With a primary, whether the instance is in sync and reports a role in the current epoch. Without one, whether its

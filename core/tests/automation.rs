@@ -48,9 +48,9 @@ fn the_longest_lease_is_remembered() {
     ] {
         let at = world.state.automation().modified;
         // `apply` ignores the caller's value of `earlier_lease`.
-        world.must(set(at.0, |it| {
-            (it.fast_lease, it.earlier_lease) = (Millis(lease), Millis(7));
-            it.fast_heartbeat = Millis(100);
+        world.must(set(at.0, |automation| {
+            (automation.fast_lease, automation.earlier_lease) = (Millis(lease), Millis(7));
+            automation.fast_heartbeat = Millis(100);
         }));
         let now = world.state.automation();
         assert_eq!(now.earlier_lease, Millis(earlier));
@@ -66,53 +66,53 @@ fn setting_the_automation() {
         [
             (
                 "changed",
-                set(0, |it| it.storm_budget = 3),
+                set(0, |automation| automation.storm_budget = 3),
                 Changes("automation"),
             ),
             ("the defaults, unchanged", set(0, |_| ()), Nothing),
             (
                 "stale",
-                set(1, |it| it.storm_budget = 3),
+                set(1, |automation| automation.storm_budget = 3),
                 Rejects(RejectCode::Changed, Subject::Automation, Some((1, 0))),
             ),
             (
                 "no storm at all",
-                set(0, |it| it.storm_budget = 0),
+                set(0, |automation| automation.storm_budget = 0),
                 invalid(),
             ),
             (
                 "a lease of two beats",
-                set(0, |it| it.fast_lease = Millis(299)),
+                set(0, |automation| automation.fast_lease = Millis(299)),
                 invalid(),
             ),
             (
                 "a slow lease of two beats",
-                set(0, |it| it.slow_lease = Millis(2_999)),
+                set(0, |automation| automation.slow_lease = Millis(2_999)),
                 invalid(),
             ),
             (
                 "more drift than clocks have",
-                set(0, |it| it.drift_permille = 101),
+                set(0, |automation| automation.drift_permille = 101),
                 invalid(),
             ),
             (
                 "a grace below the lease",
-                set(0, |it| it.agent_grace = Millis(999)),
+                set(0, |automation| automation.agent_grace = Millis(999)),
                 invalid(),
             ),
             (
                 "a replica grace below the lease",
-                set(0, |it| it.replica_grace = Millis(999)),
+                set(0, |automation| automation.replica_grace = Millis(999)),
                 invalid(),
             ),
             (
                 "no time to survey",
-                set(0, |it| it.survey = Millis(9)),
+                set(0, |automation| automation.survey = Millis(9)),
                 invalid(),
             ),
             (
                 "no time to switch",
-                set(0, |it| it.switchover = Millis(9)),
+                set(0, |automation| automation.switchover = Millis(9)),
                 invalid(),
             ),
         ],
@@ -122,13 +122,13 @@ fn setting_the_automation() {
 #[test]
 fn a_change_records_its_revision() {
     let mut world = World::small();
-    world.must(set(0, |it| it.storm_budget = 3));
+    world.must(set(0, |automation| automation.storm_budget = 3));
     let at = world.at(&Key::Automation);
     assert_eq!(
         (at, world.state.automation().storm_budget),
         (world.state.revision(), 3)
     );
-    let late = world.must_reject(set(0, |it| it.storm_budget = 4));
+    let late = world.must_reject(set(0, |automation| automation.storm_budget = 4));
     assert_eq!(
         (late.code, late.values.actual),
         (RejectCode::Changed, Some(at.0))
@@ -365,7 +365,7 @@ fn the_history_says_what_was_decided() {
         .values()
         .rev()
         .take(4)
-        .map(|it| it.to_string())
+        .map(|entry| entry.to_string())
         .collect();
     assert_eq!(
         said,

@@ -27,7 +27,10 @@ fn a_hook_moves_only_forward_and_never_into_the_future() {
     let now = world.state.revision().0;
     for (upto, expected) in [(3, 3), (2, 3), (5, 5), (u64::MAX, now)] {
         assert!(world.apply(delivered("chat", upto)).events.is_empty());
-        let found = world.state.delivery(&hook("chat")).map(|it| it.upto.0);
+        let found = world
+            .state
+            .delivery(&hook("chat"))
+            .map(|delivery| delivery.upto.0);
         assert_eq!(found, Some(expected));
     }
 }

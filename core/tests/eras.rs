@@ -65,7 +65,10 @@ fn a_node_of_the_lost_log_returns_under_its_id_and_no_new_node_gets_that_id() {
     );
     world.must(back("late"));
     assert_eq!(
-        world.state.find_node(&named("late")).map(|it| it.member()),
+        world
+            .state
+            .find_node(&named("late"))
+            .map(|node| node.member()),
         Some(member(40, 3))
     );
     assert_eq!(world.must_reject(back("other")).code, RejectCode::NotFound);
@@ -87,7 +90,7 @@ fn a_node_that_joined_a_later_restore_returns_once_an_admin_has_chosen_this_log(
     });
     world.must(back());
     let known = world.state.find_node(&named("b"));
-    assert_eq!(known.map(|it| it.member()), Some(member));
+    assert_eq!(known.map(|node| node.member()), Some(member));
 }
 
 /// Promise 1: the next restore continues at the ceiling of this era. A counter that had passed it would then fall.
@@ -145,12 +148,15 @@ fn a_backup_is_missed_after_a_day_whichever_way_the_clock_goes() {
             .backup_finding(Timestamp(start + hours * HOUR))
             .is_some()
     };
-    assert_eq!([24, 27].map(|it| is_missed(&world, it)), [false, true]);
+    assert_eq!(
+        [24, 27].map(|hours| is_missed(&world, hours)),
+        [false, true]
+    );
     world.must(Command::NoteBackup {
         at: Timestamp(start + 100 * HOUR),
     });
     assert_eq!(
-        [27, 100, 124, 127].map(|it| is_missed(&world, it)),
+        [27, 100, 124, 127].map(|hours| is_missed(&world, hours)),
         [true, false, false, true]
     );
 }
@@ -189,10 +195,10 @@ fn only_signed_promises_put_a_server_out() {
         ([0; 16], Some(Supersession::PromisedElsewhere)),
         ([1; 16], None),
     ] {
-        let counts = counts(&world, |it| {
-            it.high_water_mark.lineage = Lineage(7);
-            it.high_water_mark.revision = Era(1).first_revision();
-            it.high_water_mark.signature = Signature(signature);
+        let counts = counts(&world, |beat| {
+            beat.high_water_mark.lineage = Lineage(7);
+            beat.high_water_mark.revision = Era(1).first_revision();
+            beat.high_water_mark.signature = Signature(signature);
         });
         assert_eq!(counts.supersession(&world.state), expected);
     }
@@ -214,13 +220,13 @@ fn grants_from_before_a_restore_stop_it_only_until_it_has_taken_over() {
 fn a_server_without_a_quorum_names_primaries_only_while_no_leader_moves_them() {
     let world = World::small();
     assert!(!counts(&world, |_| ()).confirms_stale_state());
-    assert!(counts(&world, |it| it.contact = LeaderContact::Lost).confirms_stale_state());
+    assert!(counts(&world, |beat| beat.contact = LeaderContact::Lost).confirms_stale_state());
 }
 
 #[test]
 fn without_agents_the_copy_gives_way_and_never_the_original() {
     let (original, mut copy, none) = (World::small(), World::small(), AgentCounts::default());
-    let neighbour = |it: &World| none.as_neighbour(&it.state).expect("it has taken over");
+    let neighbour = |world: &World| none.as_neighbour(&world.state).expect("it has taken over");
     restore(&mut copy);
     assert!(none.yields_to(&copy.state, neighbour(&original)));
     copy.must(Command::TakeOver { era: Era(1) });

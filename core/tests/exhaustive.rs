@@ -134,7 +134,7 @@ const DECISIONS: &[Letter] = &[
         expected: state
             .pauses()
             .get(&Scope::Service(db()))
-            .map(|it| it.modified),
+            .map(|pause| pause.modified),
         until: None,
         reason: note(""),
     },
@@ -199,7 +199,7 @@ fn shape(state: &State) -> String {
     let pauses: Vec<_> = state.pauses().keys().collect();
     let receipts: Vec<_> = state
         .receipts(&db())
-        .map(|it| (it.epoch, it.from, it.to))
+        .map(|receipt| (receipt.epoch, receipt.from, receipt.to))
         .collect();
     format!("{nodes:?} {services:?} {instances:?} {now:?} {pins:?} {pauses:?} {receipts:?}")
 }

@@ -71,7 +71,7 @@ fn an_honest_entry_breaks_nothing() {
     let before = World::small().state;
     assert_eq!(planted(&before, |_| ()), [] as [u32; 0]);
     let honest = |state: &mut State| {
-        sql(state, |it| it.reason = note("other"));
+        sql(state, |assignment| assignment.reason = note("other"));
         client(state, 1, 1, 1, 3);
     };
     assert_eq!(planted(&before, honest), [] as [u32; 0]);
@@ -118,7 +118,7 @@ fn a_planted_violation_is_found_under_its_number() {
 fn a_false_report_of_an_entry_is_found() {
     let before = before();
     let honest = |state: &mut State| {
-        sql(state, |it| it.reason = note("other"));
+        sql(state, |assignment| assignment.reason = note("other"));
         client(state, 1, 1, 1, 3);
     };
     let (after, truth) = entry(&before, honest);
@@ -128,13 +128,21 @@ fn a_false_report_of_an_entry_is_found() {
         numbers(&before, &after, &applied)
     };
     assert_eq!(lie(|_| ()), [] as [u32; 0]);
-    assert_eq!(lie(|it| it.events.clear()), [10], "an event is missing");
-    assert_eq!(lie(|it| it.hidden.clear()), [10], "a client is not named");
-    let doubled = lie(|it| it.events.push(it.events[0].clone()));
+    assert_eq!(
+        lie(|applied| applied.events.clear()),
+        [10],
+        "an event is missing"
+    );
+    assert_eq!(
+        lie(|applied| applied.hidden.clear()),
+        [10],
+        "a client is not named"
+    );
+    let doubled = lie(|applied| applied.events.push(applied.events[0].clone()));
     assert_eq!(doubled, [10], "an event is reported twice");
-    let refused = lie(|it| {
+    let refused = lie(|applied| {
         let reject = Reject::new(RejectCode::NotFound, Subject::Nodes);
-        it.outcome = Outcome::Rejected(reject);
+        applied.outcome = Outcome::Rejected(reject);
     });
     assert_eq!(refused, [13], "rejected, but the state changed");
 }
@@ -188,9 +196,14 @@ fn an_in_sync_set_over_its_bound_is_found() {
     }
     before.resume_at(LogIndex(1_000), Revision(1_000));
     let set = |state: &mut State, size: u64| {
-        change!(state, Assignment, Key::Assignment(service("sql")), |it| {
-            it.in_sync = (1..=size).map(NodeId).collect();
-        });
+        change!(
+            state,
+            Assignment,
+            Key::Assignment(service("sql")),
+            |assignment| {
+                assignment.in_sync = (1..=size).map(NodeId).collect();
+            }
+        );
     };
     assert_eq!(planted(&before, |state| set(state, most)), [] as [u32; 0]);
     assert_eq!(planted(&before, |state| set(state, most + 1)), [4]);

@@ -314,8 +314,8 @@ fn a_return_and_an_acknowledgement_are_noted() {
     world.must(acknowledge(2));
     assert_eq!(receipt(&world), after, "repeating it changes nothing");
     let history = world.state.history().values();
-    let noted =
-        history.filter(|it| matches!(it.what, tenure_core::HistoryEvent::Acknowledged { .. }));
+    let noted = history
+        .filter(|entry| matches!(entry.what, tenure_core::HistoryEvent::Acknowledged { .. }));
     assert_eq!(noted.count(), 1);
 }
 
@@ -372,7 +372,7 @@ fn receipts_are_bounded_and_the_oldest_go_first() {
     let kept: Vec<u64> = world
         .state
         .receipts(&service("sql"))
-        .map(|it| it.epoch.0)
+        .map(|receipt| receipt.epoch.0)
         .collect();
     assert_eq!(kept, (5..=most + 4).collect::<Vec<_>>());
 }

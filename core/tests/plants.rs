@@ -71,13 +71,13 @@ pub type Plant = (&'static [u32], &'static str, fn(&mut State));
 
 pub const ASSIGNMENTS: &[Plant] = &[
     (&[1], "the epoch falls", |state| {
-        sql(state, |it| it.epoch = Epoch(0));
+        sql(state, |assignment| assignment.epoch = Epoch(0));
     }),
     (&[1], "another primary in the same epoch", |state| {
-        sql(state, |it| it.primary = Some(member(2, 1)));
+        sql(state, |assignment| assignment.primary = Some(member(2, 1)));
     }),
     (&[1], "another incarnation in the same epoch", |state| {
-        sql(state, |it| it.primary = Some(member(1, 2)));
+        sql(state, |assignment| assignment.primary = Some(member(1, 2)));
     }),
     (
         &[1],
@@ -87,28 +87,34 @@ pub const ASSIGNMENTS: &[Plant] = &[
         },
     ),
     (&[2], "a loss without a new epoch", |state| {
-        sql(state, |it| it.loss = Loss(2));
+        sql(state, |assignment| assignment.loss = Loss(2));
     }),
     (&[2], "a loss is forgotten", |state| {
-        change!(state, Assignment, Key::Assignment(service("left")), |it| {
-            it.loss = Loss(0)
-        });
+        change!(
+            state,
+            Assignment,
+            Key::Assignment(service("left")),
+            |assignment| { assignment.loss = Loss(0) }
+        );
     }),
     (&[4], "the primary is not in sync", |state| {
-        sql(state, |it| it.in_sync = [NodeId(2)].into());
+        sql(state, |assignment| assignment.in_sync = [NodeId(2)].into());
     }),
     (&[4], "an anonymous client is in sync", |state| {
-        sql(state, |it| it.in_sync = [NodeId(1), NodeId(5)].into());
+        sql(state, |assignment| {
+            assignment.in_sync = [NodeId(1), NodeId(5)].into()
+        });
     }),
     (&[4], "in sync without a primary", |state| {
         let key = Key::Assignment(service("idle"));
-        change!(state, Assignment, key, |it| it.in_sync = [NodeId(2)].into());
+        change!(state, Assignment, key, |assignment| assignment.in_sync =
+            [NodeId(2)].into());
     }),
 ];
 
 pub const THINGS: &[Plant] = &[
     (&[3, 6], "the primary is on a removed node", |state| {
-        node(state, 1, |it| it.lifecycle = Lifecycle::Removed);
+        node(state, 1, |node| node.lifecycle = Lifecycle::Removed);
     }),
     (&[3, 4], "the primary has no instance", |state| {
         state.delete(&Key::Instance(service("sql"), NodeId(1)));
@@ -124,7 +130,7 @@ pub const THINGS: &[Plant] = &[
     }),
     (&[5], "a primary of peers", |state| {
         let key = Key::Service(service("sql"));
-        change!(state, Service, key, |it| it.policy =
+        change!(state, Service, key, |service| service.policy =
             Policy::default_for(ServiceKind::Peers));
     }),
     (&[7], "two of one name", |state| {
@@ -173,31 +179,36 @@ pub const THINGS: &[Plant] = &[
     }),
     (&[8], "a retired server comes back", |state| {
         let key = Key::Server(ServerId(2));
-        change!(state, Server, key, |it| it.status = ServerStatus::Admitted);
+        change!(state, Server, key, |server| server.status =
+            ServerStatus::Admitted);
     }),
     (&[9], "a record of the future", |state| {
-        node(state, 1, |it| it.modified = Revision(9_999));
+        node(state, 1, |node| node.modified = Revision(9_999));
     }),
     (&[9], "activity of the future", |state| {
         client(state, 1, 9_999, 1, 0)
     }),
     (&[12], "no step of the lifecycle", |state| {
-        node(state, 1, |it| it.lifecycle = Lifecycle::Joining);
+        node(state, 1, |node| node.lifecycle = Lifecycle::Joining);
     }),
     (&[12], "a removed node comes back", |state| {
-        node(state, 5, |it| it.lifecycle = Lifecycle::Active);
+        node(state, 5, |node| node.lifecycle = Lifecycle::Active);
     }),
     (&[12], "an earlier incarnation", |state| {
-        node(state, 1, |it| it.incarnation = Incarnation(0));
+        node(state, 1, |node| node.incarnation = Incarnation(0));
     }),
 ];
 
 pub const BOUNDS: &[Plant] = &[
     (&[11], "too much history", |state| {
-        change!(state, Settings, Key::Settings, |it| it.history_max = 1);
+        change!(state, Settings, Key::Settings, |settings| settings
+            .history_max =
+            1);
     }),
     (&[11], "too many registrations", |state| {
-        change!(state, Settings, Key::Settings, |it| it.clients_max = 16);
+        change!(state, Settings, Key::Settings, |settings| settings
+            .clients_max =
+            16);
         (1..=17).for_each(|id| client(state, id, 1, 1, 0));
     }),
     (&[11], "too many answers", |state| {
@@ -210,24 +221,28 @@ pub const BOUNDS: &[Plant] = &[
         client(state, 1, 1, 1, 0);
         let reject = Reject::new(RejectCode::NodePinnedDown, Subject::Nodes)
             .detail(Detail::PinReason(note(&"x".repeat(512))));
-        change!(state, Client, Key::Client(ClientId(1)), |it| {
-            it.answers = (1..=49)
+        change!(state, Client, Key::Client(ClientId(1)), |client| {
+            client.answers = (1..=49)
                 .map(|n| (n, Outcome::Rejected(reject.clone())))
                 .collect();
         });
     }),
     (&[14], "the feature level falls", |state| {
-        change!(state, Settings, Key::Settings, |it| it.feature_level = 0);
+        change!(state, Settings, Key::Settings, |settings| settings
+            .feature_level =
+            0);
     }),
     (&[15], "settings out of range", |state| {
-        change!(state, Settings, Key::Settings, |it| it.clients_max = 1);
+        change!(state, Settings, Key::Settings, |settings| settings
+            .clients_max =
+            1);
     }),
     (&[15], "too heavy", |state| {
-        node(state, 1, |it| it.weight = WEIGHT_MAX + 1);
+        node(state, 1, |node| node.weight = WEIGHT_MAX + 1);
     }),
     (&[15], "a contradictory policy", |state| {
-        change!(state, Service, Key::Service(service("sql")), |it| {
-            it.policy = Policy::Primary(PrimaryPolicy {
+        change!(state, Service, Key::Service(service("sql")), |service| {
+            service.policy = Policy::Primary(PrimaryPolicy {
                 replicas: 0,
                 ..PrimaryPolicy::default()
             });
@@ -271,10 +286,12 @@ fn pause(state: &mut State, scope: Scope) {
 
 pub const DECISIONS: &[Plant] = &[
     (&[17], "both in sync and syncing", |state| {
-        sql(state, |it| it.syncing = [NodeId(2), NodeId(3)].into());
+        sql(state, |assignment| {
+            assignment.syncing = [NodeId(2), NodeId(3)].into()
+        });
     }),
     (&[17], "an anonymous client is syncing", |state| {
-        sql(state, |it| it.syncing = [NodeId(5)].into());
+        sql(state, |assignment| assignment.syncing = [NodeId(5)].into());
     }),
     (&[20], "the longest lease is forgotten", |state| {
         state.put(Record::Automation(Arc::new(Automation {
@@ -300,7 +317,7 @@ pub const DECISIONS: &[Plant] = &[
         ));
     }),
     (&[18], "too many receipts", |state| {
-        sql(state, |it| it.epoch = Epoch(40));
+        sql(state, |assignment| assignment.epoch = Epoch(40));
         for epoch in 1..=RECEIPTS_PER_SERVICE_MAX as u64 + 1 {
             state.put(receipt(epoch, Some(2), FenceProof::Confirmed, heard(&[1])));
         }
@@ -326,7 +343,9 @@ pub const HONEST: &[Plant] = &[
         state.put(receipt(1, None, FenceProof::Nobody, Completeness::First));
     }),
     (&[], "some are syncing", |state| {
-        sql(state, |it| it.syncing = [NodeId(3), NodeId(4)].into());
+        sql(state, |assignment| {
+            assignment.syncing = [NodeId(3), NodeId(4)].into()
+        });
     }),
     (&[], "pauses of existing scopes", |state| {
         for scope in [

@@ -102,9 +102,9 @@ pub fn with(change: impl FnOnce(&mut Said)) -> Command {
 }
 
 pub fn resting_on(fence: FenceProof, completeness: Completeness) -> Command {
-    with(|it| {
-        it.account.fence = fence;
-        it.account.completeness = completeness;
+    with(|said| {
+        said.account.fence = fence;
+        said.account.completeness = completeness;
     })
 }
 
@@ -128,17 +128,17 @@ fn a_promotion_must_match_the_current_state() {
             ),
             (
                 "decided on an old epoch",
-                with(|it| it.succeeds = 0),
+                with(|said| said.succeeds = 0),
                 Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((0, 1))),
             ),
             (
                 "decided on a future epoch",
-                with(|it| it.succeeds = 2),
+                with(|said| said.succeeds = 2),
                 Rejects(RejectCode::WrongEpoch, of_service("sql"), Some((2, 1))),
             ),
             (
                 "in a past or future incarnation",
-                with(|it| it.to = member(2, 2)),
+                with(|said| said.to = member(2, 2)),
                 Rejects(
                     RejectCode::WrongIncarnation,
                     Subject::Node(named("b")),
@@ -147,9 +147,9 @@ fn a_promotion_must_match_the_current_state() {
             ),
             (
                 "primary already",
-                with(|it| {
-                    it.to = member(1, 1);
-                    it.in_sync = vec![1, 2];
+                with(|said| {
+                    said.to = member(1, 1);
+                    said.in_sync = vec![1, 2];
                 }),
                 Rejects(
                     RejectCode::AlreadyPrimary,
@@ -159,9 +159,9 @@ fn a_promotion_must_match_the_current_state() {
             ),
             (
                 "preference 0",
-                with(|it| {
-                    it.to = member(4, 0);
-                    it.in_sync = vec![4];
+                with(|said| {
+                    said.to = member(4, 0);
+                    said.in_sync = vec![4];
                 }),
                 Rejects(
                     RejectCode::NeverPrimary,
@@ -180,34 +180,34 @@ fn a_missing_instance_is_not_promoted() {
         [
             (
                 "no instance there",
-                with(|it| it.service = "idle"),
+                with(|said| said.service = "idle"),
                 Rejects(RejectCode::WrongEpoch, of_service("idle"), Some((1, 0))),
             ),
             (
                 "a node that was removed",
-                with(|it| it.to = member(5, 0)),
+                with(|said| said.to = member(5, 0)),
                 Rejects(RejectCode::NotFound, Subject::Node(named("e")), None),
             ),
             (
                 "unknown node",
-                with(|it| it.to = member(9, 1)),
+                with(|said| said.to = member(9, 1)),
                 Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
             ),
             (
                 "unknown service",
-                with(|it| it.service = "none"),
+                with(|said| said.service = "none"),
                 Rejects(RejectCode::NotFound, of_service("none"), None),
             ),
             (
                 "peers have none",
-                with(|it| it.service = "web"),
+                with(|said| said.service = "web"),
                 Rejects(RejectCode::NotAPrimaryService, of_service("web"), None),
             ),
             (
                 "an instance elsewhere",
-                with(|it| {
-                    it.service = "safe";
-                    it.to = member(3, 1);
+                with(|said| {
+                    said.service = "safe";
+                    said.to = member(3, 1);
                 }),
                 Rejects(RejectCode::NotFound, of_instance("safe", named("c")), None),
             ),
@@ -224,32 +224,32 @@ fn a_promotion_names_the_replicas() {
         [
             (
                 "everybody",
-                with(|it| (it.in_sync, it.syncing) = (vec![2, 3], vec![1, 4])),
+                with(|said| (said.in_sync, said.syncing) = (vec![2, 3], vec![1, 4])),
                 Changes("assignment of sql"),
             ),
             (
                 "without the new primary",
-                with(|it| it.in_sync = vec![1, 3]),
+                with(|said| said.in_sync = vec![1, 3]),
                 Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),
             (
                 "with an anonymous client in sync",
-                with(|it| it.in_sync = vec![2, 5]),
+                with(|said| said.in_sync = vec![2, 5]),
                 Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),
             (
                 "with an anonymous client syncing",
-                with(|it| it.syncing = vec![9]),
+                with(|said| said.syncing = vec![9]),
                 Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),
             (
                 "one in both",
-                with(|it| (it.in_sync, it.syncing) = (vec![2, 3], vec![3])),
+                with(|said| (said.in_sync, said.syncing) = (vec![2, 3], vec![3])),
                 Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),
             (
                 "too many",
-                with(|it| (it.in_sync, it.syncing) = (vec![2], many)),
+                with(|said| (said.in_sync, said.syncing) = (vec![2], many)),
                 Rejects(
                     RejectCode::LimitReached,
                     Subject::Members(service("sql")),
@@ -323,10 +323,10 @@ fn a_new_incarnation_of_the_same_node_may_be_promoted() {
     let mut world = strict();
     world.must(policy_of(&world, LossPolicy::Available, 1));
     world.must(join(1, 1));
-    let again = with(|it| {
-        it.to = member(1, 2);
-        it.in_sync = vec![1];
-        it.account.completeness = Completeness::Unknown;
+    let again = with(|said| {
+        said.to = member(1, 2);
+        said.in_sync = vec![1];
+        said.account.completeness = Completeness::Unknown;
     });
     world.must(again);
     assert_eq!(now(&world, "sql").primary, Some(member(1, 2)));
@@ -336,9 +336,9 @@ fn a_new_incarnation_of_the_same_node_may_be_promoted() {
 fn an_account_is_bounded() {
     let considered = considered(NodeId(2));
     let sized = |evidence: usize, candidates: usize| {
-        with(|it| {
-            it.account.evidence = vec![Evidence::OperatorAsked; evidence];
-            it.account.considered = vec![considered.clone(); candidates];
+        with(|said| {
+            said.account.evidence = vec![Evidence::OperatorAsked; evidence];
+            said.account.considered = vec![considered.clone(); candidates];
         })
     };
     let over = |subject, max: usize| {

@@ -43,9 +43,9 @@ fn a_promotion_needs_a_valid_fence_proof() {
             ),
             (
                 "an operator vouches, and asked for it",
-                with(|it| {
-                    it.account.cause = Cause::Operator;
-                    it.account.fence = FenceProof::Operator;
+                with(|said| {
+                    said.account.cause = Cause::Operator;
+                    said.account.fence = FenceProof::Operator;
                 }),
                 Changes("assignment of sql"),
             ),
@@ -63,10 +63,10 @@ fn a_promotion_needs_a_valid_fence_proof() {
 fn a_first_promotion_needs_no_fence_proof() {
     let silent = Millis(1_100);
     let idle = |fence: FenceProof| {
-        with(|it| {
-            (it.service, it.succeeds) = ("idle", 0);
-            it.syncing = Vec::new();
-            it.account = account(Cause::First, fence, Completeness::First);
+        with(|said| {
+            (said.service, said.succeeds) = ("idle", 0);
+            said.syncing = Vec::new();
+            said.account = account(Cause::First, fence, Completeness::First);
         })
     };
     let unfenced = || {
@@ -102,10 +102,10 @@ fn a_first_promotion_needs_no_fence_proof() {
             ),
             (
                 "an operator asked and vouched, but there was no primary",
-                with(|it| {
-                    (it.service, it.succeeds) = ("idle", 0);
-                    it.syncing = Vec::new();
-                    it.account =
+                with(|said| {
+                    (said.service, said.succeeds) = ("idle", 0);
+                    said.syncing = Vec::new();
+                    said.account =
                         account(Cause::Operator, FenceProof::Operator, Completeness::First);
                 }),
                 unfenced(),
@@ -148,8 +148,8 @@ fn a_promotion_must_be_as_complete_as_the_policy_requires() {
             ),
             (
                 "equal to one that an operator vouches for",
-                with(|it| {
-                    it.account =
+                with(|said| {
+                    said.account =
                         account(Cause::Operator, FenceProof::Operator, Completeness::Equal);
                 }),
                 unproven(),
@@ -195,10 +195,10 @@ fn a_promotion_loses_no_more_than_the_policy_allows() {
     let forbidden = |subject| Rejects(RejectCode::LossForbidden, subject, None);
     let exited = |completeness| resting_on(FenceProof::Exited, completeness);
     let safe = |completeness| {
-        with(|it| {
-            it.service = "safe";
-            it.syncing = Vec::new();
-            it.account.completeness = completeness;
+        with(|said| {
+            said.service = "safe";
+            said.syncing = Vec::new();
+            said.account.completeness = completeness;
         })
     };
     table_on(
@@ -274,9 +274,9 @@ fn a_claim_that_nothing_is_lost_must_follow_from_the_positions() {
         (Completeness::Equal, at(99)),
     ];
     for (claim, position) in rows {
-        let command = with(|it| {
-            (it.account.fence, it.account.completeness) = (FenceProof::Confirmed, claim);
-            it.account.considered = vec![Considered {
+        let command = with(|said| {
+            (said.account.fence, said.account.completeness) = (FenceProof::Confirmed, claim);
+            said.account.considered = vec![Considered {
                 position,
                 ..considered(NodeId(2))
             }];

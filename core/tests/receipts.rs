@@ -51,12 +51,17 @@ fn only_the_latest_receipts_of_a_primary_that_keeps_restarting_are_kept() {
     let mut world = strict();
     world.must(policy_of(&world, LossPolicy::Available, 1));
     for epoch in 1..=40 {
-        world.must(with(|it| {
-            it.succeeds = epoch;
-            it.account.completeness = Completeness::Unknown;
+        world.must(with(|said| {
+            said.succeeds = epoch;
+            said.account.completeness = Completeness::Unknown;
         }));
     }
-    let epochs = Vec::from_iter(world.state.receipts(&service("sql")).map(|it| it.epoch));
+    let epochs = Vec::from_iter(
+        world
+            .state
+            .receipts(&service("sql"))
+            .map(|receipt| receipt.epoch),
+    );
     assert_eq!(epochs.len(), RECEIPTS_PER_SERVICE_MAX);
     assert_eq!(epochs.last(), Some(&Epoch(41)));
 }

@@ -79,7 +79,7 @@ fn a_smaller_history_is_cut_at_once() {
     assert!(world.state.history().len() > 3);
     let applied = world.apply(set(0, 3, 16));
     let all = world.state.history().values();
-    assert_eq!(all.filter(|it| !it.what.is_about_access()).count(), 3);
+    assert_eq!(all.filter(|entry| !entry.what.is_about_access()).count(), 3);
     let newest = world.state.history().last_key_value().unwrap().1;
     assert_eq!(newest.what, HistoryEvent::Changed(Subject::Settings));
     assert_eq!(newest.actor.as_str(), "tester");

@@ -4,7 +4,14 @@ use crate::fixture::*;
 use tenure_core::{DiskUsage, Finding, Lifecycle, Millis, ServerId, Severity};
 
 fn lines(found: impl IntoIterator<Item = Finding>) -> Vec<String> {
-    let line = |it: Finding| format!("{} [{}] {}", it.severity, it.what.runbook(), it.subject);
+    let line = |finding: Finding| {
+        format!(
+            "{} [{}] {}",
+            finding.severity,
+            finding.what.runbook(),
+            finding.subject
+        )
+    };
     found.into_iter().map(line).collect()
 }
 
@@ -21,7 +28,7 @@ fn a_log_that_differs_or_lags_is_named() {
     let found = |other: LogState| {
         let finding = other.finding(LogIndex(21), &log(1, 4, 23, 23));
         finding
-            .map(|it| format!("{} {it}", it.severity))
+            .map(|finding| format!("{} {finding}", finding.severity))
             .unwrap_or_default()
     };
     assert_eq!(found(log(2, 4, 23, 21)), "");
@@ -46,11 +53,15 @@ fn a_server_may_stop_only_if_a_majority_is_left_that_stores_entries() {
         Problem::DiskFails(Note::default()),
         Problem::NotDurable { durable, committed },
     ];
-    for (size, fault) in (1..=5).flat_map(|size| faults.iter().map(move |it| (size, it))) {
+    for (size, fault) in (1..=5).flat_map(|size| faults.iter().map(move |fault| (size, fault))) {
         let voters = Vec::from_iter((1..=size).map(ServerId));
         for broken in 0..1_u32 << size {
-            let is_broken = |it: &&ServerId| broken >> (it.0 - 1) & 1 == 1;
-            let finding = |it: &ServerId| fault.clone().of(Subject::Server(*it), Severity::Warning);
+            let is_broken = |server: &&ServerId| broken >> (server.0 - 1) & 1 == 1;
+            let finding = |server: &ServerId| {
+                fault
+                    .clone()
+                    .of(Subject::Server(*server), Severity::Warning)
+            };
             let findings = Vec::from_iter(voters.iter().filter(is_broken).map(finding));
             let down = u64::from((broken | 1).count_ones());
             let obstacle = stopping::of_server(&findings, &voters, ServerId(1), "");

@@ -241,7 +241,7 @@ fn a_service_whose_agents_run_its_primary_is_not_removed() {
     assert!(
         blockers(&plan)
             .iter()
-            .any(|it| it.contains("an agent runs it"))
+            .any(|blocker| blocker.contains("an agent runs it"))
     );
     assert!(world.state.has_confirmed_primary(&service("sql")));
 }

@@ -89,13 +89,15 @@ fn repeats(mut message: &[u8], depth: u32) -> usize {
         }
         let length = decode_varint(&mut message)
             .ok()
-            .and_then(|it| usize::try_from(it).ok());
-        let Some(field) = length.and_then(|it| message.split_off(..it)) else {
+            .and_then(|length| usize::try_from(length).ok());
+        let Some(field) = length.and_then(|length| message.split_off(..length)) else {
             break;
         };
         let bit = 1 << (number % u64::BITS);
-        count +=
-            usize::from(seen & bit != 0) + depth.checked_sub(1).map_or(0, |it| repeats(field, it));
+        count += usize::from(seen & bit != 0)
+            + depth
+                .checked_sub(1)
+                .map_or(0, |depth| repeats(field, depth));
         seen |= bit;
     }
     count

@@ -54,7 +54,7 @@ impl Caller {
         }
         self.remote
             .as_ref()
-            .map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.address())
+            .map_or(Ipv4Addr::UNSPECIFIED.into(), |remote| remote.address())
     }
 
     /// The caller's display name, such as "user ann". None for anonymous clients, and in an open cluster.
@@ -70,7 +70,9 @@ impl Caller {
             (Some(name), "") => Note::truncated(&format!("{name} from {from}")),
             (Some(name), remark) => Note::truncated(&format!("{name} from {from} ({remark})")),
         };
-        let by = self.presented().map(|it| it.principal.clone());
+        let by = self
+            .presented()
+            .map(|presented| presented.principal.clone());
         Author { by, actor, from }
     }
 }

@@ -143,7 +143,7 @@ impl ServerConfig {
             path: path.to_owned(),
             why: tenure_host::secret::mistake(
                 text,
-                error.span().map(|it| it.start),
+                error.span().map(|span| span.start),
                 error.message(),
             ),
         })?;
@@ -170,8 +170,8 @@ impl ServerConfig {
         let sentinel = self
             .sentinel
             .as_ref()
-            .map(|it| ("sentinel.listen", it.listen));
-        let dns = self.dns.as_ref().map(|it| ("dns.listen", it.listen));
+            .map(|sentinel| ("sentinel.listen", sentinel.listen));
+        let dns = self.dns.as_ref().map(|dns| ("dns.listen", dns.listen));
         let own = [
             ("api.listen", self.api.listen),
             ("raft.listen", self.raft.listen),
@@ -196,7 +196,7 @@ impl ServerConfig {
     pub fn ui_hosts(&self) -> Vec<String> {
         let listed = self.servers.iter().map(|server| &server.api);
         let addresses = listed.chain(&self.api.advertise);
-        let own = addresses.filter_map(|it| Some(it.rsplit_once(':')?.0.to_owned()));
+        let own = addresses.filter_map(|address| Some(address.rsplit_once(':')?.0.to_owned()));
         let own = own.chain([format!("{}.tenure", self.cluster)]);
         own.chain(self.ui_hosts.iter().cloned()).collect()
     }

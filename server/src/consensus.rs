@@ -284,7 +284,7 @@ impl Consensus {
 
     /// The name of a node, for a message. Its id if this server does not know the node.
     pub(crate) fn node_name(&self, node: NodeId) -> String {
-        let known = |state: &State| state.nodes().get(&node).map(|it| it.name.to_string());
+        let known = |state: &State| state.nodes().get(&node).map(|node| node.name.to_string());
         let name = self.reader().read(known);
         name.unwrap_or_else(|| format!("node {node}"))
     }

@@ -186,7 +186,7 @@ impl Control {
             let asked = self.query(move |controller, now, wall, state| {
                 let each = portion
                     .iter()
-                    .map(|it| question(controller, now, wall, state, it));
+                    .map(|service| question(controller, now, wall, state, service));
                 Some(each.collect::<Vec<_>>())
             });
             answers.extend(asked.await?.1);

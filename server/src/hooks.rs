@@ -64,8 +64,11 @@ impl Sender {
     async fn lead(&self) {
         let mut pauses = PAUSES.build();
         loop {
-            self.until(|state| self.queue(state).is_none_or(|mut it| it.next().is_some()))
-                .await;
+            self.until(|state| {
+                self.queue(state)
+                    .is_none_or(|mut queue| queue.next().is_some())
+            })
+            .await;
             if let Err(why) = self.advance().await {
                 let pause = pauses.next().unwrap_or(PAUSE_MAX);
                 tracing::warn!(hook = %self.hook.name, why, again_in = %Millis::from(pause), "could not deliver an event to a hook; retrying");
@@ -115,7 +118,10 @@ impl Sender {
 
     /// Old events would page people again. So a new hook gets only the events since this server started.
     fn first_place(&self, state: &State) -> Revision {
-        let last = state.history().values().rfind(|it| it.stamp < self.started);
+        let last = state
+            .history()
+            .values()
+            .rfind(|entry| entry.stamp < self.started);
         last.map_or(Revision(0), |entry| entry.revision)
     }
 

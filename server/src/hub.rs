@@ -161,7 +161,7 @@ fn is_routine(beat: &Heartbeat) -> bool {
     let mut storage_nodes = beat
         .statuses
         .iter()
-        .filter_map(|it| it.storage_node.as_ref());
+        .filter_map(|status| status.storage_node.as_ref());
     beat.is_of_peers() && storage_nodes.all(|storage_node| storage_node.orders.is_empty())
 }
 

@@ -86,15 +86,15 @@ impl Meters {
     /// Counts the attempts of these hooks from now on, and forgets all others.
     pub(crate) fn set_hooks(&self, hooks: &[Hook]) {
         let mut rare = self.rare.lock();
-        let counted = |it: &Hook| {
+        let counted = |hook: &Hook| {
             (
-                it.name.clone(),
-                rare.hooks.get(&it.name).copied().unwrap_or_default(),
+                hook.name.clone(),
+                rare.hooks.get(&hook.name).copied().unwrap_or_default(),
             )
         };
         rare.hooks = hooks.iter().map(counted).collect();
         rare.hook_errors
-            .retain(|name, _| hooks.iter().any(|it| it.name == *name));
+            .retain(|name, _| hooks.iter().any(|hook| hook.name == *name));
     }
 
     pub(crate) fn set_backups(&self, standing: Option<backups::BackupStatus>) {
@@ -133,7 +133,8 @@ impl Meters {
     /// Whether a request for this method was counted before.
     pub(crate) fn knows(&self, surface: &str, method: &str) -> bool {
         let all = self.requests.lock();
-        all.get(surface).is_some_and(|it| it.contains_key(method))
+        all.get(surface)
+            .is_some_and(|methods| methods.contains_key(method))
     }
 
     pub(crate) fn watcher(&self, surface: &'static str) -> Watching {
@@ -241,9 +242,9 @@ impl Meters {
 }
 
 fn fast() -> Histogram {
-    Histogram::new(buckets::fast().map(|it| it.as_secs_f64()))
+    Histogram::new(buckets::fast().map(|bound| bound.as_secs_f64()))
 }
 
 fn outage() -> Histogram {
-    Histogram::new(buckets::outage().map(|it| it.as_secs_f64()))
+    Histogram::new(buckets::outage().map(|bound| bound.as_secs_f64()))
 }

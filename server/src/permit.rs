@@ -31,7 +31,10 @@ impl TemporarySlots {
         self.taken.push_back((Arc::downgrade(&permit.0), slot));
         if self.taken.len() > self.most {
             self.taken.retain(|(claim, slot)| {
-                !slot.is_closed() && claim.upgrade().is_some_and(|it| !Permit(it).is_kept())
+                !slot.is_closed()
+                    && claim
+                        .upgrade()
+                        .is_some_and(|claim| !Permit(claim).is_kept())
             });
         }
         let is_full = self.taken.len() > self.most;

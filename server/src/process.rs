@@ -200,7 +200,7 @@ async fn start_api(
 ) -> Result<(JoinHandle<()>, JoinHandle<()>), StartError> {
     let consensus = parts.consensus.clone();
     let (control, hub) = (parts.control.clone(), parts.hub.clone());
-    let acceptor = consensus.access().map(|it| it.api_acceptor());
+    let acceptor = consensus.access().map(|access| access.api_acceptor());
     let config = in_effect.lock().config.clone();
     let (handle, backups) = (threads.handle(), in_effect.lock().backups.subscribe());
     let api = handle

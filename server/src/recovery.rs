@@ -318,7 +318,7 @@ fn authenticate(
     source: &KeySource,
     own_keys: &[PrivateKey],
 ) -> io::Result<(Vec<PrivateKey>, Authenticity)> {
-    let at_hand = match source.file.as_ref().filter(|it| it.exists()) {
+    let at_hand = match source.file.as_ref().filter(|file| file.exists()) {
         Some(file) => PrivateKey::all_in(&secret::read(file)?)?,
         None => own_keys.to_vec(),
     };

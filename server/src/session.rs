@@ -204,7 +204,7 @@ fn too_old(consensus: &Consensus, beat: &Heartbeat) -> Option<Status> {
     // Without the filter, every heartbeat would wait for the lock of the state.
     let supported = beat
         .feature_level()
-        .filter(|it| *it < Settings::FEATURE_LEVEL_SUPPORTED)?;
+        .filter(|level| *level < Settings::FEATURE_LEVEL_SUPPORTED)?;
     let needed = consensus
         .reader()
         .read(|state| state.settings().feature_level);

@@ -31,13 +31,16 @@ async fn every_server_locates_placed_and_written_items() {
         placed
             .storage_nodes
             .iter()
-            .all(|it| !it.endpoint.is_empty())
+            .all(|storage_node| !storage_node.endpoint.is_empty())
     );
     let [a, b] = [&placed.items[0].writable, &placed.items[1].writable];
     let written = vec![wrote("a", 0, a), wrote("b", 0, &b[..2])];
     let message = leader.report(reports(written)).await.expect("reported");
     let message = message.into_inner().items;
-    let numbers: Vec<_> = message.iter().map(|it| (it.usable, it.missing)).collect();
+    let numbers: Vec<_> = message
+        .iter()
+        .map(|item| (item.usable, item.missing))
+        .collect();
     assert_eq!(numbers, [(3, 0), (2, 1)]);
     for server in 1..=3 {
         let mut there = copies_at(&cluster, server).await;
@@ -100,8 +103,8 @@ async fn invalid_items_are_refused_one_by_one_and_requests_are_bounded() {
     ];
     let (items, expected): (Vec<_>, Vec<_>) = table.into_iter().unzip();
     let message = leader.report(reports(items)).await.expect("answers");
-    let codes = message.into_inner().items.into_iter().map(|it| {
-        let refusal = it.refusal.expect("refused");
+    let codes = message.into_inner().items.into_iter().map(|item| {
+        let refusal = item.refusal.expect("refused");
         assert!(!refusal.sentence.is_empty());
         refusal.code
     });

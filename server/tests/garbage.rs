@@ -45,7 +45,10 @@ api = "10.0.0.3:7400"
 fn the_configuration_is_valid_before_garbling() {
     let taken = ServerConfig::parse(Path::new("server.toml"), RIGHT);
     assert_eq!(
-        taken.map(|it| it.cluster().to_owned()).ok().as_deref(),
+        taken
+            .map(|config| config.cluster().to_owned())
+            .ok()
+            .as_deref(),
         Some("prod-1")
     );
 }

@@ -93,7 +93,10 @@ fn frames_of(state: State) -> Vec<Bytes> {
     // The first frame counts the rows, so it is filled in last.
     let mut frames = vec![Bytes::new()];
     let (mut rows, mut tally) = (Vec::new(), part::Tally::default());
-    for part in state.records().flat_map(|it| part::split(&it.key(), &it)) {
+    for part in state
+        .records()
+        .flat_map(|record| part::split(&record.key(), &record))
+    {
         if rows.len() >= CHUNK_BYTES {
             frames.push(frame(Kind::Rows, frames.len(), &rows));
             rows.clear();
@@ -145,7 +148,7 @@ impl Backup {
         let mut state = State::default();
         let (label, meta, digest) = read(path, |record| state.put(record))?;
         state.resume_at(
-            LogIndex(meta.applied.map_or(0, |it| it.index)),
+            LogIndex(meta.applied.map_or(0, |applied| applied.index)),
             meta.revision,
         );
         Ok(Self {
@@ -174,7 +177,7 @@ impl NewBackup {
         if path.exists()
             // Opening a pipe would wait for ever.
             && (!path.is_file() || File::open(path)
-                .and_then(|mut it| it.read_exact(&mut start))
+                .and_then(|mut file| file.read_exact(&mut start))
                 .is_err()
                 || start != MAGIC)
         {
@@ -249,8 +252,12 @@ fn remove_partial_files(path: &Path) {
     {
         let found = entry.path();
         let attempt = found.with_extension("");
-        if found.extension().is_some_and(|it| it == "partial")
-            && attempt.extension().is_some_and(|it| it.len() == 16)
+        if found
+            .extension()
+            .is_some_and(|extension| extension == "partial")
+            && attempt
+                .extension()
+                .is_some_and(|extension| extension.len() == 16)
             && attempt.file_stem() == path.file_name()
         {
             let _not_ours = fs::remove_file(found);

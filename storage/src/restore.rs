@@ -42,7 +42,11 @@ impl Backup {
         let mut store =
             Storage::open(&directory, StorageOptions::default()).map_err(io::Error::other)?;
         let mut state = store.reader.read(State::clone);
-        let committed = store.log.read_committed().await?.map_or(0, |it| it.index);
+        let committed = store
+            .log
+            .read_committed()
+            .await?
+            .map_or(0, |committed| committed.index);
         for first in (state.applied().0 + 1..=committed).step_by(ENTRIES_AT_ONCE as usize) {
             let range = first..=committed.min(first + ENTRIES_AT_ONCE - 1);
             for entry in store.log.reader().try_get_log_entries(range).await? {
@@ -105,7 +109,7 @@ pub async fn restore(
 #[must_use]
 pub fn restore_keeps_in(path: &Path) -> PathBuf {
     let mut all = (1_u64..).map(|number| path.join(format!("before-restore-{number}")));
-    all.find(|it| !it.exists())
+    all.find(|path| !path.exists())
         .expect("a directory has fewer entries than there are numbers")
 }
 
@@ -131,7 +135,7 @@ pub(crate) fn finish_locked(path: &Path) -> Result<(), OpenError> {
     for name in OUTDATED {
         move_if_present(&path.join(name), &earlier.join(name))?;
     }
-    for name in REPLACED.into_iter().filter(|it| new.join(it).exists()) {
+    for name in REPLACED.into_iter().filter(|name| new.join(name).exists()) {
         move_if_present(&path.join(name), &earlier.join(name))?;
         move_if_present(&new.join(name), &path.join(name))?;
     }
@@ -161,7 +165,10 @@ async fn fill(directory: &DataDirectory, address: ServerAddr, state: &State) -> 
         applied: Some(last),
         revision: state.revision(),
         membership: StoredMembership::new(Some(last), alone.map_err(io::Error::other)?),
-        rows: state.records().map(|it| (it.key(), Some(it))).collect(),
+        rows: state
+            .records()
+            .map(|record| (record.key(), Some(record)))
+            .collect(),
     };
     let image = Image::open(
         &directory.image_dir(),
@@ -169,7 +176,7 @@ async fn fill(directory: &DataDirectory, address: ServerAddr, state: &State) -> 
         &ImageProbe::None,
     );
     image
-        .and_then(|it| it.checkpoint(|| changes))
+        .and_then(|image| image.checkpoint(|| changes))
         .map_err(io::Error::other)?;
     let mut log = LogStore::open_with(
         directory,

@@ -373,7 +373,7 @@ proptest! {
             let from = purged.map_or(0, |purged| purged.index.saturating_add(1));
             let indexes = read.iter().map(|entry| entry.log_id.index);
             prop_assert!(indexes.eq(from..from + read.len() as u64));
-            prop_assert_eq!(read.last().map(|it| it.log_id).or(purged), last);
+            prop_assert_eq!(read.last().map(|entry| entry.log_id).or(purged), last);
         }
         if let Some(next) = last.map_or(Some(0), |last| last.index.checked_add(1)) {
             let wanted = vec![entry(4, next, 10)];

@@ -13,7 +13,8 @@ const START_SERVER: &str = "tenure server >> server.log 2>&1 &";
 
 fn section(heading: &str) -> &'static str {
     let mut all = include_str!("../../docs/guides/disaster-recovery.md").split("\n## ");
-    all.find(|it| it.starts_with(heading)).expect("the heading")
+    all.find(|section| section.starts_with(heading))
+        .expect("the heading")
 }
 
 /// The first deployment with its backup. Afterwards the primary has moved, so the backup names the wrong one.
@@ -230,7 +231,7 @@ async fn a_service_that_the_backup_lacks_serves_on_and_is_shown() {
         .expect("the step");
     let add = before
         .lines()
-        .find(|it| it.starts_with("tenure service add"))
+        .find(|line| line.starts_with("tenure service add"))
         .expect("the step");
     deployment.follow(&before.replace(add, "")).await;
     deployment

@@ -162,10 +162,13 @@ pub fn node_of(credentials: &Credentials) -> NodeId {
 /// The findings, one on each line.
 pub async fn findings(client: &Client) -> Result<String, Error> {
     let status = client.admin().status(Consistency::Linearizable).await?;
-    let lines = status
-        .findings
-        .iter()
-        .map(|it| format!("{} [{}] {it}\n", it.severity, it.what.runbook()));
+    let lines = status.findings.iter().map(|finding| {
+        format!(
+            "{} [{}] {finding}\n",
+            finding.severity,
+            finding.what.runbook()
+        )
+    });
     Ok(lines.collect())
 }
 

@@ -217,7 +217,7 @@ async fn a_check_names_a_taken_port_and_a_missing_right_with_its_statement() {
     says(&all, "the port is in use by redis-server");
     let statement = all
         .lines()
-        .find(|it| it.starts_with("    ACL SETUSER default"));
+        .find(|line| line.starts_with("    ACL SETUSER default"));
     deployment
         .paste(
             [3],
@@ -432,7 +432,7 @@ async fn a_support_archive_has_no_secret_and_needs_no_quorum() {
             says(&all, part);
         }
         for secret in ["planted", "tenure1-", "PRIVATE KEY"] {
-            assert_eq!(all.lines().find(|it| it.contains(secret)), None);
+            assert_eq!(all.lines().find(|line| line.contains(secret)), None);
         }
     }
 }
@@ -477,7 +477,7 @@ async fn a_reload_adds_a_hook_and_backups(deployment: &mut Deployment) {
     deployment.paste([1], "tenure node unpin db-2").await;
     let has_event = async || {
         (1..=3)
-            .any(|it| deployment.read(it, "events").contains("db-2"))
+            .any(|machine| deployment.read(machine, "events").contains("db-2"))
             .then_some(())
     };
     super::identities::WAIT

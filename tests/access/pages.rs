@@ -66,7 +66,7 @@ impl Drop for Shell {
         let _status = self.process.wait();
         if std::thread::panicking() {
             let all = ["screen", "tenure/agent.log", "tenure/server.log"];
-            println!("{}", all.map(|it| self.read(it)).join("\n"));
+            println!("{}", all.map(|file| self.read(file)).join("\n"));
         }
     }
 }
@@ -87,7 +87,7 @@ impl Deployment {
                 .map(|(host, number)| Shell::on(host, number))
                 .collect()
         };
-        let shells = std::thread::scope(|it| it.spawn(open).join()).expect("shells");
+        let shells = std::thread::scope(|scope| scope.spawn(open).join()).expect("shells");
         Self {
             shells,
             network: network.to_owned(),
@@ -114,7 +114,7 @@ impl Deployment {
 
     pub async fn paste(&mut self, machines: impl IntoIterator<Item = usize>, commands: &str) {
         let screen = self.read(1, "screen");
-        let line = screen.lines().rfind(|it| it.starts_with("tenure1-"));
+        let line = screen.lines().rfind(|line| line.starts_with("tenure1-"));
         let commands = commands
             .replace("10.0.0.", &self.network)
             .replace("TOKEN", line.unwrap_or_default());

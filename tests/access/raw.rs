@@ -28,7 +28,7 @@ pub async fn call(
     let mut grpc = tonic::client::Grpc::new(channel);
     grpc.ready()
         .await
-        .map_err(|it| Status::from_error(it.into()))?;
+        .map_err(|error| Status::from_error(error.into()))?;
     let path = format!("/{method}").parse().expect("a path");
     let answers = grpc
         .streaming(Request::new(stream::iter(messages)), path, Raw)
@@ -46,7 +46,7 @@ pub async fn unfinished(mut channel: Channel, method: &str) -> Status {
     let request = http::Request::post(format!("/{method}"))
         .body(body)
         .expect("a request");
-    std::future::poll_fn(|it| channel.poll_ready(it))
+    std::future::poll_fn(|context| channel.poll_ready(context))
         .await
         .expect("a channel");
     let answer = channel.call(request).await.expect("an answer");

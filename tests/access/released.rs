@@ -14,14 +14,14 @@ use super::pages::{Deployment, own_loopback};
 /// The directories that `tests/released/freeze` has written.
 fn releases() -> Vec<PathBuf> {
     let all = entries(&in_repository("tests/released"));
-    let directories = Vec::from_iter(all.filter(|it| it.is_dir()));
+    let directories = Vec::from_iter(all.filter(|path| path.is_dir()));
     assert!(!directories.is_empty());
     directories
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let all = fs::read_dir(directory).expect("a directory");
-    all.map(|it| it.expect("an entry").path())
+    all.map(|entry| entry.expect("an entry").path())
 }
 
 fn read(file: &Path) -> String {
@@ -38,7 +38,7 @@ fn lost(old: &Value, new: &Value) -> Option<String> {
         let is_wording = |key: &str| ["description", "summary"].contains(&key);
         let mut fields = fields
             .iter()
-            .filter(|(key, it)| !(is_wording(key) && it.is_string()));
+            .filter(|(key, value)| !(is_wording(key) && value.is_string()));
         return fields.find_map(|(key, old)| match new.get(key) {
             Some(new) => Some(format!("/{key}{}", lost(old, new)?)),
             None => Some(format!("/{key}")),
@@ -46,7 +46,7 @@ fn lost(old: &Value, new: &Value) -> Option<String> {
     }
     if let (Some(old), Some(new)) = (old.as_array(), new.as_array()) {
         let is_lost = |old: &&Value| new.iter().all(|new| lost(old, new).is_some());
-        return old.iter().find(is_lost).map(|it| format!(": {it}"));
+        return old.iter().find(is_lost).map(|value| format!(": {value}"));
     }
     (old != new).then(|| format!(": {old}"))
 }
@@ -61,7 +61,7 @@ fn every_released_command_and_record_decodes() {
             let bytes = Vec::from_iter((0..hex.len()).step_by(2).map(byte));
             let decoded = match name.split(' ').nth(1) {
                 Some("command") => decode_command(&bytes).map(drop),
-                Some("key") => decode_key(&bytes).map(|it| key = Some(it.0)),
+                Some("key") => decode_key(&bytes).map(|decoded| key = Some(decoded.0)),
                 Some("record") => decode_record(key.as_ref().expect(line), &bytes).map(drop),
                 Some("pending") => Pending::decode(&bytes).map(drop),
                 _ => Meta::decode(&bytes).map(drop),
@@ -83,7 +83,7 @@ fn every_released_reason_keeps_its_json_and_its_bytes() {
     };
     for file in releases()
         .iter()
-        .flat_map(|it| entries(&it.join("reasons")))
+        .flat_map(|release| entries(&release.join("reasons")))
     {
         let now = in_repository("core/tests/reasons").join(file.file_name().expect("a name"));
         assert_eq!(
@@ -144,7 +144,7 @@ async fn a_server_an_agent_and_its_storage_nodes_go_on_with_released_files() {
         deployment.paste([1], with_server).await;
         Invitation::parse(deployment.read(1, "tenure/invite").trim()).expect("the released invite");
         let [old, new] =
-            ["tenure/openapi.json", "openapi.json"].map(|it| json(&deployment.read(1, it)));
+            ["tenure/openapi.json", "openapi.json"].map(|file| json(&deployment.read(1, file)));
         for part in ["paths", "components"] {
             assert_eq!(lost(&old[part], &new[part]), None, "{}", release.display());
         }

@@ -65,7 +65,7 @@ impl Machine {
         let ports = testkit::ports::free_ports(2).expect("ports");
         ports
             .into_iter()
-            .find(|it| *it != self.api().port() + 1)
+            .find(|candidate| *candidate != self.api().port() + 1)
             .expect("a port")
     }
 
@@ -162,7 +162,12 @@ async fn works(key: &Credentials) -> bool {
 
 async fn goes_away(server: &Machine, code: &str) {
     let admin = server.admin();
-    let is_gone = async || findings(&admin).await.ok().filter(|it| !it.contains(code));
+    let is_gone = async || {
+        findings(&admin)
+            .await
+            .ok()
+            .filter(|text| !text.contains(code))
+    };
     WAIT.eventually("the end of a finding", is_gone).await;
 }
 
@@ -269,7 +274,7 @@ async fn gain_nothing(server: &Machine, stolen: &Stolen, era: Era) {
         findings(&admin)
             .await
             .ok()
-            .filter(|it| it.matches("[claim-unproven]").count() == 2)
+            .filter(|text| text.matches("[claim-unproven]").count() == 2)
     };
     WAIT.eventually("a finding about each liar", are_named)
         .await;
@@ -432,7 +437,7 @@ async fn a_new_ca_replaces_the_configured_one_and_the_plan_names_a_way_back_to_t
     server.run(&format!("restore {source} --new-ca --yes"));
     server.start("server");
     server.until("access who", " valid ").await;
-    let [keys, stolen] = [keys, stolen].map(|it| fs::read_to_string(it).expect("a key"));
+    let [keys, stolen] = [keys, stolen].map(|path| fs::read_to_string(path).expect("a key"));
     assert!(!keys.contains(&stolen));
 
     server.daemon = None;
@@ -516,7 +521,12 @@ async fn a_scheduled_backup_follows_a_rotation_despite_a_restart() {
     let backups = server.path("backups");
     let has = async |count| {
         let files = fs::read_dir(&backups).ok()?.flatten();
-        let whole = files.filter(|it| it.path().extension().is_some_and(|it| it == "backup"));
+        let whole = files.filter(|entry| {
+            entry
+                .path()
+                .extension()
+                .is_some_and(|extension| extension == "backup")
+        });
         (whole.count() == count).then_some(())
     };
     server.configure(&format!("backup.dir = {backups:?}"));

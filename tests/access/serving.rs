@@ -89,14 +89,14 @@ async fn rotate(cluster: &Cluster) {
         access
             .finish_rotation(false)
             .await
-            .map_err(|it| it.to_string())
+            .map_err(|error| error.to_string())
     };
     WAIT.until("the renewal of all nodes", finish)
         .await
         .expect("finished");
     let forgotten = async || {
         (1..=3)
-            .all(|it| !credentials_of(cluster, it).cas_pem().contains(&old))
+            .all(|node| !credentials_of(cluster, node).cas_pem().contains(&old))
             .then_some(())
     };
     WAIT.eventually("the end of all trust in the old CA", forgotten)
@@ -167,7 +167,7 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
             .latest_receipt()
             .await
             .ok()
-            .filter(|it| it.epoch == Epoch(2))
+            .filter(|receipt| receipt.epoch == Epoch(2))
     };
     WAIT.eventually("a failover", moved).await;
 }
@@ -198,7 +198,7 @@ async fn a_failover_and_a_join_succeed_among_anonymous_clients_on_every_port() {
             .latest_receipt()
             .await
             .ok()
-            .filter(|it| it.epoch > Epoch(1))
+            .filter(|receipt| receipt.epoch > Epoch(1))
     };
     let receipt = WAIT.eventually("a failover", moved).await;
     assert_eq!(
@@ -243,7 +243,7 @@ async fn an_agent_finds_the_servers_of_its_credentials_when_those_in_its_file_ar
             .ok()?;
         history
             .iter()
-            .any(|it| matches!(it.what, tenure_core::HistoryEvent::Joined(_)))
+            .any(|entry| matches!(entry.what, tenure_core::HistoryEvent::Joined(_)))
             .then_some(())
     };
     WAIT.eventually("the agent's join", joined).await;

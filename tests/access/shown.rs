@@ -133,7 +133,8 @@ impl Cluster {
         for shown in self.book.of("setup") {
             let recorded = |command: &str| {
                 let mut all = self.installed.iter();
-                let found = all.find(|(it, _)| it.trim_end_matches(" 2> /dev/null") == command);
+                let found = all
+                    .find(|(installed, _)| installed.trim_end_matches(" 2> /dev/null") == command);
                 found
                     .unwrap_or_else(|| panic!("the installation does not run `{command}`"))
                     .1

@@ -31,8 +31,8 @@ async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
 
     let entries = fs::read_dir(&directory).expect("a directory").flatten();
     for lost in entries
-        .filter(|it| it.file_name() != "access")
-        .map(|it| it.path())
+        .filter(|entry| entry.file_name() != "access")
+        .map(|entry| entry.path())
     {
         fs::remove_dir_all(&lost)
             .or_else(|_| fs::remove_file(&lost))
@@ -58,7 +58,7 @@ async fn servers_with_slow_disks_elect_a_leader_and_name_the_disks() {
     for server in &mut all {
         (server.daemon, server.sync_ms) = (None, 200);
     }
-    all.iter_mut().for_each(|it| it.start("server"));
+    all.iter_mut().for_each(|server| server.start("server"));
     all[0]
         .until("service add web kind=peers", "Added service web")
         .await;

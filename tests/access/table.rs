@@ -325,7 +325,7 @@ async fn every_call_with_every_identity() {
         .ports()
         .expect("ports")
         .into_iter()
-        .find(|it| *it != api)
+        .find(|port| *port != api)
         .expect("a port");
     let methods = methods();
     let mut rows: Vec<String> = vec![String::new(); methods.len()];

@@ -105,7 +105,7 @@ async fn the_history_names_each_author(cluster: &Cluster) {
         .expect("history");
     let history: String = history
         .iter()
-        .map(|it| format!("{}: {it}\n", it.actor))
+        .map(|entry| format!("{}: {entry}\n", entry.actor))
         .collect();
     says(
         &history,
@@ -225,7 +225,7 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         .ports()
         .expect("ports")
         .into_iter()
-        .find(|it| *it != cluster.apis()[0])
+        .find(|port| *port != cluster.apis()[0])
         .expect("a port");
     let made_up = raw::security(&cluster.forge(&cluster.ca(), "server/9"));
     let identity = Some(raft::Identity {
@@ -278,13 +278,13 @@ fn only_one_private_file_has_the_ca(cluster: &Cluster) {
             left.extend(
                 path.read_dir()
                     .expect("a list")
-                    .map(|it| it.expect("an entry").path()),
+                    .map(|entry| entry.expect("an entry").path()),
             );
         } else if found.len() < 1 << 20
             && std::fs::read(&path)
                 .unwrap_or_default()
                 .windows(secret.len())
-                .any(|it| it == secret)
+                .any(|window| window == secret)
         {
             files_with_key.push(path);
         }
@@ -300,7 +300,7 @@ async fn an_impersonation_invents_no_method_and_sends_no_heartbeat() {
     let cluster = start(Options::servers(1)).await;
     let to = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.apis()[0]));
     let to = to
-        .and_then(|it| it.user_agent("tenure-for/anonymous"))
+        .and_then(|endpoint| endpoint.user_agent("tenure-for/anonymous"))
         .expect("an address");
     let server = server_credentials(cluster.dir()).await;
     let server = raw::security(&server.expect("a credentials file"));

@@ -58,8 +58,8 @@ until tenure cluster export | grep "db-$N .*preference = $preference"; do sleep 
 
 /// Starts the old version. The current program stands in for a version that is not named.
 async fn old_deployment() -> Deployment {
-    let [old, new] =
-        [RELEASED, NEXT].map(|it| std::env::var_os(it).map_or_else(tenure, PathBuf::from));
+    let [old, new] = [RELEASED, NEXT]
+        .map(|variable| std::env::var_os(variable).map_or_else(tenure, PathBuf::from));
     let mut deployment = Deployment::on(&[Host::LOOPBACK; 3], &own_loopback());
     let programs = format!("OLD='{}' NEW='{}'", old.display(), new.display());
     println!("{programs}");

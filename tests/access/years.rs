@@ -18,7 +18,7 @@ async fn machines_in_1970_and_2100_form_one_cluster() {
     let voters = async || {
         (first
             .try_run("status --json")
-            .unwrap_or_else(|it| it)
+            .unwrap_or_else(|output| output)
             .matches("\"voter\": true")
             .count()
             == 3)

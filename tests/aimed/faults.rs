@@ -138,7 +138,7 @@ impl<S: Target> Run<S> {
         match fault {
             First::Switchover => {
                 let other = (0..NODES)
-                    .find(|it| ![primary, lagging].contains(it))
+                    .find(|node| ![primary, lagging].contains(node))
                     .expect("a third node");
                 let (client, service) = (self.deployment.client.clone(), self.deployment.service());
                 let to = Some(NodeRef::Name(node_name(other + 1)));
@@ -224,7 +224,7 @@ impl<S: Target> Run<S> {
             .admin()
             .explain(&self.deployment.service())
             .await;
-        explained.is_ok_and(|(_, it)| it.facts.iter().any(is_copying))
+        explained.is_ok_and(|(_, explanation)| explanation.facts.iter().any(is_copying))
     }
 
     fn primary_in(&self, resolved: &Resolved) -> Option<(usize, Epoch)> {
@@ -233,7 +233,7 @@ impl<S: Target> Run<S> {
         let endpoint = &resolved
             .instances
             .iter()
-            .find(|it| it.node == node)?
+            .find(|instance| instance.node == node)?
             .endpoint;
         let is_there = |at: &usize| {
             self.deployment.nodes[*at].stores[0].address().to_string() == endpoint.as_str()
@@ -277,7 +277,7 @@ impl<S: Target> Run<S> {
     }
 
     async fn cut_and_kill(&mut self, primary: usize) {
-        let replicas = || (0..NODES).filter(|it| *it != primary);
+        let replicas = || (0..NODES).filter(|node| *node != primary);
         replicas().for_each(|node| self.links.lock()[node].next_fault = Some(LinkFault::Cut));
         let is_cut = async || {
             replicas()

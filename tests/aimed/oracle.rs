@@ -46,7 +46,10 @@ impl<S: Target> Run<S> {
     pub async fn recover(&mut self) -> usize {
         let before = self.acknowledged();
         let is_decided = async || {
-            let is_blocked = self.blocker().await.is_some_and(|it| !it.is_steady());
+            let is_blocked = self
+                .blocker()
+                .await
+                .is_some_and(|blocker| !blocker.is_steady());
             (is_blocked || self.acknowledged() > before + NODES as u64).then_some(())
         };
         DECISION_WAIT.find(is_decided).await;
@@ -114,7 +117,7 @@ impl<S: Target> Run<S> {
                 && self.oracle.crashed.len() > 1
                 && blocker
                     .as_ref()
-                    .is_some_and(|it| it.kind() == BlockerKind::NotProven)
+                    .is_some_and(|blocker| blocker.kind() == BlockerKind::NotProven)
             {
                 let since: &mut Instant = blocked_since.get_or_insert_with(Instant::now);
                 return (since.elapsed() > BLOCKED_AFTER)
@@ -136,9 +139,13 @@ impl<S: Target> Run<S> {
         let complete = WAIT.until("a store with every acknowledged write", async || {
             let mut lacks = Vec::new();
             for node in 0..NODES {
-                lacks.push(self.missing(node, &writes).await.map(|it| it.len()));
+                lacks.push(
+                    self.missing(node, &writes)
+                        .await
+                        .map(|missing| missing.len()),
+                );
             }
-            let complete = lacks.iter().position(|it| *it == Ok(0));
+            let complete = lacks.iter().position(|count| *count == Ok(0));
             complete.ok_or(format!("the stores lack {lacks:?}"))
         });
         let complete = complete.await.unwrap_or_else(|error| panic!("{error}"));
@@ -176,7 +183,7 @@ impl<S: Target> Run<S> {
             .receipts(Some(&self.deployment.service()), 32)
             .await;
         let (_, mut receipts) = receipts.expect("the receipts");
-        receipts.retain(|it| it.epoch > self.oracle.epoch);
+        receipts.retain(|receipt| receipt.epoch > self.oracle.epoch);
         receipts
     }
 
@@ -187,7 +194,7 @@ impl<S: Target> Run<S> {
             numbers
                 .into_iter()
                 .skip(skipped[writer])
-                .map(move |it| (writer, it))
+                .map(move |number| (writer, number))
         };
         (0..NODES).flat_map(of_writer).collect()
     }
@@ -202,15 +209,15 @@ impl<S: Target> Run<S> {
         for writer in 0..NODES {
             let numbers: Vec<u64> = writes
                 .iter()
-                .filter(|it| it.0 == writer)
-                .map(|it| it.1)
+                .filter(|write| write.0 == writer)
+                .map(|write| write.1)
                 .collect();
             let lacks = S::Protocol::missing(address, &format!("w{writer}"), &numbers).await;
             missing.extend(
                 lacks
                     .map_err(|error| error.to_string())?
                     .into_iter()
-                    .map(|it| (writer, it)),
+                    .map(|number| (writer, number)),
             );
         }
         Ok(missing)

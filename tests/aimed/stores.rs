@@ -152,7 +152,10 @@ impl<S: Target> Relayed<S> {
             });
         }
         for node in 0..NODES {
-            let stores: Vec<_> = all.iter().map(|it| (&it.store, it.relay.address)).collect();
+            let stores: Vec<_> = all
+                .iter()
+                .map(|member| (&member.store, member.relay.address))
+                .collect();
             all[node].driver_settings = all[node].store.driver_settings(dialect, &stores);
             all[node]
                 .store

@@ -150,7 +150,7 @@ async fn large_entries_fill_no_disk_and_the_reserve_is_kept() {
         status
             .findings
             .iter()
-            .any(|it| matches!(it.what.reason, Problem::DiskFull { .. }))
+            .any(|finding| matches!(finding.what.reason, Problem::DiskFull { .. }))
             .then_some(())
     };
     eventually("the finding", is_full).await;
@@ -213,7 +213,7 @@ async fn the_log_does_not_grow_into_the_reserve_of_a_full_disk() {
 #[ignore = "needs root for mounts"]
 async fn a_leader_with_room_keeps_the_reserve_of_the_followers_that_it_needs() {
     let mut cluster = Cluster::prepare(Options::default()).expect("three servers");
-    let disks = [1, 2].map(|it| SmallDisk::mount(cluster.servers()[it].data(), SIZE_MIB));
+    let disks = [1, 2].map(|server| SmallDisk::mount(cluster.servers()[server].data(), SIZE_MIB));
     cluster.form().await.expect("a cluster");
     lead(&mut cluster, 0, Whose::Leader).await;
     let answers = async |cluster: &Cluster, words: &str| {
@@ -225,7 +225,7 @@ async fn a_leader_with_room_keeps_the_reserve_of_the_followers_that_it_needs() {
             .await
             .expect("the answer");
     };
-    let fillers = disks.each_ref().map(|it| it.fill(4 << 20));
+    let fillers = disks.each_ref().map(|disk| disk.fill(4 << 20));
     answers(&cluster, "is full, with").await;
     std::fs::remove_file(&fillers[1]).expect("removed");
     // The rejection shows that the command has gone through the log.

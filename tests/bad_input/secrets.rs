@@ -50,15 +50,15 @@ fn no_mistake_in_a_file_prints_its_secret() {
     for text in [mistakes(AGENT), mistakes(SERVER)].concat() {
         let errors = [
             tenure_agent::AgentConfig::parse(path, &text)
-                .and_then(|it| it.with_stores(&testkit::deployment::config::STORES))
+                .and_then(|config| config.with_stores(&testkit::deployment::config::STORES))
                 .err()
-                .map(|it| it.to_string()),
+                .map(|error| error.to_string()),
             tenure_server::ServerConfig::parse(path, &text)
                 .err()
-                .map(|it| it.to_string()),
+                .map(|error| error.to_string()),
             tenure_client::ops::topology::parse("file.toml", &text)
                 .err()
-                .map(|it| it.to_string()),
+                .map(|error| error.to_string()),
         ];
         for said in errors.into_iter().flatten() {
             assert!(!said.contains(SECRET), "{text}\n{said}");

@@ -99,9 +99,9 @@ impl Breakable for Redis {
             statement(at, format!("CONFIG SET {setting}"), thing)
         };
         let acl = |at, rule: &str, thing| statement(at, format!("ACL SETUSER {rule}"), thing);
-        let mut all = Vec::from(REDIS_AT_REPLICAS.map(|it| set(At::Replicas, it)));
+        let mut all = Vec::from(REDIS_AT_REPLICAS.map(|setting| set(At::Replicas, setting)));
         for at in [At::Primary, At::Replicas] {
-            all.extend(REDIS_EVERYWHERE.map(|it| set(at, it)));
+            all.extend(REDIS_EVERYWHERE.map(|setting| set(at, setting)));
             all.push(acl(at, "tenure resetpass >another", "password"));
             all.push(acl(at, "tenure resetkeys", "key"));
             all.push(acl(at, "default resetchannels", "channel"));
@@ -192,8 +192,8 @@ impl Breakable for Mariadb {
             let text = in_dialect(dialect, &format!("SET GLOBAL {setting}"));
             statement(at, text, first_word(&in_dialect(dialect, setting)))
         };
-        let mut all = Vec::from(SQL_AT_PRIMARY.map(|it| set(At::Primary, it)));
-        all.extend(SQL_AT_REPLICAS.map(|it| set(At::Replicas, it)));
+        let mut all = Vec::from(SQL_AT_PRIMARY.map(|setting| set(At::Primary, setting)));
+        all.extend(SQL_AT_REPLICAS.map(|setting| set(At::Replicas, setting)));
         for (option, thing) in SQL_OF_CHANNEL {
             let text = format!("STOP REPLICA; CHANGE MASTER TO {option}; START REPLICA");
             all.push(statement(At::Replicas, in_dialect(dialect, &text), thing));
@@ -212,7 +212,7 @@ impl Breakable for Mariadb {
         for line in page::agents_account(dialect, "") {
             let granted = line
                 .strip_prefix("GRANT ")
-                .and_then(|it| it.split_once(" ON "));
+                .and_then(|grant| grant.split_once(" ON "));
             let Some((rights, scope)) = granted else {
                 continue;
             };

@@ -94,7 +94,7 @@ impl<S: Breakable> Trial<S> {
 
     async fn start_service(&mut self) {
         let (admin, client) = (self.cluster.admin(), self.cluster.client());
-        let usual = admin.change_automation(|it| *it = Automation::default());
+        let usual = admin.change_automation(|automation| *automation = Automation::default());
         usual.await.expect("the usual timeouts");
         let added =
             operator::add_service(client, &self.service, operator::lossless_policy(), SETUP);
@@ -232,7 +232,7 @@ impl<S: Breakable> Trial<S> {
                 .what_if_lost(&primary)
                 .await
                 .map_err(|why| why.to_string())?;
-            let outage = forecasts.first().and_then(|it| it.outage_ms);
+            let outage = forecasts.first().and_then(|forecast| forecast.outage_ms);
             let (_, longest) =
                 outage.ok_or("the forecast says that no instance would take over")?;
             self.agents[0].0.kill().expect("killed");
@@ -267,8 +267,11 @@ impl<S: Breakable> Trial<S> {
         let resolved = operator::resolve(self.cluster.client(), &self.service).await?;
         let address = resolved
             .primary()
-            .and_then(|it| it.endpoint.as_str().parse().ok());
-        let epoch = resolved.assignment.as_ref().map(|it| it.epoch);
+            .and_then(|primary| primary.endpoint.as_str().parse().ok());
+        let epoch = resolved
+            .assignment
+            .as_ref()
+            .map(|assignment| assignment.epoch);
         address.zip(epoch).ok_or_else(|| "no primary".to_owned())
     }
 

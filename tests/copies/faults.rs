@@ -126,13 +126,13 @@ fn staged_tips(repository: &std::path::Path, version: u64) -> Vec<String> {
         .flatten()
         .flatten();
     let is_it = |name: &str| name.starts_with(&format!("{version}-")) && name.ends_with(".staged");
-    let staged = files.filter(|it| is_it(&it.file_name().to_string_lossy()));
+    let staged = files.filter(|entry| is_it(&entry.file_name().to_string_lossy()));
     let text: String = staged
-        .flat_map(|it| std::fs::read_to_string(it.path()))
+        .flat_map(|entry| std::fs::read_to_string(entry.path()))
         .collect();
     text.lines()
-        .filter_map(|it| Some(it.split_once(" refs/")?.0.to_owned()))
-        .filter(|it| it != "ref:")
+        .filter_map(|line| Some(line.split_once(" refs/")?.0.to_owned()))
+        .filter(|target| target != "ref:")
         .collect()
 }
 
@@ -143,29 +143,32 @@ async fn judge(
     spared: Option<usize>,
     least: usize,
 ) -> Result<(), String> {
-    for item in (0..ITEMS).map(|it| format!("item-{it}")) {
+    for item in (0..ITEMS).map(|number| format!("item-{number}")) {
         let files = oracle::contents(deployment, &item).await;
         let (version, repositories) = oracle::fresh(deployment, GIT, &item).await;
         let (mut files_left, mut repositories_left) = (files.len(), repositories.len());
-        for (at, data) in files.into_iter().filter(|it| Some(it.0) != spared) {
+        for (at, data) in files.into_iter().filter(|copy| Some(copy.0) != spared) {
             if data.is_none() && oracle::was_dropped(deployment, FILES, &item, at).await {
                 files_left -= 1;
                 continue;
             }
             let journal = journal.lock();
-            let puts = || journal.puts.iter().filter(|it| it.item == item);
+            let puts = || journal.puts.iter().filter(|put| put.item == item);
             let found = puts()
-                .find(|it| Some(&it.data) == data.as_ref())
+                .find(|put| Some(&put.data) == data.as_ref())
                 .ok_or(format!("file {item} on node {at} has no write"))?;
             if puts().any(|later| {
-                later.ended.is_some() && found.ended.is_some_and(|it| it < later.began)
+                later.ended.is_some() && found.ended.is_some_and(|ended| ended < later.began)
             }) {
                 return Err(format!(
                     "file {item} on node {at} lacks an acknowledged write"
                 ));
             }
         }
-        for (at, directory) in repositories.into_iter().filter(|it| Some(it.0) != spared) {
+        for (at, directory) in repositories
+            .into_iter()
+            .filter(|copy| Some(copy.0) != spared)
+        {
             let (mut git, directory) = (deployment.program("git"), directory.unwrap_or_default());
             git.arg("--git-dir").arg(&directory).args([
                 "rev-list",
@@ -187,7 +190,7 @@ async fn judge(
             if !output.status.success()
                 || journal.pushes[&item]
                     .iter()
-                    .any(|it| !has.contains(it.as_str()))
+                    .any(|commit| !has.contains(commit.as_str()))
             {
                 return Err(format!(
                     "repository {item} on node {at} lacks an acknowledged push: {}",
@@ -270,7 +273,7 @@ async fn strike(deployment: &mut Deployment, journal: &Mutex<Journal>, fault: Fa
             deployment.network.heal(at).expect("it heals");
         }
         Fault::Rot => {
-            for item in (0..ITEMS).map(|it| format!("item-{it}")) {
+            for item in (0..ITEMS).map(|number| format!("item-{number}")) {
                 deployment.stores[at].rot(FILES, &item);
                 deployment.stores[at].rot(GIT, &item);
             }
@@ -372,7 +375,11 @@ async fn trial(run: &Seeded) {
     writers.shutdown().await;
     let journal = journal.lock();
     let (files, pushes) = (
-        journal.puts.iter().filter(|it| it.ended.is_some()).count(),
+        journal
+            .puts
+            .iter()
+            .filter(|put| put.ended.is_some())
+            .count(),
         journal.pushes.values().map(Vec::len).sum::<usize>(),
     );
     println!(

@@ -65,11 +65,12 @@ async fn cut_uploads_leave_nothing(deployment: &Deployment, big: &[u8], before: 
             .expect("it reads");
         wire.flush().await.expect("it reads");
         let is_under_way = || {
-            deployment.stores.iter().any(|it| {
-                it.disk
+            deployment.stores.iter().any(|store| {
+                store
+                    .disk
                     .join("files/.tenure/work")
                     .read_dir()
-                    .is_ok_and(|mut it| it.next().is_some())
+                    .is_ok_and(|mut entries| entries.next().is_some())
             })
         };
         deployment
@@ -102,7 +103,7 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
         oracle::contents(&deployment, "a/big")
             .await
             .iter()
-            .all(|it| it.1.as_ref() == Some(&big))
+            .all(|copy| copy.1.as_ref() == Some(&big))
     );
     let stored = deployment.application.http(at, "PUT", "empty", b"").await;
     assert_eq!(stored.expect("an answer").0, 200);
@@ -134,7 +135,7 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
         deployment
             .stores
             .iter()
-            .all(|it| it.directory_of(FILES, "a/big").is_none())
+            .all(|store| store.directory_of(FILES, "a/big").is_none())
             .then_some(())
             .ok_or_else(String::new)
     };
@@ -198,7 +199,7 @@ async fn no_reader_gets_a_rotten_copy_and_an_operator_can_take_the_last_one() {
     deployment.whole(FILES).await;
     for (store, item) in deployment.stores[..2]
         .iter()
-        .flat_map(|it| [(it, "big"), (it, "small")])
+        .flat_map(|store| [(store, "big"), (store, "small")])
     {
         assert_eq!(store.rot(FILES, item), 1);
     }
@@ -223,7 +224,7 @@ async fn no_reader_gets_a_rotten_copy_and_an_operator_can_take_the_last_one() {
     deployment
         .wait("the rotten copies are replaced", async || {
             let all = oracle::contents(&deployment, "small").await;
-            (all.len() == 3 && all.iter().all(|it| it.1.as_deref() == Some(b"small\n")))
+            (all.len() == 3 && all.iter().all(|copy| copy.1.as_deref() == Some(b"small\n")))
                 .then_some(())
                 .ok_or(format!("{all:?}"))
         })
@@ -235,7 +236,7 @@ async fn no_reader_gets_a_rotten_copy_and_an_operator_can_take_the_last_one() {
     deployment
         .stores
         .iter()
-        .for_each(|it| assert_eq!(it.rot(FILES, "small"), 1));
+        .for_each(|store| assert_eq!(store.rot(FILES, "small"), 1));
     deployment.says(&["copies", "verify", "small"], 1).await;
     deployment.says(&["copies", "list", "small"], 2).await;
     deployment.says(&["copies", "verify", "small"], 2).await;
@@ -278,7 +279,7 @@ async fn after_a_restore_one_command_brings_back_every_later_write() {
         deployment
             .stores
             .iter()
-            .all(|it| it.directory_of(FILES, "removed").is_none())
+            .all(|store| store.directory_of(FILES, "removed").is_none())
             .then_some(())
             .ok_or_else(String::new)
     };
@@ -520,7 +521,8 @@ async fn a_storage_node_serves_only_logins_with_the_right_to_its_items() {
         .says(&["access", "revoke", "user", "shop"], 0)
         .await;
     let is_refused = async || {
-        Some(curl(&format!("--cert shop.pem https://{at}/first")).await).filter(|it| it == "403")
+        Some(curl(&format!("--cert shop.pem https://{at}/first")).await)
+            .filter(|status| status == "403")
     };
     testkit::wait::eventually("the revoked key is refused", is_refused).await;
     deployment.stop().await;
@@ -740,14 +742,14 @@ async fn late_disk(others_are_away: bool) {
     let away = if others_are_away { 0..2 } else { 0..0 };
     new.stores[away.clone()]
         .iter_mut()
-        .for_each(|it| it.process.kill().expect("it ran"));
+        .for_each(|store| store.process.kill().expect("it ran"));
     let output = new
         .begin(&["copies", "rebuild", "--accept-loss"])
         .await
         .expect("it ends");
     new.stores[away]
         .iter_mut()
-        .for_each(|it| it.process.start().expect("it starts"));
+        .for_each(|store| store.process.start().expect("it starts"));
     new.joined(3).await;
     if !others_are_away {
         assert!(
@@ -775,7 +777,7 @@ async fn a_rebuild_names_an_item_whose_disks_are_all_behind_the_catalog() {
     deployment
         .stores
         .iter_mut()
-        .for_each(|it| it.process.kill().expect("it ran"));
+        .for_each(|store| store.process.kill().expect("it ran"));
     deployment
         .shell(
             "for n in 1 2 3; do rm -r store-$n/files/items; mv old-$n store-$n/files/items; done",
@@ -785,7 +787,7 @@ async fn a_rebuild_names_an_item_whose_disks_are_all_behind_the_catalog() {
     deployment
         .stores
         .iter_mut()
-        .for_each(|it| it.process.start().expect("it starts"));
+        .for_each(|store| store.process.start().expect("it starts"));
     let output = deployment
         .wait("the storage nodes list their directories", async || {
             let output = deployment

@@ -246,7 +246,7 @@ async fn this_repository_outlives_a_storage_node_and_rot() {
     deployment
         .wait("three sound copies", async || {
             let (mut sound, now) = (0, oracle::fresh(&deployment, GIT, "tenure").await.1);
-            for directory in now.iter().filter_map(|it| it.1.as_ref()) {
+            for directory in now.iter().filter_map(|copy| copy.1.as_ref()) {
                 sound += usize::from(
                     deployment
                         .program("git")

@@ -33,7 +33,7 @@ async fn run(at_least: usize) {
     let batch = number("TENURE_PUSHES_BATCH").unwrap_or(BATCH);
     let only = std::env::var("TENURE_PUSHES_ONLY").unwrap_or_default();
     let (mut chance, mut kinds) = (Chance::new(seed), kinds::all());
-    kinds.retain(|it| it.name.contains(&only));
+    kinds.retain(|kind| kind.name.contains(&only));
     assert!(!kinds.is_empty(), "no kind has {only:?} in its name");
 
     let (mut outcomes, mut failures) = (Vec::new(), Vec::new());
@@ -60,7 +60,12 @@ async fn run(at_least: usize) {
     }
     failures.extend(repository.check().await.err());
 
-    let count = |outcome| outcomes.iter().filter(|it| **it == Some(outcome)).count();
+    let count = |outcome| {
+        outcomes
+            .iter()
+            .filter(|other| **other == Some(outcome))
+            .count()
+    };
     let (all, accepted, refused) = (
         outcomes.len(),
         count(Outcome::Accepted),

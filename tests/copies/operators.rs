@@ -38,7 +38,7 @@ async fn held(deployment: &Deployment) -> Vec<(String, u64)> {
     let held = status
         .storage_nodes
         .into_iter()
-        .map(|it| (it.name, it.items));
+        .map(|node| (node.name, node.items));
     held.collect()
 }
 

@@ -15,7 +15,7 @@ pub async fn fresh(
     item: &str,
 ) -> (u64, Vec<(usize, Option<PathBuf>)>) {
     let counts =
-        |it: &CopyOf| matches!(it.state, CopyState::InSync | CopyState::Leaving) && !it.lost;
+        |copy: &CopyOf| matches!(copy.state, CopyState::InSync | CopyState::Leaving) && !copy.lost;
     copies_where(deployment, service, item, counts).await
 }
 
@@ -27,7 +27,7 @@ pub async fn was_dropped(deployment: &Deployment, service: &str, item: &str, at:
     if deployment.stores[at].directory_of(service, item).is_some() {
         return false;
     }
-    let is_kept = |it: &CopyOf| it.state != CopyState::Dropping;
+    let is_kept = |copy: &CopyOf| copy.state != CopyState::Dropping;
     let (_, kept) = copies_where(deployment, service, item, is_kept).await;
     kept.iter().all(|(node, _)| *node != at)
 }
@@ -54,7 +54,7 @@ async fn copies_where(
         .items
         .first()
         .unwrap_or_else(|| panic!("the catalog lacks {item}"));
-    let wanted = known.copies.iter().filter(|it| is_wanted(it));
+    let wanted = known.copies.iter().filter(|copy| is_wanted(copy));
     let place = |node| {
         let name = found.storage_nodes[&node]
             .name
@@ -63,11 +63,11 @@ async fn copies_where(
         let at = deployment
             .stores
             .iter()
-            .position(|it| it.name == name.as_str())
+            .position(|store| store.name == name.as_str())
             .expect("a node of the deployment");
         (at, deployment.stores[at].directory_of(service, item))
     };
-    (known.version, wanted.map(|it| place(it.node)).collect())
+    (known.version, wanted.map(|copy| place(copy.node)).collect())
 }
 
 /// What the fresh copies of a file have under the catalog's version.
@@ -78,13 +78,13 @@ pub async fn contents(deployment: &Deployment, item: &str) -> Vec<(usize, Option
             std::fs::read_dir(directory)
                 .ok()?
                 .flatten()
-                .map(|it| it.path()),
+                .map(|entry| entry.path()),
         );
         // The current version has no suffix.
-        files.sort_by_key(|it| it.extension().is_some());
-        let is_it = |it: &&PathBuf| {
-            it.file_name()
-                .is_some_and(|it| it.to_string_lossy().starts_with(&format!("{version}-")))
+        files.sort_by_key(|path| path.extension().is_some());
+        let is_it = |path: &&PathBuf| {
+            path.file_name()
+                .is_some_and(|name| name.to_string_lossy().starts_with(&format!("{version}-")))
         };
         std::fs::read(files.iter().find(is_it)?).ok()
     };
@@ -101,7 +101,7 @@ pub async fn all_is_there(deployment: &Deployment, acknowledged: &[(String, u64)
         assert_eq!(copies.len(), 3, "{item}");
         for (at, data) in copies {
             assert!(
-                data.is_some_and(|it| is_write(item, *number, &it)),
+                data.is_some_and(|data| is_write(item, *number, &data)),
                 "{item} on node {at} is not write {number}"
             );
         }

@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
         let (number, dir) = (self.agents.len() + 1, cluster.dir().display());
         let at = host.free_address().expect("a port");
         let blocks = self.text.split("```");
-        let tables = String::from_iter(blocks.filter_map(|it| it.strip_prefix("toml\n")))
+        let tables = String::from_iter(blocks.filter_map(|block| block.strip_prefix("toml\n")))
             .replace(self.address, &at.to_string())
             .replace("/srv/", &format!("{dir}/db-{number}/"))
             .replace("/etc/tenure/", &format!("{dir}/"));
@@ -141,7 +141,7 @@ impl<'a> Reader<'a> {
                 .await
                 .ok()?;
             let instances = seen.instances.iter();
-            let healthy = instances.filter(|it| it.report.health == Health::Healthy);
+            let healthy = instances.filter(|instance| instance.report.health == Health::Healthy);
             (healthy.count() == number).then_some(())
         };
         WAIT.eventually("the storage nodes serve", all_serve).await;

@@ -69,7 +69,9 @@ async fn a_reader_only_reads_and_no_application_acts_as_a_storage_node() {
         )
         .await;
     assert!(said.contains("only operators"), "{said}");
-    for request in OWN_REQUESTS.map(|it| it.replace("ID", &format!("9-{}", "0".repeat(64)))) {
+    for request in
+        OWN_REQUESTS.map(|request| request.replace("ID", &format!("9-{}", "0".repeat(64))))
+    {
         let said = deployment
             .shell(
                 &format!(

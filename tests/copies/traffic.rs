@@ -237,7 +237,7 @@ impl Traffic {
         let items = self.ground.items.lock();
         let acknowledged = items
             .iter()
-            .map(|(item, it)| (item.clone(), it.acknowledged));
+            .map(|(item, written)| (item.clone(), written.acknowledged));
         acknowledged.collect()
     }
 }

@@ -24,9 +24,11 @@ pub fn queries() -> Vec<String> {
     let dashboard: Value =
         serde_json::from_str(&text.replace("$__rate_interval", "1m")).expect("JSON");
     let panels = dashboard["panels"].as_array().expect("panels").iter();
-    let targets = panels.filter_map(|it| it["targets"].as_array()).flatten();
+    let targets = panels
+        .filter_map(|panel| panel["targets"].as_array())
+        .flatten();
     targets
-        .map(|it| it["expr"].as_str().expect("a query").to_owned())
+        .map(|target| target["expr"].as_str().expect("a query").to_owned())
         .collect()
 }
 
@@ -34,7 +36,7 @@ pub fn queries() -> Vec<String> {
 #[ignore = "needs promtool"]
 fn each_alert_is_documented_and_passes_its_test() {
     let files = ["alerts_test.yml", "slow_alerts_test.yml"];
-    let files = files.map(|it| tools::in_repository("tests/monitoring").join(it));
+    let files = files.map(|file| tools::in_repository("tests/monitoring").join(file));
     piped(
         tools::command("promtool")
             .args(["test", "rules"])
@@ -42,7 +44,7 @@ fn each_alert_is_documented_and_passes_its_test() {
         "",
     );
     let tests = files
-        .map(|it| std::fs::read_to_string(it).expect("a file"))
+        .map(|path| std::fs::read_to_string(path).expect("a file"))
         .concat();
     for alert in alerts() {
         assert!(tests.contains(alert) && PAGE.contains(alert), "{alert}");
@@ -104,7 +106,7 @@ fn each_code_in_an_alert_is_a_runbook_code() {
     let codes = codes_in(RULES);
     assert!(!codes.is_empty());
     for code in codes {
-        let is_known = RunbookCode::ALL.iter().any(|it| it.as_str() == code);
+        let is_known = RunbookCode::ALL.iter().any(|known| known.as_str() == code);
         assert!(is_known, "{code} is not a runbook code");
     }
 }

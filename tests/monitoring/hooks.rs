@@ -48,12 +48,18 @@ async fn events_arrive_in_order_after_the_death_of_the_leader_and_of_all_servers
         .all()
         .into_iter()
         .skip(before)
-        .filter(|it| it.status == 200);
-    let mut texts: Vec<Value> = delivered.map(|it| it.body["text"].clone()).collect();
+        .filter(|request| request.status == 200);
+    let mut texts: Vec<Value> = delivered
+        .map(|request| request.body["text"].clone())
+        .collect();
     texts.dedup();
-    let expected = ["second", "third", "fourth"].map(|it| format!("test: node {it} was added"));
+    let expected = ["second", "third", "fourth"].map(|name| format!("test: node {name} was added"));
     assert_eq!(texts, expected);
-    assert!(chat.all().iter().all(|it| it.body["kind"] == "added"));
+    assert!(
+        chat.all()
+            .iter()
+            .all(|request| request.body["kind"] == "added")
+    );
     cluster.stop().await.expect("clean logs");
 }
 
@@ -114,7 +120,7 @@ async fn a_new_hook_posts_new_events_only_to_a_trusted_receiver_and_logs_no_secr
     tenure(&cluster, "service add wanted kind=peers").await;
     cluster.kill(0).expect("killed");
     let [right, trusted, headers, file] =
-        ["right", "trusted", "headers", "server-1.toml"].map(|it| cluster.dir().join(it));
+        ["right", "trusted", "headers", "server-1.toml"].map(|name| cluster.dir().join(name));
     let pager = Receiver::start(Some(certified(&right))).await;
     certified(&trusted);
     fs::write(&headers, "Authorization: Bearer s3cret\n").expect("written");
@@ -187,13 +193,16 @@ fn a_wrong_hook_is_refused_by_its_key() {
 fn each_code_of_the_history_is_a_documented_kind_and_the_examples_are_valid() {
     let page = include_str!("../../docs/guides/hooks.md");
     let examples = include_str!("../../core/tests/reasons/history-event.txt").lines();
-    let codes = examples.filter_map(|it| it.strip_prefix(r#"{"code":""#)?.split('"').next());
+    let codes = examples.filter_map(|line| line.strip_prefix(r#"{"code":""#)?.split('"').next());
     for code in codes.filter(|code| *code != "unknown") {
         let hook = format!("[[hooks]]\nname = 'a'\nprogram = ['true']\nevents = [{code:?}]");
         assert_eq!(refusal(&hook), None);
         assert!(page.contains(&format!("`{code}`")), "{code}");
     }
-    for block in page.split("```").filter_map(|it| it.strip_prefix("toml")) {
+    for block in page
+        .split("```")
+        .filter_map(|block| block.strip_prefix("toml"))
+    {
         assert_eq!(refusal(block), None);
     }
 }

@@ -23,7 +23,7 @@ fn metric(series: &str) -> &str {
     let suffixes = ["_bucket", "_sum", "_count"];
     suffixes
         .iter()
-        .find_map(|it| series.strip_suffix(it))
+        .find_map(|suffix| series.strip_suffix(suffix))
         .unwrap_or(series)
 }
 
@@ -31,11 +31,13 @@ fn metric(series: &str) -> &str {
 fn sampled(scrapes: &str) -> BTreeMap<&str, String> {
     let samples = scrapes
         .lines()
-        .filter(|it| !it.starts_with('#') && !it.contains("_bucket"));
+        .filter(|line| !line.starts_with('#') && !line.contains("_bucket"));
     let described = samples.map(|line| {
         let mut parts = line.split(['{', ',', ' ']);
         let name = metric(parts.next().expect("a name"));
-        let labels: Vec<&str> = parts.filter_map(|it| Some(it.split_once('=')?.0)).collect();
+        let labels: Vec<&str> = parts
+            .filter_map(|part| Some(part.split_once('=')?.0))
+            .collect();
         (name, labels.join(", "))
     });
     described.collect()
@@ -62,9 +64,9 @@ fn compare_with_the_files(scrapes: &[String]) {
         include_str!("../../docs/guides/hooks.md"),
     ]
     .concat();
-    let words = files.split(|it: char| !it.is_alphanumeric() && it != '_');
-    let named = words.filter(|it| it.starts_with("tenure_")).map(metric);
-    let missing: BTreeSet<&str> = named.filter(|it| !sampled.contains_key(it)).collect();
+    let words = files.split(|character: char| !character.is_alphanumeric() && character != '_');
+    let named = words.filter(|word| word.starts_with("tenure_")).map(metric);
+    let missing: BTreeSet<&str> = named.filter(|name| !sampled.contains_key(name)).collect();
     assert!(missing.is_empty(), "no scrape has {missing:?}");
 }
 
@@ -198,7 +200,7 @@ async fn an_agent_reports_why_it_fenced_and_when_it_relies_on_pledges() {
     let warns = |node: usize| {
         let log = deployment.nodes[node].agent.log();
         log.lines()
-            .any(|it| it.contains("WARN") && it.contains("the lease has expired"))
+            .any(|line| line.contains("WARN") && line.contains("the lease has expired"))
     };
     WAIT.eventually("a warning", async || warns(primary).then_some(()))
         .await;

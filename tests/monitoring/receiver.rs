@@ -67,7 +67,7 @@ impl Receiver {
         while stream.read_line(&mut head).await.ok()? > "\r\n".len() {}
         let length = head
             .lines()
-            .find_map(|it| it.strip_prefix("content-length: "))?;
+            .find_map(|line| line.strip_prefix("content-length: "))?;
         let mut body = vec![0; length.parse().ok()?];
         stream.read_exact(&mut body).await.ok()?;
         let status = {
@@ -100,7 +100,8 @@ impl Receiver {
 
     /// Waits for a request that contains `text`, and was answered with `status`.
     pub async fn got(&self, text: &str, status: u16) -> Posted {
-        let fits = |it: &Posted| it.status == status && it.body.to_string().contains(text);
+        let fits =
+            |request: &Posted| request.status == status && request.body.to_string().contains(text);
         WAIT.eventually(text, async || self.all().into_iter().find(fits))
             .await
     }

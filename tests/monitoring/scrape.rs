@@ -116,7 +116,7 @@ pub async fn shows(address: &str, lines: &[&str]) -> String {
             }) {
                 let short = page
                     .lines()
-                    .filter(|it| !it.contains("_bucket") && !it.starts_with('#'));
+                    .filter(|line| !line.contains("_bucket") && !line.starts_with('#'));
                 return Err(format!("not {line}:\n{}", Vec::from_iter(short).join("\n")));
             }
         }
@@ -201,7 +201,10 @@ impl Monitored for Deployment {
             version: 1,
             checksum: tenure_client::copies::Checksum::new(&[1; 8]).ok(),
             size: 1,
-            storage_nodes: storage_nodes.iter().map(|it| it.member().node).collect(),
+            storage_nodes: storage_nodes
+                .iter()
+                .map(|node| node.member().node)
+                .collect(),
             directories: Vec::new(),
         };
         let answers = copies.report(&[report]).await.expect("an answer");

@@ -124,12 +124,13 @@ impl Trial {
         let cluster = &mut self.deployment.cluster;
         let follower = (cluster.wait_for_leader().await.expect("a leader") + 1) % 3;
         let pid = cluster.servers()[follower].pid().expect("it runs");
-        let is_writer = |it: &Path| fs::read(it.join("comm")).is_ok_and(|it| it == b"tenure-log\n");
+        let is_writer =
+            |thread: &Path| fs::read(thread.join("comm")).is_ok_and(|name| name == b"tenure-log\n");
         let mut threads = fs::read_dir(format!("/proc/{pid}/task"))
             .expect("threads")
             .flatten();
         let writer = threads
-            .find(|it| is_writer(&it.path()))
+            .find(|thread| is_writer(&thread.path()))
             .expect("a writer")
             .file_name();
         let arguments = [

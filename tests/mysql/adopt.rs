@@ -139,7 +139,7 @@ impl Deployment {
         let said = adopt(1).await;
         self.tell(
             node,
-            &Vec::from_iter(said.lines().filter_map(|it| it.strip_prefix("    "))),
+            &Vec::from_iter(said.lines().filter_map(|line| line.strip_prefix("    "))),
         )
         .await;
         let said = adopt(code).await;

@@ -100,11 +100,11 @@ impl Conforms for Mariadb {
         let last = |text: &str| {
             text.rsplit('-')
                 .next()
-                .and_then(|it| it.parse::<u64>().ok())
+                .and_then(|number| number.parse::<u64>().ok())
         };
-        let intervals = all.split([',', ':']).filter(|it| it.trim().len() < 36);
+        let intervals = all.split([',', ':']).filter(|part| part.trim().len() < 36);
         let count = intervals
-            .filter_map(|it| Some(last(it)? + 1 - last(it.split('-').next()?)?))
+            .filter_map(|interval| Some(last(interval)? + 1 - last(interval.split('-').next()?)?))
             .sum();
         let dumps = "SELECT COUNT(DISTINCT USER) AS count FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
         let own = ask(dumps).await;

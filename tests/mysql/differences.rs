@@ -19,7 +19,7 @@ impl Deployment {
                 .nodes;
         let modified = nodes
             .iter()
-            .find(|it| it.id == node)
+            .find(|record| record.id == node)
             .expect("the node")
             .modified;
         let done = admin.set_lifecycle(NodeRef::Id(node), modified, to, Note::default());
@@ -29,7 +29,8 @@ impl Deployment {
     /// Whether an agent has begun to delete anything, since the set-up of the empty servers.
     fn has_destroyed(&self, node: u64) -> bool {
         let journals = self.agent_files(node, |path| {
-            path.extension().is_some_and(|it| it == "journal")
+            path.extension()
+                .is_some_and(|extension| extension == "journal")
         });
         journals.iter().any(|path| {
             std::fs::read_to_string(path)

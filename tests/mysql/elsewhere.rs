@@ -272,7 +272,8 @@ async fn a_backup_that_arrives_during_maintenance_replaces_nothing_before_its_en
     deployment.set_lifecycle(LATE, Lifecycle::Active).await;
     deployment.whole().await;
     let saved = deployment.agent_files(LATE, |path| {
-        path.extension().is_some_and(|it| it == "binlog")
+        path.extension()
+            .is_some_and(|extension| extension == "binlog")
     });
     assert_eq!(saved.len(), 1, "the operator's write is saved");
     assert_ne!(deployment.data_of(LATE), data, "its data are a copy");

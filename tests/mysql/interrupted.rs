@@ -106,7 +106,7 @@ impl Deployment {
 
     async fn receives(&self, node: u64) -> bool {
         let running = self.replica_column(node, "Slave_IO_Running").await;
-        running.is_some_and(|it| it != "No")
+        running.is_some_and(|running| running != "No")
     }
 }
 
@@ -183,7 +183,7 @@ async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old
         let received = deployment.replica_status(3, "Gtid_IO_Pos").await;
         let applied = shown(&deployment, 3, "VARIABLES LIKE 'gtid_slave_pos'").await;
         Some(driver.observe().await.position)
-            .filter(|it| it.offset().is_some() && received == applied)
+            .filter(|position| position.offset().is_some() && received == applied)
     });
     let old = old.await;
     let delay = ["STOP SLAVE", "CHANGE MASTER TO MASTER_DELAY = 600"];

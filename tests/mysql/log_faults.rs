@@ -34,9 +34,9 @@ async fn a_primary_that_has_closed_its_binary_log_is_replaced_only_by_an_operato
     let (primary, epoch) = deployment.primary().await;
     let data = deployment.data_of(primary);
     deployment.close_binary_log(primary).await;
-    let wrote_alone = |it: &Blocker| {
+    let wrote_alone = |blocker: &Blocker| {
         matches!(
-            it,
+            blocker,
             Blocker::NotProven {
                 gap: ProofGap::PrimaryWroteAlone,
                 ..

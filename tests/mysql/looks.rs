@@ -42,16 +42,21 @@ impl Deployment {
     pub async fn left_out(&self, replica: u64) {
         let others: Vec<u64> = ALL.into_iter().filter(|node| *node != replica).collect();
         let usual = Automation::default().replica_grace;
-        self.decide_by(|it| it.replica_grace = Millis(1_500)).await;
+        self.decide_by(|automation| automation.replica_grace = Millis(1_500))
+            .await;
         self.in_sync(&others).await;
-        self.decide_by(|it| it.replica_grace = usual).await;
+        self.decide_by(|automation| automation.replica_grace = usual)
+            .await;
     }
 
     /// The files in which a node's agent saved diverged transactions.
     pub fn saved(&self, node: u64) -> Vec<PathBuf> {
         self.agent_files(node, |path| {
-            path.parent().is_some_and(|it| it.ends_with("tails"))
-                && path.extension().is_some_and(|it| it == "binlog")
+            path.parent()
+                .is_some_and(|parent| parent.ends_with("tails"))
+                && path
+                    .extension()
+                    .is_some_and(|extension| extension == "binlog")
         })
     }
 }

@@ -92,7 +92,7 @@ impl operators::Act<Mariadb> for Act {
                         };
                         state("Slave")
                             .or(state("Replica"))
-                            .filter(|it| it == "Yes")?;
+                            .filter(|running| running == "Yes")?;
                     }
                 }
                 Some(())

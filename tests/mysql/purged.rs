@@ -69,9 +69,14 @@ async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
             })
             .await;
         println!("{said}");
-        let size = said.split(ABOUT).nth(1).and_then(|it| it.split(';').next());
-        let (number, unit) = size.and_then(|it| it.split_once(' ')).expect("a size");
-        let power = ["B", "KiB", "MiB", "GiB"].iter().position(|it| *it == unit);
+        let size = said
+            .split(ABOUT)
+            .nth(1)
+            .and_then(|rest| rest.split(';').next());
+        let (number, unit) = size.and_then(|size| size.split_once(' ')).expect("a size");
+        let power = ["B", "KiB", "MiB", "GiB"]
+            .iter()
+            .position(|name| *name == unit);
         let about = number.parse::<f64>().expect("a number")
             * f64::from(1 << (10 * power.expect("a unit")));
         assert!(about > FIRST_FILE as f64, "{said}");

@@ -18,7 +18,9 @@ impl Deployment {
     pub async fn patient() -> Deployment {
         let deployment = Deployment::with_production_timing().await;
         deployment
-            .decide_by(|it| (it.replica_grace, it.agent_grace) = (NO_END, NO_END))
+            .decide_by(|automation| {
+                (automation.replica_grace, automation.agent_grace) = (NO_END, NO_END)
+            })
             .await;
         deployment
     }

@@ -15,8 +15,8 @@ fn relay_bytes(deployment: &Deployment, node: u64) -> u64 {
     let files = std::fs::read_dir(deployment.stores[&node].files.data()).expect("a directory");
     files
         .flatten()
-        .filter(|it| it.file_name().to_string_lossy().contains("relay"))
-        .filter_map(|it| Some(it.metadata().ok()?.len()))
+        .filter(|entry| entry.file_name().to_string_lossy().contains("relay"))
+        .filter_map(|entry| Some(entry.metadata().ok()?.len()))
         .sum()
 }
 
@@ -46,7 +46,7 @@ pub async fn half_a_transaction_does_not_hold_up_a_promotion(dialect: Dialect) {
     let is_open = async || {
         for node in [2, 3] {
             let closed = link::ask::<u64>(deployment.address(node), OPERATOR, "SELECT @@read_only");
-            if closed.await.is_ok_and(|it| it == [0]) {
+            if closed.await.is_ok_and(|rows| rows == [0]) {
                 return Some(node);
             }
         }
@@ -139,7 +139,8 @@ pub async fn a_replica_that_cannot_open_its_relay_log_gets_a_new_one(dialect: Di
     let data = deployment.data_of(2);
     deployment.kill(2);
     let files = std::fs::read_dir(deployment.stores[&2].files.data()).expect("a directory");
-    let is_relay_log = |it: &DirEntry| it.file_name().to_string_lossy().contains("relay-bin.0");
+    let is_relay_log =
+        |entry: &DirEntry| entry.file_name().to_string_lossy().contains("relay-bin.0");
     for file in files.flatten().filter(is_relay_log) {
         std::fs::remove_file(file.path()).expect("removed");
     }

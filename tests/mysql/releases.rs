@@ -10,7 +10,7 @@ use super::deployment::{ALL, Deployment, Load, eventually};
 
 async fn release(deployment: &mut Deployment, nodes: &[u64]) {
     deployment
-        .decide_by(|it| it.agent_grace = Millis(600_000))
+        .decide_by(|automation| automation.agent_grace = Millis(600_000))
         .await;
     for node in nodes {
         deployment.stop_agent(*node).await;

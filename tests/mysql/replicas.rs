@@ -76,8 +76,8 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
         let receipt = deployment.receipt(next).await;
         let considered = &receipt.account.considered;
         let at = |node: u64| {
-            let found = considered.iter().find(|it| it.node.0 == node);
-            found.and_then(|it| it.position.offset())
+            let found = considered.iter().find(|candidate| candidate.node.0 == node);
+            found.and_then(|candidate| candidate.position.offset())
         };
         // Received transactions count. So the late replica may be ahead of the one that has applied
         // everything.
@@ -133,14 +133,17 @@ pub async fn a_delayed_replica_follows_each_primary_and_acknowledges_nothing(dia
 pub async fn a_replica_that_applies_too_late_gets_no_reads(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
     deployment
-        .policy(|it| it.max_lag_ms = tenure_core::Millis(2_000))
+        .policy(|policy| policy.max_lag_ms = tenure_core::Millis(2_000))
         .await;
     let load = deployment.busy().await;
     let checks = deployment.agent(3).checks().expect("an address");
     let is_offered = async |wanted: bool| {
         let agree = async || {
             let resolved = deployment.resolved().await?;
-            let logged = resolved.instances.iter().find(|it| it.node.0 == 3)?;
+            let logged = resolved
+                .instances
+                .iter()
+                .find(|instance| instance.node.0 == 3)?;
             let passes = passes_check(checks).await.ok()?;
             (passes == wanted && logged.report.facts.lags != wanted).then_some(())
         };

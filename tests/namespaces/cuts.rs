@@ -86,7 +86,7 @@ fn a_primary_cut_from_its_replicas_alone_is_replaced() {
         let service = trial.service();
         let (old, epoch) = trial.settled(&service).await;
         let traffic = Traffic::start(&trial, &service).await;
-        let (primary, replicas) = (nodes([old]), nodes((0..NODES).filter(|it| *it != old)));
+        let (primary, replicas) = (nodes([old]), nodes((0..NODES).filter(|node| *node != old)));
         let cut = Moment::now();
         trial.network.silence(&primary, &replicas).expect("cut");
         let (served, _) = traffic.moved(trial.address(old, &service), cut).await;

@@ -85,7 +85,9 @@ fn loses_writes(way: Way) {
     run(wanted, async move |trial| {
         let found = findings(trial, way, 1).await;
         assert!(
-            found.iter().any(|it| matches!(it, Finding::Lost(_))),
+            found
+                .iter()
+                .any(|finding| matches!(finding, Finding::Lost(_))),
             "{found:?}"
         );
     });
@@ -111,7 +113,7 @@ async fn findings(mut trial: Trial, way: Way, by_default: u64) -> Vec<Finding> {
     let mut found = Vec::new();
     let store = testkit::redis::link::client(trial.address(primary, &service));
     let mut store = store
-        .and_then(|it| it.get_connection())
+        .and_then(|client| client.get_connection())
         .expect("the primary answers");
     for (round, calls) in &history {
         let of_round = oracle::check(calls, &clients::end_of(&mut store, *round));
@@ -121,8 +123,8 @@ async fn findings(mut trial: Trial, way: Way, by_default: u64) -> Vec<Finding> {
         found.extend(of_round);
     }
     let calls = history.values().flatten();
-    let unknown = calls.clone().filter(|it| it.answer.is_none()).count();
-    let lost = found.iter().map(|it| match it {
+    let unknown = calls.clone().filter(|call| call.answer.is_none()).count();
+    let lost = found.iter().map(|finding| match finding {
         Finding::Lost(count) => *count,
         Finding::Register | Finding::Stale(_) | Finding::OutOfOrder(_) | Finding::TwoHolders(_) => {
             0
@@ -199,7 +201,7 @@ async fn replaced(trial: &Trial, way: Way, old: usize) {
 
 /// Causes a fault, waits until the clients of a healthy node are answered, and repairs it.
 async fn inflict(trial: &mut Trial, way: Way, fault: Fault, primary: usize, clients: &Clients) {
-    let [replica, healthy] = [1, 2].map(|it| (primary + it) % NODES);
+    let [replica, healthy] = [1, 2].map(|offset| (primary + offset) % NODES);
     let hits_replica = matches!(fault, Fault::KillReplicaNode | Fault::FreezeReplicaAgent);
     let victim = if hits_replica { replica } else { primary };
     let links = (nodes([primary]), nodes([replica, healthy]));

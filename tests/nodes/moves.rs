@@ -204,7 +204,9 @@ async fn a_program_is_not_checked_after_any_signal_to_stop() {
             &args,
         );
         cluster.settled("cron", 1).await;
-        let pid = wrapper.pid().and_then(|it| Pid::from_raw(it.cast_signed()));
+        let pid = wrapper
+            .pid()
+            .and_then(|pid| Pid::from_raw(pid.cast_signed()));
         kill_process(pid.expect("it runs"), signal).expect("a signal");
         says(
             WAIT.eventually("the exit", async || wrapper.check().err())
@@ -224,7 +226,9 @@ async fn a_program_that_outlives_sigquit_is_checked_again() {
     args.extend(["test -e ready -a ! -e hangs", "--", "sh", "-c", script]);
     let mut wrapper = cluster.spawn(&Host::LOOPBACK, "a", credentials, cluster.program(), &args);
     cluster.settled("cron", 1).await;
-    let pid = wrapper.pid().and_then(|it| Pid::from_raw(it.cast_signed()));
+    let pid = wrapper
+        .pid()
+        .and_then(|pid| Pid::from_raw(pid.cast_signed()));
     kill_process(pid.expect("it runs"), Signal::QUIT).expect("a signal");
     WAIT.eventually("the exit", async || wrapper.check().err())
         .await;

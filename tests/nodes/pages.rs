@@ -52,7 +52,7 @@ fn the_pages_show_the_examples_as_they_are() {
     let (_, excerpt) = include_str!("../../README.md")
         .split_once("```rust\n")
         .expect("an excerpt");
-    for line in excerpt.lines().take_while(|it| *it != "```") {
+    for line in excerpt.lines().take_while(|line| *line != "```") {
         says(hold, line.trim());
     }
 }
@@ -111,9 +111,9 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
         ..usual
     };
     cluster.add_service("words", Policy::Primary(policy)).await;
-    let nodes = [1, 2, 3].map(|it| {
+    let nodes = [1, 2, 3].map(|number| {
         (
-            node_name(it).to_string(),
+            node_name(number).to_string(),
             HERE.free_address().expect("a port"),
         )
     });
@@ -142,7 +142,10 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
                 (acknowledged.borrow().len() > before + 5).then_some(())
             })
             .await;
-            let store = &mut stores[nodes.iter().position(|it| it.0 == primary).expect("a node")];
+            let store = &mut stores[nodes
+                .iter()
+                .position(|node| node.0 == primary)
+                .expect("a node")];
             if is_planned {
                 cluster
                     .client()
@@ -164,11 +167,11 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
     };
     tokio::select! { () = write => {}, () = faults => {} }
     let (primary, _) = cluster.settled("words", 3).await;
-    let (_, at) = nodes.iter().find(|it| it.0 == primary).expect("a node");
+    let (_, at) = nodes.iter().find(|node| node.0 == primary).expect("a node");
     let kept = ask(*at, "LIST").await.expect("the words");
     for word in acknowledged.take() {
         assert!(
-            kept.split_whitespace().any(|it| it == word),
+            kept.split_whitespace().any(|other| other == word),
             "{word} is lost"
         );
     }
@@ -180,7 +183,12 @@ async fn the_followers_in_python_and_shell_live_through_a_move_and_a_dead_server
     // The cluster is open, because these followers use plain HTTP.
     let mut cluster = start(Options::default().open().production_timing()).await;
     let page = include_str!("../../docs/guides/clients.md");
-    let urls = Vec::from_iter(cluster.apis().iter().map(|it| format!("http://{it}")));
+    let urls = Vec::from_iter(
+        cluster
+            .apis()
+            .iter()
+            .map(|address| format!("http://{address}")),
+    );
     // `timeout` leads a process group, and passes SIGTERM to all of it.
     let mut followers = [("python", "python3"), ("bash", "bash")].map(|(language, program)| {
         std::fs::write(cluster.dir().join(language), block(page, language)).expect("a file");
@@ -256,7 +264,7 @@ async fn the_script_of_the_command_driver_never_runs_twice() {
         .await;
     let workers = Workers(
         [1, 2]
-            .map(|it| cluster.dir().join(format!("web-{it}")))
+            .map(|number| cluster.dir().join(format!("web-{number}")))
             .into(),
     );
     let ports = [(); 2].map(|()| HERE.free_address().expect("a port"));

@@ -136,17 +136,16 @@ impl Programs for Cluster {
                 .ops()
                 .primary(&service)
                 .await
-                .map_err(|it| it.to_string())?;
+                .map_err(|error| error.to_string())?;
             let assignment = seen.assignment.as_ref().ok_or("no assignment")?;
-            let is_ready = |it: &&tenure_core::Instance| {
-                let is_current = seen
-                    .nodes
-                    .iter()
-                    .any(|node| node.id == it.node && node.incarnation == it.reported_in);
+            let is_ready = |instance: &&tenure_core::Instance| {
+                let is_current = seen.nodes.iter().any(|node| {
+                    node.id == instance.node && node.incarnation == instance.reported_in
+                });
                 is_current
-                    && assignment.in_sync.contains(&it.node)
-                    && it.report.health.serves()
-                    && it
+                    && assignment.in_sync.contains(&instance.node)
+                    && instance.report.health.serves()
+                    && instance
                         .report
                         .role
                         .is_some_and(|(_, epoch)| epoch == assignment.epoch)
@@ -154,12 +153,12 @@ impl Programs for Cluster {
             let primary = seen
                 .nodes
                 .iter()
-                .find(|it| Some(it.member()) == assignment.primary);
+                .find(|node| Some(node.member()) == assignment.primary);
             let is_settled = outcome.status <= Severity::Warning
                 && seen.instances.iter().filter(is_ready).count() == instances;
             let found = primary
                 .filter(|_| is_settled)
-                .map(|it| (it.name.to_string(), assignment.epoch.0));
+                .map(|node| (node.name.to_string(), assignment.epoch.0));
             found.ok_or_else(|| format!("{:?}", outcome.findings))
         };
         match WAIT.until("a settled service", check).await {
@@ -187,7 +186,7 @@ impl Programs for Cluster {
         status
             .findings
             .iter()
-            .map(|it| format!("{}\n", it.what))
+            .map(|finding| format!("{}\n", finding.what))
             .collect()
     }
 }

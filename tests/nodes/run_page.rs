@@ -24,11 +24,16 @@ async fn start_and_stop(cluster: &Cluster, terminal: &Terminal<'_>, line: &str) 
         .expect("a shell");
     let mut output = BufReader::new(wrapper.stdout.take().expect("a pipe")).lines();
     let first = soon(line, output.next_line()).await.expect("text");
-    assert!(first.is_some_and(|it| it.starts_with("epoch ")), "{line}");
+    assert!(
+        first.is_some_and(|first| first.starts_with("epoch ")),
+        "{line}"
+    );
     if line.contains("--check") {
         cluster.settled("cron", 1).await;
     }
-    let pid = wrapper.id().and_then(|it| Pid::from_raw(it.cast_signed()));
+    let pid = wrapper
+        .id()
+        .and_then(|pid| Pid::from_raw(pid.cast_signed()));
     kill_process(pid.expect("it runs"), Signal::TERM).expect("a signal");
     let status = soon(line, wrapper.wait()).await.expect("it is our child");
     assert_eq!(status.code(), Some(128 + Signal::TERM.as_raw()), "{line}");

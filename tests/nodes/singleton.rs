@@ -116,7 +116,7 @@ impl Trial {
                 .get(before..)?
                 .last()
                 .copied()
-                .filter(|it| it[0] >= least)
+                .filter(|request| request[0] >= least)
         };
         WAIT.every_ms(50).eventually("a request", fresh).await
     }
@@ -126,11 +126,9 @@ impl Trial {
             usize::try_from(machine).expect("0 to 2"),
             [0, 1, 2].map(Place::Host),
         );
-        let leader = self
-            .cluster
-            .client()
-            .leader()
-            .map_or(0, |it| usize::try_from(it.id.0).expect("1 to 3") - 1);
+        let leader = self.cluster.client().leader().map_or(0, |leader| {
+            usize::try_from(leader.id.0).expect("1 to 3") - 1
+        });
         let holder = [Place::Host(3 + machine)];
         let mut all: Vec<&mut Process> = self.cluster.processes().collect();
         match fault {
@@ -143,10 +141,10 @@ impl Trial {
                 let hit = [program, keeper, front]
                     .into_iter()
                     .zip(hit)
-                    .filter(|it| it.1)
-                    .map(|it| it.0);
+                    .filter(|target| target.1)
+                    .map(|target| target.0);
                 self.stopped.extend(
-                    hit.inspect(|it| send(*it, signal))
+                    hit.inspect(|pid| send(*pid, signal))
                         .filter(|_| signal == Signal::STOP),
                 );
             }
@@ -182,12 +180,14 @@ impl Trial {
         let hosts = [0, 1, 2, 3, 4, 5];
         hosts
             .iter()
-            .try_for_each(|it| self.network.heal(*it))
+            .try_for_each(|host| self.network.heal(*host))
             .expect("a link");
         self.network
             .let_hear(&hosts.map(Place::Host), &hosts.map(Place::Host))
             .expect("a link");
-        self.stopped.drain(..).for_each(|it| send(it, Signal::CONT));
+        self.stopped
+            .drain(..)
+            .for_each(|pid| send(pid, Signal::CONT));
         for server in self.cluster.processes() {
             server
                 .start()
@@ -269,7 +269,11 @@ async fn trial(network: Network) {
             Some(second) => {
                 pause().await;
                 let latest = *trial.requests().last().expect("a request");
-                let is_gone = trial.cluster.servers().iter().any(|it| it.pid().is_none());
+                let is_gone = trial
+                    .cluster
+                    .servers()
+                    .iter()
+                    .any(|server| server.pid().is_none());
                 if !is_gone || !matches!(second, Fault::FreezeServer | Fault::FreezeServers) {
                     trial.inflict(second, latest).await;
                     faults += 1;

@@ -97,14 +97,17 @@ async fn signals_pass_and_a_program_that_winds_down_keeps_its_role() {
     cluster.settled("cron", 2).await;
     a.hang_up().expect("a signal");
     prints("\nreload\n").await;
-    let pid =
-        rustix::process::Pid::from_raw(a.pid().and_then(|it| it.try_into().ok()).expect("it runs"));
+    let pid = rustix::process::Pid::from_raw(
+        a.pid()
+            .and_then(|pid| pid.try_into().ok())
+            .expect("it runs"),
+    );
     rustix::process::kill_process(pid.expect("a pid"), rustix::process::Signal::TERM)
         .expect("a signal");
     prints("\nstopping\n").await;
     let findings = WAIT
         .eventually("the report of the stop", async || {
-            Some(cluster.findings().await).filter(|it| it.contains("was asked to stop"))
+            Some(cluster.findings().await).filter(|findings| findings.contains("was asked to stop"))
         })
         .await;
     assert!(findings.contains("cron has its lease on a"), "{findings}");
@@ -220,8 +223,8 @@ async fn a_program_serves_only_while_its_endpoint_accepts_connections() {
         let found = admin.findings("cron").await.ok()?;
         found
             .iter()
-            .find(|it| it.to_string().contains("accepts no connection"))
-            .map(|it| it.severity)
+            .find(|finding| finding.to_string().contains("accepts no connection"))
+            .map(|finding| finding.severity)
     };
     assert_eq!(
         WAIT.eventually("the closed port", is_named).await,

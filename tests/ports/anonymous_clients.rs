@@ -88,8 +88,13 @@ fn memory_kb(rig: &Rig) -> usize {
         rig.cluster.servers()[0].pid().expect("a process")
     ));
     let status = status.expect("its status");
-    let mut words = status.split_whitespace().skip_while(|it| *it != "VmRSS:");
-    words.nth(1).and_then(|it| it.parse().ok()).expect("a size")
+    let mut words = status
+        .split_whitespace()
+        .skip_while(|word| *word != "VmRSS:");
+    words
+        .nth(1)
+        .and_then(|word| word.parse().ok())
+        .expect("a size")
 }
 
 fn send_garbage(rig: &Rig) {
@@ -112,7 +117,7 @@ fn send_garbage(rig: &Rig) {
         );
         assert_eq!(anonymous_client.reply(), "");
     }
-    let channels: Vec<String> = (0..65).map(|it| it.to_string()).collect();
+    let channels: Vec<String> = (0..65).map(|number| number.to_string()).collect();
     let refused = Raw::open(rig.sentinels[0]).ask(&format!("SUBSCRIBE {}", channels.join(" ")));
     assert!(
         refused.starts_with("-ERR a connection may have"),
@@ -125,7 +130,7 @@ fn send_garbage(rig: &Rig) {
 async fn five_thousand_subscribers_hear_a_switch_while_anonymous_clients_misbehave() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     assert!(
-        maximum.is_none_or(|it| it >= 17_000),
+        maximum.is_none_or(|maximum| maximum >= 17_000),
         "this test needs `ulimit -Hn` of 17000"
     );
     setrlimit(

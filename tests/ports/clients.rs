@@ -96,7 +96,7 @@ impl Programs {
         let through_envoy = WAIT.until("the primary behind Envoy", async || {
             envoy.check().expect("Envoy runs");
             let info = link::Info::of(*at, "server").await;
-            info.is_ok_and(|it| it.get("tcp_port") == port)
+            info.is_ok_and(|info| info.get("tcp_port") == port)
                 .then_some(())
                 .ok_or_else(|| envoy.log_tail())
         });
@@ -165,7 +165,7 @@ async fn every_client_follows_the_primary_and_loses_no_acknowledged_write() {
             .replace(' ', ":")
             .parse::<SocketAddr>()
             .ok()
-            .filter(|it| *it != old)
+            .filter(|address| *address != old)
     };
     follow("kill", WAIT.eventually("a new primary", named).await).await;
 }

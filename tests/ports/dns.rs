@@ -40,7 +40,9 @@ async fn names_have_the_records_of_usable_instances() {
     rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2", "[fd00::3]:3"])
         .await;
     let peers = Policy::Peers(PeersPolicy::default());
-    let web: Vec<String> = (1..=15).map(|it| format!("10.0.1.{it}:80")).collect();
+    let web: Vec<String> = (1..=15)
+        .map(|number| format!("10.0.1.{number}:80"))
+        .collect();
     rig.add(
         "web",
         peers,
@@ -59,7 +61,7 @@ async fn names_have_the_records_of_usable_instances() {
     let check = |arguments: &str, wanted: &str| {
         let output = dig(server, arguments);
         assert!(
-            wanted.split('|').all(|it| output.contains(it)),
+            wanted.split('|').all(|part| output.contains(part)),
             "{wanted} in {output}"
         );
     };

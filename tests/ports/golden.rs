@@ -30,7 +30,7 @@ fn steady(reply: &str) -> String {
     let (mut words, mut kept) = (reply.split(' '), Vec::new());
     while let Some(word) = words.next() {
         kept.push(word);
-        if !reply.starts_with('-') && VARYING.split(' ').any(|it| it == word) {
+        if !reply.starts_with('-') && VARYING.split(' ').any(|field| field == word) {
             let kind = &words.next().expect("a value")[..1];
             kept.push(kind);
             if kind == "$" {

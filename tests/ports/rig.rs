@@ -136,7 +136,7 @@ impl Rig {
         let nodes = self.resolve(service).await.nodes;
         let member = nodes
             .iter()
-            .find(|it| it.id.0 == node)
+            .find(|record| record.id.0 == node)
             .expect("a node")
             .member();
         let report = Report {
@@ -181,7 +181,7 @@ impl Raw {
             reply.chars().next(),
             reply
                 .get(1..)
-                .and_then(|it| it.trim_end().parse::<u64>().ok()),
+                .and_then(|rest| rest.trim_end().parse::<u64>().ok()),
         ) {
             (Some('$'), Some(size)) => {
                 self.0
@@ -202,7 +202,7 @@ impl Raw {
 pub fn plain(reply: &str) -> String {
     let words = reply
         .split_whitespace()
-        .filter(|it| !it.starts_with(['$', '*', '>']));
+        .filter(|word| !word.starts_with(['$', '*', '>']));
     words.collect::<Vec<_>>().join(" ")
 }
 

@@ -110,7 +110,7 @@ impl Deployment {
     pub fn saved(&self, node: u64) -> Vec<PathBuf> {
         self.agent_files(node, |path| {
             path.extension()
-                .is_some_and(|it| it == "resp" || it == "rdb")
+                .is_some_and(|extension| extension == "resp" || extension == "rdb")
         })
     }
 }

@@ -30,7 +30,7 @@ async fn expect(port: u16, commands: &[&[&str]], expected: &str) {
 async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done() {
     let mut deployment = Deployment::with_production_timing().await;
     deployment
-        .decide_by(|it| it.control_loss = ControlLoss::Fence)
+        .decide_by(|automation| automation.control_loss = ControlLoss::Fence)
         .await;
     let load = deployment.load().await;
     deployment.outlast_leases(&load, 1).await;
@@ -100,10 +100,10 @@ async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done
 async fn the_successor_fences_a_primary_whose_agent_is_gone() {
     let mut deployment = Deployment::with_production_timing().await;
     deployment
-        .decide_by(|it| it.agent_grace = Millis(2_000))
+        .decide_by(|automation| automation.agent_grace = Millis(2_000))
         .await;
     deployment
-        .policy(|it| it.loss = LossPolicy::Available)
+        .policy(|policy| policy.loss = LossPolicy::Available)
         .await;
     let (primary, epoch) = deployment.primary().await;
     let port = deployment.port(primary);

@@ -77,7 +77,7 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
         "nobody was promoted"
     );
     deployment
-        .policy(|it| it.loss = LossPolicy::Available)
+        .policy(|policy| policy.loss = LossPolicy::Available)
         .await;
     load.acknowledged(200).await;
     println!("{:?}, epoch {epoch} before", deployment.primary().await);
@@ -86,7 +86,9 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
         primary,
         "the old primary has the most data"
     );
-    deployment.policy(|it| it.loss = LossPolicy::Never).await;
+    deployment
+        .policy(|policy| policy.loss = LossPolicy::Never)
+        .await;
     deployment.whole().await;
     deployment.nothing_lost(load).await;
     deployment.stop().await;
@@ -125,7 +127,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     let paused = ops.pause(&scope, End::Never, Note::default(), None);
     let paused = paused.await.expect("paused");
     deployment
-        .policy(|it| it.loss = LossPolicy::Available)
+        .policy(|policy| policy.loss = LossPolicy::Available)
         .await;
     let options = FailoverOptions::default()
         .with_to(Some(node(others[1])))
@@ -143,7 +145,9 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
         "the loss is counted"
     );
     load.acknowledged(200).await;
-    deployment.policy(|it| it.loss = LossPolicy::Never).await;
+    deployment
+        .policy(|policy| policy.loss = LossPolicy::Never)
+        .await;
     deployment.start_store(primary);
     deployment.whole().await;
     let said = deployment.returned(next).await;

@@ -35,8 +35,8 @@ impl Deployment {
     async fn warns_of(&self, words: &str) {
         let named = async || {
             let found = self.client.admin().findings(&service()).await.ok()?;
-            let mut sentences = found.iter().map(|it| it.to_string());
-            sentences.find(|it| it.contains(words))
+            let mut sentences = found.iter().map(|finding| finding.to_string());
+            sentences.find(|sentence| sentence.contains(words))
         };
         self.until(words, named).await;
     }
@@ -141,7 +141,7 @@ async fn a_switchover_keeps_each_connection_and_runs_each_command_once() {
     let address = Host::LOOPBACK.free_address().expect("a port");
     deployment.start_proxies(address).await;
     let is_over = Arc::<AtomicBool>::default();
-    let keys = Vec::from_iter((0..24).map(|it| format!("count-{it}")));
+    let keys = Vec::from_iter((0..24).map(|number| format!("count-{number}")));
     let clients = keys
         .iter()
         .map(|key| count(address, key.clone(), is_over.clone()));
@@ -152,7 +152,10 @@ async fn a_switchover_keeps_each_connection_and_runs_each_command_once() {
             let before = eventually("counts", async || counted().await.ok()).await;
             let all_grow = async || {
                 let now = counted().await.ok()?;
-                (now.iter().zip(&before).all(|it| *it.0 > it.1 + 20)).then_some(())
+                (now.iter()
+                    .zip(&before)
+                    .all(|counts| *counts.0 > counts.1 + 20))
+                .then_some(())
             };
             eventually("more answers", all_grow).await;
             deployment.switchover(None).await.expect("moved");
@@ -255,7 +258,7 @@ async fn a_stall_of_the_replicas_loses_no_job_whether_its_worker_waits_or_gives_
         link::ask::<u64>(primary, &["LLEN", "second"])
             .await
             .ok()
-            .filter(|it| *it == 1)
+            .filter(|length| *length == 1)
     };
     eventually("the job back in its queue", is_back).await;
     let late = link::ask::<u64>(address, &["EXISTS", "given-up"]).await;

@@ -166,7 +166,7 @@ async fn a_replica_that_looks_healthy_is_rebuilt_on_an_order() {
     ordered.expect("accepted");
     let has_it = async |id| {
         let count = ask(deployment.port(id), &["EXISTS", "unreplicated"]).await;
-        count.ok().filter(|it| *it == Value::Int(1))
+        count.ok().filter(|count| *count == Value::Int(1))
     };
     deployment.until("the copy", async || has_it(3).await).await;
     deployment.settled().await;

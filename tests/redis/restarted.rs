@@ -58,7 +58,9 @@ async fn a_replica_that_was_promoted_by_hand_proves_no_failover() {
     let mut deployment = Deployment::start().await;
     let no_end = Millis(600_000);
     deployment
-        .decide_by(|it| (it.replica_grace, it.agent_grace) = (no_end, no_end))
+        .decide_by(|automation| {
+            (automation.replica_grace, automation.agent_grace) = (no_end, no_end)
+        })
         .await;
     let mut load = deployment.load().await;
     load.acknowledged(20).await;

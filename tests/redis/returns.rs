@@ -48,7 +48,10 @@ impl Deployment {
         let [path] = &saved[..] else {
             panic!("one file, not {saved:?}");
         };
-        assert_eq!(path.extension().and_then(|it| it.to_str()), Some(end));
+        assert_eq!(
+            path.extension().and_then(|extension| extension.to_str()),
+            Some(end)
+        );
         path.clone()
     }
 }

@@ -113,7 +113,7 @@ async fn visit(
         socket.bind(([127, 0, 66, [1, 2, 3, 4][number % 4]], 0).into())?;
     }
     let (mut from, mut to) = socket.connect(target).await?.into_split();
-    counts.inspect(|it| _ = it.connected.fetch_add(1, Ordering::Relaxed));
+    counts.inspect(|counts| _ = counts.connected.fetch_add(1, Ordering::Relaxed));
     let garbage: Vec<u8> = hello.iter().rev().copied().collect();
     let (at_once, slowly): (&[u8], &[u8]) = match number % KINDS {
         0 => (b"", b""),
@@ -137,6 +137,6 @@ async fn visit(
         _ = send => {}
         _ = tokio::io::copy(&mut from, &mut sink) => {}
     }
-    counts.inspect(|it| _ = it.thrown_out.fetch_add(1, Ordering::Relaxed));
+    counts.inspect(|counts| _ = counts.thrown_out.fetch_add(1, Ordering::Relaxed));
     Ok(())
 }

@@ -110,7 +110,7 @@ async fn first_needless_outage(
         }
         let blocker = explained.decision.as_ref().err();
         // The leader's word that the service serves counts only if the writers agree.
-        let blocker = blocker.filter(|it| works || **it != Blocker::Serving);
+        let blocker = blocker.filter(|blocker| works || **blocker != Blocker::Serving);
         sound.note(sound_instances(&explained.facts), blocker);
         if sound.could_serve() && worked.elapsed() > SERVES_WITHIN {
             return format!(
@@ -126,9 +126,9 @@ struct StayedSound(BTreeMap<NodeName, u64>);
 
 impl StayedSound {
     fn note(&mut self, now: BTreeMap<NodeName, u64>, blocker: Option<&Blocker>) {
-        let is_held = |it: &Blocker| {
+        let is_held = |blocker: &Blocker| {
             matches!(
-                it.kind(),
+                blocker.kind(),
                 BlockerKind::Paused | BlockerKind::Pinned | BlockerKind::AntiFlap
             )
         };
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     fn at(offsets: &[u64]) -> BTreeMap<NodeName, u64> {
-        let names = (1..).map(|it| NodeName::new(&format!("db-{it}")).unwrap());
+        let names = (1..).map(|number| NodeName::new(&format!("db-{number}")).unwrap());
         names.zip(offsets.iter().copied()).collect()
     }
 

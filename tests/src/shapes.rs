@@ -17,7 +17,7 @@ pub fn check_log(log: &str) -> Result<(), Error> {
     let shape = |line| str::split_once(line, " shape=")?.1.split_once(" service=");
     let shapes = log.lines().filter_map(shape).map(|(shape, _)| shape);
     let mut unknown: Vec<&str> = shapes
-        .filter(|it| !SIMULATED.lines().any(|line| line == *it))
+        .filter(|shape| !SIMULATED.lines().any(|line| line == *shape))
         .collect();
     unknown.sort_unstable();
     unknown.dedup();

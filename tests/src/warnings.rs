@@ -44,15 +44,15 @@ impl<S: Subscriber> Layer<S> for Warnings {
         });
         let cause = ["why", "error", "message"]
             .iter()
-            .find_map(|it| fields.get(it));
+            .find_map(|name| fields.get(name));
         let key: String = letters(cause.map_or("", String::as_str))
             .take(QUOTED)
             .collect();
         let (mut all, latest) = (SERIES.lock().expect("no logger panics"), Instant::now());
         let since = all
             .get(&key)
-            .filter(|it| it.latest.elapsed() < GAP)
-            .map_or(latest, |it| it.since);
+            .filter(|series| series.latest.elapsed() < GAP)
+            .map_or(latest, |series| series.since);
         let line = format!("{fields:?}");
         all.insert(
             key,
@@ -74,7 +74,8 @@ fn letters(text: &str) -> impl Iterator<Item = char> {
 pub async fn first_unshown(client: Client) -> String {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let is_repeated = |it: &Series| it.latest.elapsed() < GAP && it.latest > it.since;
+        let is_repeated =
+            |series: &Series| series.latest.elapsed() < GAP && series.latest > series.since;
         if !SERIES
             .lock()
             .expect("no logger panics")
@@ -85,9 +86,10 @@ pub async fn first_unshown(client: Client) -> String {
         }
         let status = client.admin().status(Consistency::Linearizable).await.ok();
         // No cause can travel from a node that is cut off, or without a leader.
-        let findings = status
-            .map(|it| it.findings)
-            .filter(|all| !all.iter().any(|it| matches!(it.what, Problem::Unheard(_))));
+        let findings = status.map(|status| status.findings).filter(|all| {
+            !all.iter()
+                .any(|finding| matches!(finding.what, Problem::Unheard(_)))
+        });
         let shown = findings.map(|all| tenure_core::wording::join(&all, "\n"));
         if let Some(line) = unshown(
             &mut SERIES.lock().expect("no logger panics"),
@@ -102,9 +104,9 @@ pub async fn first_unshown(client: Client) -> String {
 }
 
 fn unshown(all: &mut BTreeMap<String, Series>, findings: Option<&str>) -> Option<String> {
-    let shown: Option<String> = findings.map(|it| letters(it).collect());
+    let shown: Option<String> = findings.map(|findings| letters(findings).collect());
     for (cause, series) in all {
-        if shown.as_ref().is_none_or(|it| it.contains(cause)) {
+        if shown.as_ref().is_none_or(|shown| shown.contains(cause)) {
             series.since = series.latest;
         } else if series.latest - series.since >= SHOWN_WITHIN {
             return Some(series.line.clone());

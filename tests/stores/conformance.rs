@@ -342,7 +342,7 @@ impl<S: Conforms> Trio<S> {
             assert!(
                 position
                     .offset()
-                    .is_some_and(|it| (least..=truth.offset).contains(&it)),
+                    .is_some_and(|offset| (least..=truth.offset).contains(&offset)),
                 "{request:?} after {disruption:?}: {position:?}, but {truth:?}, and offset {before} before"
             );
         }
@@ -414,7 +414,7 @@ impl<S: Conforms> Trio<S> {
             for node in &self.nodes {
                 let missing =
                     S::Protocol::missing(node.store.address(), "w", &self.acknowledged).await;
-                if !missing.as_ref().is_ok_and(|it| it.is_empty()) {
+                if !missing.as_ref().is_ok_and(|missing| missing.is_empty()) {
                     return Err(format!("{} lacks {missing:?}", node.store.address()));
                 }
             }

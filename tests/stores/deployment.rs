@@ -355,7 +355,7 @@ impl<S: Kind> Deployment<S> {
         let task = self.proxies.entry(node).or_default();
         task.shutdown().await;
         if config.has_proxies() {
-            let start = async || Proxies::start(config.clone()).map_err(|it| it.to_string());
+            let start = async || Proxies::start(config.clone()).map_err(|error| error.to_string());
             let mut proxies = S::WAIT
                 .until("the start of the proxies", start)
                 .await
@@ -542,8 +542,8 @@ impl<S: Kind> Deployment<S> {
                     false => InstanceRole::Replica,
                 };
                 let mut instances = resolved.instances.iter();
-                let own = instances.find(|it| it.node == node);
-                let says = own.is_some_and(|it| it.report.role == Some((role, epoch)));
+                let own = instances.find(|instance| instance.node == node);
+                let says = own.is_some_and(|instance| instance.report.role == Some((role, epoch)));
                 says && assignment.in_sync.contains(&node)
             };
             ALL.iter().all(fits).then_some(())
@@ -588,7 +588,7 @@ impl<S: Kind> Deployment<S> {
     pub async fn judged(&self, wanted: Severity) -> String {
         let judged = async || {
             let found = self.client.admin().findings(&self.service).await.ok()?;
-            let sentences = found.iter().map(|it| format!("{it}\n")).collect();
+            let sentences = found.iter().map(|finding| format!("{finding}\n")).collect();
             (Severity::worst(&found) == wanted).then_some(sentences)
         };
         self.until(&format!("the outcome {wanted}"), judged).await
@@ -600,7 +600,7 @@ impl<S: Kind> Deployment<S> {
             let found = self.client.admin().findings(&self.service).await.ok()?;
             found
                 .iter()
-                .any(|it| it.to_string().contains(words))
+                .any(|finding| finding.to_string().contains(words))
                 .then_some(())
         };
         self.until(words, named).await;
@@ -653,9 +653,9 @@ impl<S: Kind> Deployment<S> {
             else {
                 return false;
             };
-            missing
-                .iter()
-                .any(|it| it.node == node_name(node) && it.why == Unusable::Restarted)
+            missing.iter().any(|witness| {
+                witness.node == node_name(node) && witness.why == Unusable::Restarted
+            })
         })
         .await;
     }
@@ -752,7 +752,7 @@ impl<S: Kind> Deployment<S> {
         let of_real_stores = |line: &&str| {
             [Redis::SERVICE, Mariadb::SERVICE]
                 .iter()
-                .any(|it| line.ends_with(it))
+                .any(|service| line.ends_with(service))
         };
         let lines: Vec<&str> = log.lines().filter(of_real_stores).collect();
         testkit::shapes::check_log(&lines.join("\n")).unwrap_or_else(|error| panic!("{error}"));

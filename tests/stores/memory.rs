@@ -61,7 +61,7 @@ impl Memory {
     /// The requests that have changed the store, except those that change nothing for a primary that serves.
     pub fn received(&self) -> Vec<StoreRequest> {
         let mut received = stores()[&self.at].received.clone();
-        received.retain(|it| !matches!(it.of_primary(), Some((_, Aspect::Members))));
+        received.retain(|request| !matches!(request.of_primary(), Some((_, Aspect::Members))));
         received
     }
 
@@ -69,7 +69,7 @@ impl Memory {
     fn reach<'a>(&self, stores: &'a mut Stores) -> Result<&'a mut Running, StoreError> {
         let store = stores
             .get_mut(&self.at)
-            .filter(|it| it.frozen_since.is_none());
+            .filter(|store| store.frozen_since.is_none());
         store.ok_or_else(|| StoreError::Unreachable {
             endpoint: self.at.to_string(),
             why: "it does not answer".to_owned(),
@@ -150,7 +150,7 @@ impl Store for Memory {
     }
 
     async fn replicates(&self, primary: SocketAddr) -> Result<(), String> {
-        let follows = stores().get(&self.at).and_then(|it| it.follows);
+        let follows = stores().get(&self.at).and_then(|store| store.follows);
         let is_right = follows.unwrap_or(self.at) == primary;
         is_right
             .then_some(())
@@ -159,21 +159,25 @@ impl Store for Memory {
 }
 
 fn answers(stores: &Stores, at: SocketAddr) -> bool {
-    stores.get(&at).is_some_and(|it| it.frozen_since.is_none())
+    stores
+        .get(&at)
+        .is_some_and(|store| store.frozen_since.is_none())
 }
 
 /// The replicas that would get a write of this store. None if it takes no write now.
 fn attached(stores: &Stores, at: SocketAddr) -> Option<Vec<SocketAddr>> {
-    let primary = stores.get(&at).filter(|it| it.frozen_since.is_none())?;
+    let primary = stores
+        .get(&at)
+        .filter(|store| store.frozen_since.is_none())?;
     let is_permitted = |place| {
         primary
             .permitted
             .as_ref()
-            .is_none_or(|it| it.contains(place))
+            .is_none_or(|permitted| permitted.contains(place))
     };
     let follow = stores
         .iter()
-        .filter(|(place, it)| it.follows == Some(at) && is_permitted(*place));
+        .filter(|(place, store)| store.follows == Some(at) && is_permitted(*place));
     let replicas: Vec<SocketAddr> = follow.map(|(place, _)| *place).collect();
     // Like Redis, a primary refuses writes until enough replicas are attached.
     (primary.writable && !primary.paused && replicas.len() >= primary.write_acks)
@@ -194,7 +198,7 @@ impl Protocol for Append {
 
     async fn write(self, at: &mut SocketAddr, writer: &str, number: u64) -> Outcome {
         let mut stores = stores();
-        let Some(primary) = stores.get(at).filter(|it| it.frozen_since.is_none()) else {
+        let Some(primary) = stores.get(at).filter(|store| store.frozen_since.is_none()) else {
             return Outcome::Unknown;
         };
         let Some(replicas) = attached(&stores, *at) else {
@@ -214,7 +218,11 @@ impl Protocol for Append {
         numbers: &[u64],
     ) -> Result<BTreeSet<u64>, testkit::Error> {
         let mut missing = BTreeSet::from_iter(numbers.iter().copied());
-        for (_, number) in stores()[&address].data.iter().filter(|it| it.0 == writer) {
+        for (_, number) in stores()[&address]
+            .data
+            .iter()
+            .filter(|write| write.0 == writer)
+        {
             missing.remove(number);
         }
         Ok(missing)
@@ -242,7 +250,9 @@ fn observe(stores: &Stores, at: SocketAddr) -> Observation {
         None if store.writable => Observed::Writable,
         None => Observed::Fenced,
     };
-    let stalled = store.frozen_since.map_or(0, |it| it.elapsed().as_millis());
+    let stalled = store
+        .frozen_since
+        .map_or(0, |since| since.elapsed().as_millis());
     Observation {
         presence: Presence::Running,
         run: store.run,
@@ -318,9 +328,9 @@ impl tenure_client::Store for Memory {
     ) -> Result<(), StoreError> {
         let mut stores = stores();
         let source = match &step.goal {
-            Goal::Replica { primary, .. } => {
-                stores.get(&address(primary)).map(|it| it.data.clone())
-            }
+            Goal::Replica { primary, .. } => stores
+                .get(&address(primary))
+                .map(|source| source.data.clone()),
             Goal::Primary(_) | Goal::Idle => None,
         };
         let store = self.reach(&mut stores)?;

@@ -81,7 +81,7 @@ impl Slip {
         let instance = |of| {
             now.instances
                 .iter()
-                .find(|it| it.node.0 == of)
+                .find(|instance| instance.node.0 == of)
                 .expect("an instance")
         };
         let (name, expected, admin) = (
@@ -190,10 +190,10 @@ pub async fn run<S: Kind, A: Act<S>>(
             Switchover => assert!(deployment.switchover(None).await.expect("moved") > epoch),
             KillPrimary => deployment.restart_store(primary),
             FreezeReplicas => {
-                let replicas = || ALL.into_iter().filter(|it| *it != primary);
-                replicas().for_each(|it| deployment.freeze(it));
+                let replicas = || ALL.into_iter().filter(|node| *node != primary);
+                replicas().for_each(|replica| deployment.freeze(replica));
                 deployment.judged(Severity::Critical).await;
-                replicas().for_each(|it| deployment.thaw(it));
+                replicas().for_each(|replica| deployment.thaw(replica));
             }
             KillWhilePaused => kill_while_paused(&mut deployment, primary).await,
             Slip(slip) => assert!(

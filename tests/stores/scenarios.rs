@@ -79,7 +79,7 @@ pub async fn a_switchover_under_load_fails_no_write<S: Kind>(mut deployment: Dep
         assert!(S::AFTER_SWITCHOVER.contains(&said.rejoin), "{said}");
     }
     assert!(S::CLOSES_AT_SWITCHOVER || load.unknown_since(begun) == 0);
-    let mut unreplicated = load.seen().into_iter().flat_map(|it| it.unreplicated);
+    let mut unreplicated = load.seen().into_iter().flat_map(|trace| trace.unreplicated);
     assert!(unreplicated.all(|at| at < begun));
     deployment.finish(load).await;
 }
@@ -110,7 +110,9 @@ pub async fn an_agent_that_is_back_within_its_grace_moves_nothing<S: Kind>(
 /// This primary acknowledges nothing once its replicas have detached, even before anybody fences it.
 pub async fn a_primary_whose_agent_stays_away_is_replaced<S: Kind>(mut deployment: Deployment<S>) {
     const GRACE: Millis = Millis(3_000);
-    deployment.decide_by(|it| it.agent_grace = GRACE).await;
+    deployment
+        .decide_by(|automation| automation.agent_grace = GRACE)
+        .await;
     let load = deployment.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = deployment.primary().await;
@@ -194,7 +196,7 @@ pub async fn a_released_service_goes_on_without_tenure<S: Kind>(mut deployment: 
     let load = Load::<S>::at(deployment.address(primary));
     load.acknowledged(100).await;
     deployment
-        .decide_by(|it| it.agent_grace = Millis(600_000))
+        .decide_by(|automation| automation.agent_grace = Millis(600_000))
         .await;
     for node in super::deployment::ALL {
         deployment.stop_agent(node).await;

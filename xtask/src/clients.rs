@@ -55,7 +55,8 @@ fn prepare(tools: &Path) -> Result<(), String> {
 fn unpack(tools: &Path) -> Result<(), String> {
     let failed = |error: std::io::Error| format!("{}: {error}", tools.display());
     let begun = tempfile::tempdir_in(tools).map_err(failed)?;
-    let [apt, archives, unpacked] = ["apt", "archives", "debian"].map(|it| begun.path().join(it));
+    let [apt, archives, unpacked] =
+        ["apt", "archives", "debian"].map(|name| begun.path().join(name));
     fs::create_dir(&archives).map_err(failed)?;
     for (mut get, packages) in [
         (Command::new("apt-get"), PROGRAMS),

@@ -112,9 +112,12 @@ mod tests {
     #[test]
     fn the_client_is_checked_with_and_without_tls() {
         let all = published(&root()).unwrap();
-        let client = all.iter().find(|it| it.name == "tenure-client").unwrap();
+        let client = all
+            .iter()
+            .find(|package| package.name == "tenure-client")
+            .unwrap();
         let sets = subsets(&client.features);
         assert!(sets.contains(&vec![]) && sets.contains(&vec!["tls".to_owned()]));
-        assert!(all.iter().all(|it| it.name != "tenure-server"));
+        assert!(all.iter().all(|package| package.name != "tenure-server"));
     }
 }

@@ -275,7 +275,7 @@ impl Trials {
 #[derive(Debug, Args)]
 pub struct Stores {
     /// Run only these versions.
-    #[arg(value_parser = VERSIONS.map(|it| it.0))]
+    #[arg(value_parser = VERSIONS.map(|version| version.0))]
     versions: Vec<String>,
 }
 
@@ -297,9 +297,10 @@ impl Stores {
     /// When a version cannot be installed, or a test fails.
     pub fn run(&self) -> Result<(), Failure> {
         tools::ensure(Need::Tests)?;
-        let is_wanted =
-            |name: &str| self.versions.is_empty() || self.versions.iter().any(|it| it == name);
-        for (name, package, store) in VERSIONS.into_iter().filter(|it| is_wanted(it.0)) {
+        let is_wanted = |name: &str| {
+            self.versions.is_empty() || self.versions.iter().any(|version| version == name)
+        };
+        for (name, package, store) in VERSIONS.into_iter().filter(|version| is_wanted(version.0)) {
             if name == "mysql" {
                 tools::ensure(Need::Mysql)?;
             }

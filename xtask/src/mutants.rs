@@ -135,13 +135,18 @@ impl Mutants {
 
     /// Asks cargo-mutants for the mutants, each with its diff.
     fn list(&self) -> Result<String, String> {
-        if let Some(unknown) = self.file.iter().find(|it| !RULES.contains(&it.as_str())) {
+        if let Some(unknown) = self
+            .file
+            .iter()
+            .find(|file| !RULES.contains(&file.as_str()))
+        {
             return Err(format!(
                 "--file {unknown}: expected one of {}",
                 RULES.join(", ")
             ));
         }
-        let chosen = |file: &&&str| self.file.is_empty() || self.file.iter().any(|it| it == *file);
+        let chosen =
+            |file: &&&str| self.file.is_empty() || self.file.iter().any(|other| other == *file);
         let files = RULES.iter().filter(chosen);
         let output = Command::new("cargo")
             .args([
@@ -180,7 +185,7 @@ fn accepted(text: &str) -> Result<Counts, String> {
     let mut counts = Counts::new();
     let lines = text
         .lines()
-        .filter(|it| !it.is_empty() && !it.starts_with('#'));
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mut lines = lines.peekable();
     let is_reason = |line: &&str| line.starts_with("    ");
     while let Some(mutant) = lines.next() {
@@ -233,7 +238,7 @@ mod tests {
         for mutant in accepted(&text).unwrap().keys() {
             let file = mutant
                 .strip_prefix("core/src/")
-                .and_then(|it| it.split(':').next());
+                .and_then(|rest| rest.split(':').next());
             assert!(file.is_some_and(|file| RULES.contains(&file)), "{mutant}");
         }
         assert!(accepted("core/src/lease.rs: a change\n").is_err());

@@ -146,7 +146,7 @@ pub fn missing_rights() -> Vec<Lack> {
 /// # Errors
 /// Says why the machine lacks it.
 pub fn ensure_right(word: &str) -> Result<(), Failure> {
-    let lack = missing_rights().into_iter().find(|it| it.word == word);
+    let lack = missing_rights().into_iter().find(|lack| lack.word == word);
     lack.map_or(Ok(()), |lack| {
         Err(Failure {
             what: format!("this machine lacks {}", lack.what),
@@ -160,7 +160,7 @@ pub fn ensure_right(word: &str) -> Result<(), Failure> {
 /// # Errors
 /// Names each missing program with its package.
 pub fn ensure(need: Need) -> Result<(), Failure> {
-    let missing: Vec<String> = missing(need).into_iter().map(|it| it.what).collect();
+    let missing: Vec<String> = missing(need).into_iter().map(|lack| lack.what).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -213,7 +213,7 @@ fn missing_packages(
 }
 
 fn missing_programs(need: Need) -> impl Iterator<Item = &'static Program> {
-    let lacks = move |it: &&Program| it.3.contains(&need) && !in_path(it.0);
+    let lacks = move |program: &&Program| program.3.contains(&need) && !in_path(program.0);
     PROGRAMS.iter().filter(lacks)
 }
 

@@ -61,7 +61,8 @@ fn build() -> Result<PathBuf, Failure> {
     };
     let (tree, program) = (target().join("next/tree"), target().join("next/tenure"));
     copy_tree(&tree).map_err(failed)?;
-    let [manifest, shared] = [tree.join("Cargo.toml"), target()].map(|it| it.display().to_string());
+    let [manifest, shared] =
+        [tree.join("Cargo.toml"), target()].map(|path| path.display().to_string());
     // In the usual directory, the dependencies are compiled already.
     Cargo::new(&[
         "build",
@@ -85,11 +86,11 @@ fn copy_tree(tree: &Path) -> Result<(), String> {
         .current_dir(root());
     for file in crate::debian::run(&mut list)?
         .lines()
-        .filter(|it| root().join(it).is_file())
+        .filter(|file| root().join(file).is_file())
     {
         let (copy, bytes) = (tree.join(file), edited(file)?);
         // Cargo would compile a file again that was only rewritten.
-        if fs::read(&copy).is_ok_and(|it| it == bytes) {
+        if fs::read(&copy).is_ok_and(|existing| existing == bytes) {
             continue;
         }
         let made = copy.parent().map_or(Ok(()), fs::create_dir_all);
@@ -101,7 +102,7 @@ fn copy_tree(tree: &Path) -> Result<(), String> {
 
 fn edited(file: &str) -> Result<Vec<u8>, String> {
     let mut bytes = fs::read(root().join(file)).map_err(|why| format!("{file}: {why}"))?;
-    for edit in EDITS.iter().filter(|it| it.file == file) {
+    for edit in EDITS.iter().filter(|edit| edit.file == file) {
         let text = String::from_utf8_lossy(&bytes);
         if !text.contains(edit.old) {
             return Err(format!(

@@ -116,7 +116,7 @@ fn broken_links(repository: &Repository, document: &str, text: &str) -> Vec<Stri
             "" => Some(text.to_owned()),
             page => std::fs::read(repository.root.join(directory).join(page))
                 .ok()
-                .map(|it| String::from_utf8_lossy(&it).into_owned()),
+                .map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
         };
         target.is_some_and(|target| heading.is_empty() || anchors(&target).contains(heading))
     };
@@ -198,7 +198,7 @@ fn a_bar_within_a_word_is_quoted_in_shell_commands() {
         let blocks = text
             .split("```sh\n")
             .skip(1)
-            .filter_map(|it| it.split("```").next());
+            .filter_map(|block| block.split("```").next());
         for line in blocks.flat_map(str::lines) {
             let unquoted: String = line.split(['\'', '"']).step_by(2).collect();
             let is_cut = |word: &str| word.starts_with('+') && word.contains('|');
@@ -258,12 +258,14 @@ fn the_protocol_page_has_every_refusal_and_only_calls_that_exist() {
     let protocol: String = files.into_iter().map(|file| file.text).collect();
     let reasons = |text: &str| -> BTreeSet<String> {
         let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
-        let reasons = words.filter(|it| it.starts_with("REASON_") && *it != "REASON_UNSPECIFIED");
+        let reasons =
+            words.filter(|word| word.starts_with("REASON_") && *word != "REASON_UNSPECIFIED");
         reasons.map(str::to_owned).collect()
     };
     assert_eq!(reasons(page), reasons(&protocol));
     let words = page.split([' ', '`', '\n']);
-    for (service, call) in words.filter_map(|it| it.strip_prefix("tenure.v1.")?.split_once('/')) {
+    for (service, call) in words.filter_map(|word| word.strip_prefix("tenure.v1.")?.split_once('/'))
+    {
         let head = format!("service {service} {{");
         let calls = protocol.split("\n}").find(|block| block.contains(&head));
         let exists = calls.is_some_and(|calls| calls.contains(&format!("rpc {call}(")));

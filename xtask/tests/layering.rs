@@ -247,7 +247,9 @@ fn nothing(complaints: &[String]) {
 
 /// A source without its comments and strings. This is rough: the core has no raw strings and no block comments.
 fn code(text: &str) -> String {
-    let lines = text.lines().filter(|it| !it.trim_start().starts_with("//"));
+    let lines = text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("//"));
     let outside = lines.flat_map(|line| line.split('"').step_by(2));
     outside.collect::<Vec<_>>().join(" ")
 }
@@ -333,7 +335,7 @@ fn the_client_library_needs_fewer_crates_than_that_of_etcd() {
     let tree = tree.output().expect("cargo lists the dependencies");
     let crates: BTreeSet<&str> = tree
         .lines()
-        .filter_map(|it| it.split(" (").next())
+        .filter_map(|line| line.split(" (").next())
         .collect();
     assert!(
         (1..CRATES_OF_ETCD_CLIENT).contains(&crates.len()),
@@ -354,7 +356,7 @@ fn the_tests_change_no_feature_of_a_crate_that_the_program_needs() {
             edges,
         ]);
         let tree = tree.output().expect("cargo lists the dependencies");
-        tree.lines().map(|it| it.replace(" (*)", "")).collect()
+        tree.lines().map(|line| line.replace(" (*)", "")).collect()
     };
     let for_programs = features("--edges=normal,build");
     let for_tests = features("--edges=normal,build,dev");

@@ -34,10 +34,11 @@ struct Found {
 
 fn search(tokens: &[TokenTree], found: &mut Found) {
     for (at, tree) in tokens.iter().enumerate() {
-        let before = |distance: usize| at.checked_sub(distance).and_then(|it| tokens.get(it));
-        let is_macro = before(1).is_some_and(|it| is(it, "!"));
+        let before = |distance: usize| at.checked_sub(distance).and_then(|index| tokens.get(index));
+        let is_macro = before(1).is_some_and(|token| is(token, "!"));
         let called = before(if is_macro { 2 } else { 1 });
-        let calls = |names: &[&str]| called.is_some_and(|it| names.iter().any(|name| is(it, name)));
+        let calls =
+            |names: &[&str]| called.is_some_and(|token| names.iter().any(|name| is(token, name)));
         match tree {
             TokenTree::Group(_) if calls(DEVELOPER_CALLS) => {}
             TokenTree::Group(_) => {
@@ -50,7 +51,7 @@ fn search(tokens: &[TokenTree], found: &mut Found) {
             TokenTree::Literal(literal) => {
                 found
                     .messages
-                    .extend(text(&literal.to_string()).filter(|it| is_prose(it)));
+                    .extend(text(&literal.to_string()).filter(|text| is_prose(text)));
             }
             TokenTree::Ident(_) | TokenTree::Punct(_) => {}
         }
@@ -62,7 +63,7 @@ fn has_debug_output(arguments: &[TokenTree]) -> bool {
     let begins_value =
         |at: usize| at == 0 || is(&arguments[at - 1], ",") || is(&arguments[at - 1], "=");
     let mut all = arguments.iter().enumerate();
-    all.any(|(at, it)| (is(it, "?") && begins_value(at)) || it.to_string().contains("?}"))
+    all.any(|(at, token)| (is(token, "?") && begins_value(at)) || token.to_string().contains("?}"))
 }
 
 /// The text of a string literal, on one line. None for any other literal.
@@ -104,7 +105,7 @@ fn complaint(message: &str) -> Option<String> {
         Some("use `wording::counted` for a correct plural".to_owned())
     } else if without_code
         .split("\\n")
-        .flat_map(|it| it.split(". "))
+        .flat_map(|line| line.split(". "))
         .any(has_chain)
     {
         Some("it has a chain of colons; write sentences".to_owned())
@@ -169,7 +170,11 @@ fn every_message_follows_the_rules() {
 fn a_message_that_breaks_a_rule_is_found() {
     let breaks_rule = |source: &str| {
         let found = found_in(&product::tokens(source));
-        !found.debug_logs.is_empty() || found.messages.iter().any(|it| complaint(it).is_some())
+        !found.debug_logs.is_empty()
+            || found
+                .messages
+                .iter()
+                .any(|message| complaint(message).is_some())
     };
     for wrong in [
         r#"format!("{count} replica(s)")"#,

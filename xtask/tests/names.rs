@@ -42,7 +42,7 @@ pub fn retired_word(text: &str) -> Option<(&'static str, &'static str)> {
     }
     let is_form_of = |word: &str, stem: &str| {
         let ending = word.strip_prefix(stem);
-        ending.is_some_and(|it| ["", "s", "ed", "ing", "n"].contains(&it))
+        ending.is_some_and(|ending| ["", "s", "ed", "ing", "n"].contains(&ending))
     };
     let mut words = spaced.split(|c: char| !c.is_ascii_alphabetic());
     words.find_map(|word| {
@@ -69,7 +69,7 @@ fn no_file_uses_a_retired_word() {
     ];
     let mut complaints = Vec::new();
     for file in source::files(&root()).expect("the sources") {
-        if exempt.iter().any(|it| file.path.starts_with(it)) {
+        if exempt.iter().any(|prefix| file.path.starts_with(prefix)) {
             continue;
         }
         for (number, line) in (1..).zip(file.text.lines()) {
@@ -86,16 +86,16 @@ fn no_file_uses_a_retired_word() {
 
 /// The names of the types that a file declares as `pub`.
 fn public_types(tokens: &[TokenTree]) -> impl Iterator<Item = String> {
-    let declares = |it: &&[TokenTree]| {
-        is(&it[0], "pub")
+    let declares = |window: &&[TokenTree]| {
+        is(&window[0], "pub")
             && ["struct", "enum", "trait"]
                 .iter()
-                .any(|word| is(&it[1], word))
+                .any(|word| is(&window[1], word))
     };
     tokens
         .windows(3)
         .filter(declares)
-        .map(|it| it[2].to_string())
+        .map(|window| window[2].to_string())
 }
 
 #[test]
@@ -141,7 +141,8 @@ fn a_value_with_three_parts_has_named_fields() {
     let mut complaints = Vec::new();
     for file in product::files() {
         let found = found_in(&file.tokens).into_iter();
-        complaints.extend(found.map(|it| format!("{}: use a struct instead of `{it}`", file.path)));
+        complaints
+            .extend(found.map(|field| format!("{}: use a struct instead of `{field}`", file.path)));
     }
     assert!(complaints.is_empty(), "\n{}\n", complaints.join("\n"));
 }

@@ -36,7 +36,7 @@ pub fn files() -> Vec<File> {
     let mut files = Vec::new();
     for package in CRATES {
         let sources = source::files(&root().join(package).join("src")).expect("the sources");
-        for file in sources.into_iter().filter(|it| is_product(&it.path)) {
+        for file in sources.into_iter().filter(|file| is_product(&file.path)) {
             files.push(File {
                 package,
                 path: format!("{package}/src/{}", file.path),
@@ -84,7 +84,11 @@ fn without_tests(stream: TokenStream) -> Vec<TokenTree> {
         };
         is_in_test_item = attribute == "[cfg(test)]";
         let is_for_developers = ["[doc=", "[allow(", "[expect(", "[must_use", "[deprecated"];
-        if !is_in_test_item && !is_for_developers.iter().any(|it| attribute.starts_with(it)) {
+        if !is_in_test_item
+            && !is_for_developers
+                .iter()
+                .any(|prefix| attribute.starts_with(prefix))
+        {
             kept.push(tree);
         }
     }

@@ -98,7 +98,7 @@ pub(super) async fn scrape(context: &CheckContext) -> Option<String> {
         .proxies
         .borrow()
         .iter()
-        .for_each(|it| page.put_proxy(it));
+        .for_each(|report| page.put_proxy(report));
     if let Some(joined) = joined {
         for it in joined.session_states.now() {
             page.put(CONNECTED, &[("server", &it.api)], flag(it.server.is_some()));

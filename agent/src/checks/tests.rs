@@ -341,7 +341,7 @@ async fn a_drain_and_a_maintenance_reach_http_and_haproxy() {
         );
         let context = context(Some(shared));
         assert_eq!(
-            ["/replica/b", "/peer/d"].map(|it| context.check(it).status),
+            ["/replica/b", "/peer/d"].map(|path| context.check(path).status),
             [status; 2]
         );
         let (listener, at) = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();

@@ -164,7 +164,7 @@ impl Checker<'_> {
         proxies: &[file::Proxy],
         services: &[file::Service],
     ) -> Checked<Vec<ProxyConfig>> {
-        let mut taken: Vec<&String> = services.iter().map(|it| &it.endpoint).collect();
+        let mut taken: Vec<&String> = services.iter().map(|service| &service.endpoint).collect();
         let mut checked = Vec::new();
         for (at, proxy) in proxies.iter().enumerate() {
             let key = |name: &str| format!("proxies[{at}].{name}");
@@ -215,8 +215,8 @@ impl Checker<'_> {
         let Some(text) = &proxy.publish else {
             return Ok(None);
         };
-        let is_beside = services.iter().any(|it| it.name == proxy.service);
-        if !is_beside || proxy.role.is_some_and(|it| it != InstanceRole::Primary) {
+        let is_beside = services.iter().any(|service| service.name == proxy.service);
+        if !is_beside || proxy.role.is_some_and(|role| role != InstanceRole::Primary) {
             let why = "only a proxy to the primary, on a node with an instance of its service, can be published";
             return self.wrong(key, quoted(text), why);
         }
@@ -232,7 +232,7 @@ impl Checker<'_> {
         for (at, service) in services.into_iter().enumerate() {
             let key = format!("services[{at}]");
             let service = self.service(&key, state_dir, service)?;
-            let same = |it: &ServiceConfig| it.name == service.name;
+            let same = |other: &ServiceConfig| other.name == service.name;
             if let Some(before) = checked.iter().position(same) {
                 let why = format!(
                     "services[{before}] has the same name, and a node can have only one instance of a service"

@@ -188,8 +188,8 @@ impl AgentConfig {
             why: error.to_string(),
         })?;
         let config = AgentConfig::parse(path, &text)?;
-        let tables = config.services.iter().map(|it| &it.settings);
-        let tables = tables.chain(config.proxies.iter().map(|it| &it.settings));
+        let tables = config.services.iter().map(|service| &service.settings);
+        let tables = tables.chain(config.proxies.iter().map(|proxy| &proxy.settings));
         let mut keys = tables.flat_map(toml::Table::keys);
         if keys.any(|key| key.ends_with("password")) {
             tenure_host::secret::read(path)
@@ -207,7 +207,7 @@ impl AgentConfig {
             path: path.to_owned(),
             why: tenure_host::secret::mistake(
                 text,
-                error.span().map(|it| it.start),
+                error.span().map(|span| span.start),
                 error.message(),
             ),
         })?;
@@ -240,13 +240,16 @@ impl AgentConfig {
         &self,
         proxy: &ProxyConfig,
     ) -> Result<BTreeMap<&'static str, Barriers>, AgentConfigError> {
-        let own = self.services.iter().find(|it| it.name == proxy.service);
+        let own = self
+            .services
+            .iter()
+            .find(|service| service.name == proxy.service);
         let mut barriers = BTreeMap::new();
         for kind in &self.kinds {
             let Some(make) = kind.barriers else {
                 continue;
             };
-            let own = own.filter(|it| it.driver == kind.name);
+            let own = own.filter(|service| service.driver == kind.name);
             let mut settings = own.and(self.inherited_by(proxy)).unwrap_or_default();
             settings.extend(proxy.settings.clone());
             let made = make(settings).map_err(|why| AgentConfigError::Driver {
@@ -263,7 +266,10 @@ impl AgentConfig {
     pub(crate) fn inherited_by(&self, proxy: &ProxyConfig) -> Option<toml::Table> {
         const LOGIN: [&str; 3] = ["username", "password", "password_file"];
         let has_login = LOGIN.iter().any(|key| proxy.settings.contains_key(*key));
-        let own = self.services.iter().find(|it| it.name == proxy.service)?;
+        let own = self
+            .services
+            .iter()
+            .find(|service| service.name == proxy.service)?;
         let mut settings = own.settings.clone();
         settings.retain(|key, _| {
             ["tls", "renamed", "replication_username"].contains(&key)
@@ -304,29 +310,35 @@ impl AgentConfig {
     /// The directory in which the driver of a service keeps its state.
     #[must_use]
     pub fn directory_of(&self, service: &ServiceName) -> Option<PathBuf> {
-        let service = self.services.iter().find(|it| it.name == *service)?;
+        let service = self
+            .services
+            .iter()
+            .find(|config| config.name == *service)?;
         Some(instance_at(&self.state_dir, service).directory)
     }
 
     /// The same configuration without this node's instance of a service.
     #[must_use]
     pub fn without(mut self, service: &ServiceName) -> Self {
-        self.services.retain(|it| it.name != *service);
+        self.services.retain(|config| config.name != *service);
         self
     }
 
     /// What this file says about each instance.
     pub(crate) fn configured_facts(&self) -> BTreeMap<ServiceName, ConfiguredFacts> {
         let facts = |service: &ServiceConfig| {
-            let kind = self.kinds.iter().find(|it| it.name == service.driver);
-            let mut proxies = self.proxies.iter().filter(|it| it.service == service.name);
+            let kind = self.kinds.iter().find(|kind| kind.name == service.driver);
+            let mut proxies = self
+                .proxies
+                .iter()
+                .filter(|proxy| proxy.service == service.name);
             let facts = ConfiguredFacts {
-                published: proxies.find_map(|it| it.publish.clone()),
-                barrier: match kind.filter(|it| it.barriers.is_some()) {
+                published: proxies.find_map(|proxy| proxy.publish.clone()),
+                barrier: match kind.filter(|kind| kind.barriers.is_some()) {
                     Some(kind) => BarrierKind::Driver(Note::truncated(kind.name)),
                     None => BarrierKind::None,
                 },
-                needs_agent: kind.is_some_and(|it| it.needs_agent),
+                needs_agent: kind.is_some_and(|kind| kind.needs_agent),
             };
             (service.name.clone(), facts)
         };
@@ -344,17 +356,17 @@ impl AgentConfig {
         let proxies = self
             .proxies
             .iter()
-            .map(|it| ("proxies.listen", it.listen.parse().ok()));
+            .map(|proxy| ("proxies.listen", proxy.listen.parse().ok()));
         own.into_iter()
             .chain(proxies)
-            .filter_map(|(key, it)| Some((key, it?)))
+            .filter_map(|(key, address)| Some((key, address?)))
             .collect()
     }
 
     /// The address at which the agent listens for pledges. None if it is not set.
     #[must_use]
     pub fn pledge_address(&self) -> Option<SocketAddr> {
-        self.pledge.as_ref().map(|it| it.listen)
+        self.pledge.as_ref().map(|pledge| pledge.listen)
     }
 
     /// The servers that the file names.
@@ -368,8 +380,8 @@ impl AgentConfig {
     pub fn service_at(&self, endpoint: &Endpoint) -> Option<&ServiceName> {
         self.services
             .iter()
-            .find(|it| it.endpoint == *endpoint)
-            .map(|it| &it.name)
+            .find(|service| service.endpoint == *endpoint)
+            .map(|service| &service.name)
     }
 
     /// The cluster's name.

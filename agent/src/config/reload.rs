@@ -31,7 +31,7 @@ impl AgentConfig {
             .services
             .iter()
             .map(|old| successor(old, &services).unwrap_or(old));
-        let is_new = |new: &&ServiceConfig| self.services.iter().all(|it| it.name != new.name);
+        let is_new = |new: &&ServiceConfig| self.services.iter().all(|old| old.name != new.name);
         let merged = AgentConfig {
             services: kept
                 .chain(services.iter().filter(is_new))
@@ -45,7 +45,7 @@ impl AgentConfig {
             proxies,
             ..self.clone()
         };
-        let is_gone = |it| successor(it, &services).is_none();
+        let is_gone = |old| successor(old, &services).is_none();
         let anonymous_clients = self.anonymous_may_see != merged.anonymous_may_see;
         let live = [
             ("services", self.services != merged.services),
@@ -66,15 +66,22 @@ impl AgentConfig {
             ("pledge", self.pledge != pledge),
             ("agent_check", self.agent_check != agent_check),
         ];
-        let live = live.into_iter().filter(|it| it.1).map(|it| (it.0, true));
-        let fixed = fixed.into_iter().filter(|it| it.1).map(|it| (it.0, false));
+        let live = live
+            .into_iter()
+            .filter(|change| change.1)
+            .map(|change| (change.0, true));
+        let fixed = fixed
+            .into_iter()
+            .filter(|change| change.1)
+            .map(|change| (change.0, false));
         (merged, live.chain(fixed).collect())
     }
 }
 
 fn successor<'a>(old: &ServiceConfig, all: &'a [ServiceConfig]) -> Option<&'a ServiceConfig> {
-    all.iter()
-        .find(|it| it.name == old.name && it.driver == old.driver && it.endpoint == old.endpoint)
+    all.iter().find(|new| {
+        new.name == old.name && new.driver == old.driver && new.endpoint == old.endpoint
+    })
 }
 
 #[cfg(test)]

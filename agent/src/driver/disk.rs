@@ -20,7 +20,7 @@ pub async fn free_space(path: &Path) -> Option<u64> {
     let measured = tokio::task::spawn_blocking(move || {
         // The last parent of a relative path is the empty path, which does not exist.
         let path = std::path::absolute(path).ok()?;
-        let existing = path.ancestors().find(|it| it.exists())?;
+        let existing = path.ancestors().find(|ancestor| ancestor.exists())?;
         let disk = rustix::fs::statvfs(existing).ok()?;
         Some(usable_bytes(&disk, rustix::process::geteuid()))
     });
@@ -58,7 +58,9 @@ const SAVED_FILES_MAX: usize = 100;
 /// large it is.
 pub fn prune_saved(newest: &Path, service: &ServiceName, bytes_max: u64, _: &WriteAccess) {
     let prefix = format!("{service}.epoch-");
-    let entries = newest.parent().and_then(|it| it.read_dir().ok());
+    let entries = newest
+        .parent()
+        .and_then(|directory| directory.read_dir().ok());
     let about = |entry: std::fs::DirEntry| {
         let found = entry
             .metadata()
@@ -93,10 +95,10 @@ mod tests {
     fn the_oldest_saved_writes_go_first_and_the_newest_always_stay() {
         let directory = tempfile::tempdir().unwrap();
         let files = ["other.epoch-1", "db.epoch-1", "db.epoch-2", "db.epoch-3"]
-            .map(|it| directory.path().join(it));
+            .map(|name| directory.path().join(name));
         files
             .iter()
-            .for_each(|it| std::fs::write(it, [0; 10]).unwrap());
+            .for_each(|file| std::fs::write(file, [0; 10]).unwrap());
         for (bytes_max, left) in [
             (25, [true, false, true, true]),
             (5, [true, false, false, true]),
@@ -107,7 +109,7 @@ mod tests {
                 bytes_max,
                 &WriteAccess::for_operator(),
             );
-            assert_eq!(files.each_ref().map(|it| it.exists()), left);
+            assert_eq!(files.each_ref().map(|file| file.exists()), left);
         }
     }
 

@@ -140,7 +140,7 @@ mod tests {
         planned
             .admit(Maintenance::Off, &mut intents, Timestamp(7))
             .unwrap();
-        journal.note(|it| *it = 5);
+        journal.note(|noted| *noted = 5);
         log.save(intents.clone());
         log.flush().await.unwrap();
 
@@ -158,7 +158,7 @@ mod tests {
         assert!(log.load().is_lost());
 
         // A readable journal replaces the damaged one. That must not count as good news.
-        journal.note(|it| *it = 5);
+        journal.note(|noted| *noted = 5);
         journal.flush().await.unwrap();
         let (journal, log) = open(&directory);
         assert_eq!(*journal.notes(), 5);

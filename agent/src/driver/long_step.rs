@@ -167,7 +167,7 @@ impl<K: Clone + PartialEq, T: Clone + Send + 'static> LongStep<K, T> {
 
     /// Whether [`Self::begin`] would begin this work now.
     pub fn is_due(&mut self, key: &K) -> bool {
-        let Some(work) = self.latest.as_mut().filter(|it| it.key == *key) else {
+        let Some(work) = self.latest.as_mut().filter(|work| work.key == *key) else {
             return true;
         };
         work.poll();
@@ -188,7 +188,7 @@ impl<K: Clone + PartialEq, T: Clone + Send + 'static> LongStep<K, T> {
         if !self.is_due(&key) {
             return false;
         }
-        if self.latest.take().is_none_or(|it| it.key != key) {
+        if self.latest.take().is_none_or(|work| work.key != key) {
             self.reset_pause();
         }
         let progress = StepProgress::default();
@@ -213,7 +213,7 @@ impl<K: Clone + PartialEq, T: Clone + Send + 'static> LongStep<K, T> {
 
     /// Waits for running work, at most for `time_limit`. May be cancelled and called again.
     pub async fn wait(&mut self, time_limit: Duration) -> LongStepState<K, T> {
-        if let Some(work) = self.latest.as_mut().filter(|it| it.ended.is_none())
+        if let Some(work) = self.latest.as_mut().filter(|work| work.ended.is_none())
             && let Ok(ended) = timeout(time_limit, &mut work.ends).await
         {
             work.ended = Some(ended.unwrap_or_else(|_| panicked()));

@@ -79,7 +79,7 @@ impl Profile {
     pub fn differences(&self, primary: &Self) -> Vec<String> {
         let mut found = Vec::new();
         for (name, own) in &self.settings {
-            if let Some(theirs) = primary.settings.get(name).filter(|it| *it != own) {
+            if let Some(theirs) = primary.settings.get(name).filter(|theirs| *theirs != own) {
                 found.push(format!(
                     "{name} is {own:?} on the replica and {theirs:?} on the primary. Make them equal, or add {name:?} \
                      to may_differ in the agents' settings"
@@ -89,7 +89,7 @@ impl Profile {
         if let Some((theirs, own)) = primary.accounts.as_ref().zip(self.accounts.as_ref())
             && let Some((name, _)) = theirs
                 .iter()
-                .find(|(name, has)| own.get(*name).is_none_or(|it| !it.is_superset(has)))
+                .find(|(name, has)| own.get(*name).is_none_or(|rights| !rights.is_superset(has)))
         {
             found.push(format!(
                 "the account {name} is missing or locked on the replica, or has another password or other privileges. Unless \
@@ -111,7 +111,7 @@ impl Profile {
             .clock
             .zip(primary.clock)
             .map(|(own, theirs)| own.apart_from(theirs));
-        found.extend(apart.filter(|it| *it >= CLOCKS_APART).map(|apart| {
+        found.extend(apart.filter(|apart| *apart >= CLOCKS_APART).map(|apart| {
             format!("the clocks of the replica and the primary are {apart} apart, so keys and locks would expire at the wrong time. Check NTP")
         }));
         found

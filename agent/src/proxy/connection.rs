@@ -123,7 +123,11 @@ impl Proxy {
             tokio::spawn(async move {
                 let mut client = Downstream::new(socket);
                 let next = proxy.carry(&mut client, number, &mut stage).await;
-                let flushed = timeout(proxy.config.wait, poll_fn(|it| client.poll_flush(it))).await;
+                let flushed = timeout(
+                    proxy.config.wait,
+                    poll_fn(|context| client.poll_flush(context)),
+                )
+                .await;
                 if next != Next::Close || flushed.is_err() {
                     reset(client.socket.as_fd());
                 }
@@ -234,12 +238,12 @@ impl Proxy {
             let mut condition = upstream
                 .participant
                 .as_ref()
-                .map(|it| it.commit.condition());
+                .map(|participant| participant.commit.condition());
             let orders = Orders {
                 is_dropped,
                 condition: condition
                     .as_ref()
-                    .map(|it| *it.borrow())
+                    .map(|condition| *condition.borrow())
                     .unwrap_or_default(),
                 stage: *stage.borrow_and_update(),
             };
@@ -247,8 +251,8 @@ impl Proxy {
                 upstream.shut_down();
             }
             let moving = poll_fn(|context| {
-                let stop = client.poll(context, upstream, orders.forward(), |it| {
-                    self.refusal_held_until(it)
+                let stop = client.poll(context, upstream, orders.forward(), |answer| {
+                    self.refusal_held_until(answer)
                 });
                 if orders.condition.is_switching {
                     client.recall(upstream);
@@ -315,7 +319,9 @@ impl Proxy {
     async fn dropped(&self, target: &Endpoint, is_durable: bool) {
         let mut routes = self.routes.clone();
         // An error means that the proxy ends.
-        let _ends = routes.wait_for(|it| it.drops(target, is_durable)).await;
+        let _ends = routes
+            .wait_for(|routes| routes.drops(target, is_durable))
+            .await;
     }
 
     fn refusal_held_until(&self, answer: &[u8]) -> Option<Instant> {

@@ -56,7 +56,7 @@ impl Follower {
     pub(super) async fn run(self, client: Client) {
         let routes = self.publish.subscribe();
         let mut saved = timeout(SAVED_AFTER, self.load()).await.ok().flatten();
-        if let Some(last) = saved.take_if(|it| it.is_final) {
+        if let Some(last) = saved.take_if(|saved| saved.is_final) {
             self.publish.send_replace(last);
         }
         tokio::join!(self.follow(&client), self.keep_saved(routes, saved));
@@ -153,7 +153,10 @@ impl Follower {
             // After a restore the log may name the primary before it has any report. The store is still the same.
             BarrierKind::Unknown => {
                 let current = self.publish.borrow();
-                current.durability.as_ref().map(|it| it.driver.clone())
+                current
+                    .durability
+                    .as_ref()
+                    .map(|durability| durability.driver.clone())
             }
         };
         let Some(driver) = driver else {
@@ -168,7 +171,10 @@ impl Follower {
             durability: Some(Durability {
                 driver,
                 acks,
-                instances: view.members().map(|it| it.endpoint.clone()).collect(),
+                instances: view
+                    .members()
+                    .map(|instance| instance.endpoint.clone())
+                    .collect(),
             }),
             ..routes
         }
@@ -267,7 +273,7 @@ mod tests {
             })),
         ];
         let all = all.into_iter().chain((1..=3).map(instance));
-        let records: BTreeMap<_, _> = all.map(|it| (it.key(), it)).collect();
+        let records: BTreeMap<_, _> = all.map(|record| (record.key(), record)).collect();
         follower.routes(&View {
             records: &records,
             service,

@@ -59,7 +59,8 @@ impl Listener {
 
     fn bind_path(path: &str) -> io::Result<Self> {
         // An earlier process leaves its socket behind. A socket that is in use, or any other file, must stay.
-        let is_socket = fs::symlink_metadata(path).is_ok_and(|it| it.file_type().is_socket());
+        let is_socket =
+            fs::symlink_metadata(path).is_ok_and(|metadata| metadata.file_type().is_socket());
         let answer = std::os::unix::net::UnixStream::connect(path);
         if is_socket && answer.is_err_and(|why| why.kind() == ErrorKind::ConnectionRefused) {
             fs::remove_file(path)?;

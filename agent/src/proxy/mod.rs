@@ -122,7 +122,7 @@ impl Proxies {
                     continue;
                 }
             };
-            let running = self.running.iter().map(|it| it.proxy.report());
+            let running = self.running.iter().map(|running| running.proxy.report());
             let reports = Vec::from_iter(running.chain(self.failed.clone()));
             caller.answer(&reports).await;
             match request {
@@ -131,9 +131,11 @@ impl Proxies {
                     for running in self
                         .running
                         .iter()
-                        .filter(|it| it.config.service == service)
+                        .filter(|running| running.config.service == service)
                     {
-                        running.routes.send_modify(|it| *it = it.after_leaving());
+                        running
+                            .routes
+                            .send_modify(|routes| *routes = routes.after_leaving());
                     }
                 }
                 ProxyRequest::Reload | ProxyRequest::Stop => return request,
@@ -145,11 +147,11 @@ impl Proxies {
     pub async fn reload(&mut self, config: AgentConfig) {
         let config = unpublished(config);
         // A service that has left takes its settings out of the file, but its proxy must go on.
-        let is_outdated = |it: &mut Running| {
-            !config.proxies.contains(&it.config)
+        let is_outdated = |running: &mut Running| {
+            !config.proxies.contains(&running.config)
                 || config
-                    .inherited_by(&it.config)
-                    .is_some_and(|now| now != it.inherited)
+                    .inherited_by(&running.config)
+                    .is_some_and(|now| now != running.inherited)
         };
         for outdated in Vec::from_iter(self.running.extract_if(.., is_outdated)) {
             self.begin_to_drain(outdated).await;
@@ -180,14 +182,14 @@ impl Proxies {
     fn start_missing(&mut self) {
         let before = std::mem::take(&mut self.failed);
         for config in &self.config.proxies {
-            if self.running.iter().any(|it| it.config == *config) {
+            if self.running.iter().any(|running| running.config == *config) {
                 continue;
             }
             match self.start_one(config) {
                 Ok(running) => self.running.push(running),
                 Err(why) => {
                     let error = Some(why.to_string());
-                    if before.iter().all(|it| it.error != error) {
+                    if before.iter().all(|report| report.error != error) {
                         tracing::error!("{why}");
                     }
                     self.failed.push(ProxyReport {
@@ -241,7 +243,7 @@ impl Proxies {
             .config
             .proxies
             .iter()
-            .map(|it| it.connections_max)
+            .map(|proxy| proxy.connections_max)
             .sum();
         let needed = wanted * 2 + RESERVED_FILES;
         let files = getrlimit(Resource::Nofile).current.unwrap_or(needed);
@@ -258,6 +260,9 @@ impl Proxies {
 
 /// Only the agent uses `publish`, so a change of it must not restart a proxy.
 fn unpublished(mut config: AgentConfig) -> AgentConfig {
-    config.proxies.iter_mut().for_each(|it| it.publish = None);
+    config
+        .proxies
+        .iter_mut()
+        .for_each(|proxy| proxy.publish = None);
     config
 }

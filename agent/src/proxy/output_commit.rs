@@ -151,8 +151,9 @@ impl Shared {
             state.error = result.err();
             std::mem::take(&mut state.waiting)
         };
-        self.condition
-            .send_if_modified(|it| std::mem::replace(&mut it.barriers, barriers) != barriers);
+        self.condition.send_if_modified(|condition| {
+            std::mem::replace(&mut condition.barriers, barriers) != barriers
+        });
         waiting.into_iter().for_each(Waker::wake);
     }
 }
@@ -185,12 +186,16 @@ impl OutputCommit {
     pub(super) async fn pass(&self) -> Option<()> {
         let (mut ending, mut switching) = (self.condition(), self.condition());
         let passing = async {
-            drop(switching.wait_for(|it| !it.is_switching).await);
+            drop(
+                switching
+                    .wait_for(|condition| !condition.is_switching)
+                    .await,
+            );
             self.shared.pass().await;
         };
         tokio::select! {
             () = passing => Some(()),
-            _ = ending.wait_for(|it| it.barriers == BarrierState::Ended) => None,
+            _ = ending.wait_for(|condition| condition.barriers == BarrierState::Ended) => None,
         }
     }
 
@@ -288,7 +293,9 @@ async fn drain_before_pauses(mut barrier: Box<dyn Barrier>, shared: Arc<Shared>)
     loop {
         let mut announcement = barrier.pause_announced().await;
         let began = Instant::now();
-        shared.condition.send_modify(|it| it.is_switching = true);
+        shared
+            .condition
+            .send_modify(|condition| condition.is_switching = true);
         let _others_need_not_wait = timeout_at(began + STOPPED_WITHIN, shared.until_quiet()).await;
         let drained = async {
             // A request without an answer is never repeated, so its connection would be reset.
@@ -305,7 +312,9 @@ async fn drain_before_pauses(mut barrier: Box<dyn Barrier>, shared: Arc<Shared>)
         // A barrier that has waited in the pause may be confirmed after the fence. Only the next shows a cancellation.
         shared.pass().await;
         shared.pass().await;
-        shared.condition.send_modify(|it| it.is_switching = false);
+        shared
+            .condition
+            .send_modify(|condition| condition.is_switching = false);
     }
 }
 
@@ -340,7 +349,7 @@ async fn send_barriers(
                     break;
                 }
                 Err(Unconfirmed::Ended) => return shared.note(result, BarrierState::Ended),
-                Err(_) if refused_since.is_some_and(|it| it.elapsed() >= give_up_after) => {
+                Err(_) if refused_since.is_some_and(|since| since.elapsed() >= give_up_after) => {
                     shared.note(result, BarrierState::GivenUp);
                 }
                 Err(_) => shared.note(result, BarrierState::Failing),

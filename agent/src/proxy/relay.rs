@@ -204,8 +204,8 @@ impl Downstream {
     }
 
     fn has_given_up(&mut self, context: &mut Context<'_>) -> bool {
-        self.closed.as_mut().is_some_and(|it| {
-            it.deadline() <= Instant::now() || it.as_mut().poll(context).is_ready()
+        self.closed.as_mut().is_some_and(|timer| {
+            timer.deadline() <= Instant::now() || timer.as_mut().poll(context).is_ready()
         })
     }
 

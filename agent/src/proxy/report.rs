@@ -66,11 +66,11 @@ pub(crate) struct Waits {
 impl Default for Waits {
     fn default() -> Self {
         let bounds = buckets::outage()
-            .map(|it| it.as_secs_f64())
+            .map(|bound| bound.as_secs_f64())
             .chain([f64::MAX]);
         Self {
             seconds: 0.0,
-            buckets: bounds.map(|it| (it, 0)).collect(),
+            buckets: bounds.map(|bound| (bound, 0)).collect(),
         }
     }
 }
@@ -81,7 +81,7 @@ impl Waits {
         if let Some((_, count)) = self
             .buckets
             .iter_mut()
-            .find(|it| wait.as_secs_f64() <= it.0)
+            .find(|bucket| wait.as_secs_f64() <= bucket.0)
         {
             *count += 1;
         }
@@ -154,9 +154,9 @@ pub(crate) async fn follow_reports(
         let find = |config: &ProxyConfig| {
             running
                 .iter()
-                .find(|it| it.listen == config.listen && it.service == config.service)
+                .find(|report| report.listen == config.listen && report.service == config.service)
         };
-        if configured.iter().all(|it| find(it).is_some()) {
+        if configured.iter().all(|config| find(config).is_some()) {
             complete_at = Instant::now();
         }
         let missing = |config| ProxyReport {
@@ -165,7 +165,7 @@ pub(crate) async fn follow_reports(
         };
         let reports = configured
             .iter()
-            .map(|it| find(it).cloned().unwrap_or_else(|| missing(it)));
+            .map(|config| find(config).cloned().unwrap_or_else(|| missing(config)));
         publish.send_replace(reports.collect());
         sleep(ASK_EVERY).await;
     }

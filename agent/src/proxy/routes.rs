@@ -91,12 +91,14 @@ impl View<'_> {
     /// Whether the servers have lost track of the primary. It may still serve.
     pub(super) fn is_recovering(&self) -> bool {
         // A service that was added again after a restore is not marked as recovering.
-        self.assignment()
-            .is_none_or(|it| it.primary.is_none() && it.modified.era() > Era(0))
+        self.assignment().is_none_or(|assignment| {
+            assignment.primary.is_none() && assignment.modified.era() > Era(0)
+        })
     }
 
     pub(super) fn has_primary(&self) -> bool {
-        self.assignment().is_some_and(|it| it.primary.is_some())
+        self.assignment()
+            .is_some_and(|assignment| assignment.primary.is_some())
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -109,15 +111,20 @@ impl View<'_> {
     fn to_primary(&self) -> Option<Routes> {
         let assignment = self.assignment()?;
         let (member, epoch) = (assignment.primary?, assignment.epoch);
-        let primary = self.instances().find(|it| it.node == member.node)?;
+        let primary = self
+            .instances()
+            .find(|instance| instance.node == member.node)?;
         let confirmed = primary.report.role == Some((InstanceRole::Primary, epoch));
-        let follows = |it: &&Instance| it.report.role == Some((InstanceRole::Replica, epoch));
+        let follows =
+            |instance: &&Instance| instance.report.role == Some((InstanceRole::Replica, epoch));
         let replicas = self.instances().filter(follows).count();
-        let standbys = self.members().filter(|it| {
-            it.node != member.node && it.preference > 0 && !it.report.facts.never_primary
+        let standbys = self.members().filter(|instance| {
+            instance.node != member.node
+                && instance.preference > 0
+                && !instance.report.facts.never_primary
         });
         Some(Routes {
-            standbys: standbys.map(|it| it.endpoint.clone()).collect(),
+            standbys: standbys.map(|standby| standby.endpoint.clone()).collect(),
             epoch: Some(epoch),
             is_early: !confirmed || replicas < self.replicas_needed() as usize,
             ..Routes::to(vec![vec![primary.endpoint.clone()]])
@@ -126,14 +133,14 @@ impl View<'_> {
 
     /// The barrier that the primary's answers need.
     pub(super) fn barrier(&self) -> &BarrierKind {
-        let primary = self.assignment().and_then(|it| it.primary);
+        let primary = self.assignment().and_then(|assignment| assignment.primary);
         let mut barrier = &BarrierKind::Unknown;
         for instance in self.instances() {
             let reported = &instance.report.facts.barrier;
             if matches!(reported, BarrierKind::Driver(_)) {
                 return reported;
             }
-            if primary.is_some_and(|it| it.node == instance.node) {
+            if primary.is_some_and(|primary| primary.node == instance.node) {
                 barrier = reported;
             }
         }
@@ -143,10 +150,12 @@ impl View<'_> {
     /// The instances whose answers a failover would need. Only they may confirm a write.
     pub(super) fn members(&self) -> impl Iterator<Item = &Instance> {
         let is_member = |node| {
-            self.assignment()
-                .is_some_and(|it| it.in_sync.contains(&node) || it.syncing.contains(&node))
+            self.assignment().is_some_and(|assignment| {
+                assignment.in_sync.contains(&node) || assignment.syncing.contains(&node)
+            })
         };
-        self.instances().filter(move |it| is_member(it.node))
+        self.instances()
+            .filter(move |instance| is_member(instance.node))
     }
 
     /// How many replicas must follow before the primary takes writes.
@@ -163,11 +172,11 @@ impl View<'_> {
 
     fn to_nearest(&self, role: InstanceRole, own: &NodeName) -> Routes {
         let assignment = self.assignment().filter(|_| role == InstanceRole::Replica);
-        let primary = assignment.and_then(|it| Some(it.primary?.node));
+        let primary = assignment.and_then(|assignment| Some(assignment.primary?.node));
         let mut nodes = self.records.values().filter_map(node_of);
         let zone = nodes
-            .find(|it| it.name == *own && it.is_present())
-            .and_then(|it| it.zone.as_ref());
+            .find(|node| node.name == *own && node.is_present())
+            .and_then(|node| node.zone.as_ref());
         let mut routes = Routes::to(vec![Vec::new(); 4]);
         for instance in self.instances() {
             let Some(node) = self
@@ -180,8 +189,9 @@ impl View<'_> {
             let serves = instance.report.health.serves()
                 && instance.reported_in == node.incarnation
                 && !instance.report.facts.lags
-                && assignment
-                    .is_none_or(|it| it.in_sync.contains(&node.id) || is_reader(it, instance));
+                && assignment.is_none_or(|assignment| {
+                    assignment.in_sync.contains(&node.id) || is_reader(assignment, instance)
+                });
             let is_primary = primary == Some(node.id);
             if serves || is_primary {
                 routes.kept.insert(instance.endpoint.clone());
@@ -200,13 +210,21 @@ impl View<'_> {
         if routes.groups.is_empty() {
             // No instance is known to serve, but perhaps only the agents have failed. So try all that take load, and
             // keep the open connections.
-            let node = |it: &Instance| self.records.get(&Key::Node(it.node)).and_then(node_of);
-            let all = self.instances().filter(|it| {
-                role == InstanceRole::Peer && node(it).is_some_and(|it| self.takes_load(it))
+            let node = |instance: &Instance| {
+                self.records
+                    .get(&Key::Node(instance.node))
+                    .and_then(node_of)
+            };
+            let all = self.instances().filter(|instance| {
+                role == InstanceRole::Peer
+                    && node(instance).is_some_and(|node| self.takes_load(node))
             });
-            let all: Vec<Endpoint> = all.map(|it| it.endpoint.clone()).collect();
+            let all: Vec<Endpoint> = all.map(|instance| instance.endpoint.clone()).collect();
             routes.groups.extend((!all.is_empty()).then_some(all));
-            routes.kept = self.instances().map(|it| it.endpoint.clone()).collect();
+            routes.kept = self
+                .instances()
+                .map(|instance| instance.endpoint.clone())
+                .collect();
         }
         routes
     }

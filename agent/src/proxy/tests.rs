@@ -78,7 +78,7 @@ impl Rig {
     }
 
     fn route(&self, targets: &[&Endpoint]) {
-        let routes = Routes::to(targets.iter().map(|&it| vec![it.clone()]).collect());
+        let routes = Routes::to(targets.iter().map(|&target| vec![target.clone()]).collect());
         self.routes.send_replace(Routes {
             epoch: Some(Epoch(1)),
             ..routes
@@ -87,8 +87,8 @@ impl Rig {
 
     fn make_durable(&self) {
         let (driver, acks, instances) = ("by-hand".to_owned(), 1, Vec::new());
-        self.routes.send_modify(|it| {
-            it.durability = Some(routes::Durability {
+        self.routes.send_modify(|current| {
+            current.durability = Some(routes::Durability {
                 driver,
                 acks,
                 instances,
@@ -286,13 +286,13 @@ fn a_primary_that_keeps_refusing_is_held_once() {
 async fn only_an_abandoned_socket_is_replaced() {
     let directory = tempfile::tempdir().unwrap();
     let [used, file, left] =
-        ["used", "file", "left"].map(|it| format!("{}/{it}", directory.path().display()));
+        ["used", "file", "left"].map(|name| format!("{}/{name}", directory.path().display()));
     let _first = Listener::bind(&used).unwrap();
     std::fs::write(&file, "data").unwrap();
     let (kind, mode) = (rustix::fs::FileType::Socket, rustix::fs::Mode::RWXU);
     rustix::fs::mknodat(rustix::fs::CWD, &left, kind, mode, 0).unwrap();
     assert_eq!(
-        [used, file, left].map(|it| Listener::bind(&it).is_ok()),
+        [used, file, left].map(|path| Listener::bind(&path).is_ok()),
         [false, false, true]
     );
 }
@@ -334,7 +334,7 @@ fn the_nearest_healthy_peers_come_first_and_take_turns() {
             created: Revision(1),
             modified: Revision(1),
         }));
-        records.extend([node, instance].map(|it| (it.key(), it)));
+        records.extend([node, instance].map(|record| (record.key(), record)));
     }
     let view = routes::View {
         records: &records,

@@ -129,11 +129,11 @@ impl StateFile {
         let written = self.file.write_all_at(&bytes, at);
         written.map_err(|why| StateError::disk("write", &self.path, why))?;
         self.sequence += 1;
-        let is_new = |(name, it): (&ServiceName, &PersistentService)| {
-            let lasting = |it: &PersistentService| (it.epoch, it.complete_run);
-            self.synced.services.get(name).map(lasting) != Some(lasting(it))
+        let is_new = |(name, service): (&ServiceName, &PersistentService)| {
+            let lasting = |service: &PersistentService| (service.epoch, service.complete_run);
+            self.synced.services.get(name).map(lasting) != Some(lasting(service))
         };
-        let pledge_max = |it: &PersistentState| it.rules.map(|rules| rules.pledge_max);
+        let pledge_max = |state: &PersistentState| state.rules.map(|rules| rules.pledge_max);
         if kept.services.iter().any(is_new)
             || pledge_max(kept) > pledge_max(&self.synced)
             || kept.membership_records != self.synced.membership_records

@@ -42,8 +42,9 @@ impl Record {
             None => false,
         });
         let mut membership_records = kept.membership_records.clone();
-        membership_records
-            .retain(|_, it| it.in_sync.len() + it.syncing.len() <= MEMBERSHIP_RECORD_MEMBERS_MAX);
+        membership_records.retain(|_, record| {
+            record.in_sync.len() + record.syncing.len() <= MEMBERSHIP_RECORD_MEMBERS_MAX
+        });
         Self {
             sequence,
             boot: boot.to_owned(),

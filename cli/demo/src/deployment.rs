@@ -249,10 +249,10 @@ impl Deployment {
 fn has_git() -> bool {
     let said = std::process::Command::new("git").arg("version").output();
     let said = said
-        .map(|it| String::from_utf8_lossy(&it.stdout).into_owned())
+        .map(|output| String::from_utf8_lossy(&output.stdout).into_owned())
         .unwrap_or_default();
     said.split([' ', '.'])
-        .filter_map(|it| it.trim().parse::<u32>().ok())
+        .filter_map(|part| part.trim().parse::<u32>().ok())
         .take(2)
         .ge([2, 36])
 }
@@ -264,7 +264,8 @@ pub fn on_path(name: &str) -> Option<PathBuf> {
     directories
         .map(|directory| directory.join(name))
         .find(|program| {
-            fs::metadata(program)
-                .is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+            fs::metadata(program).is_ok_and(|metadata| {
+                metadata.is_file() && metadata.permissions().mode() & 0o111 != 0
+            })
         })
 }

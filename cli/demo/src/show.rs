@@ -82,7 +82,7 @@ impl Show<'_> {
             .deployment
             .storage_nodes
             .iter()
-            .flat_map(|it| ServiceName::new(it))
+            .flat_map(|name| ServiceName::new(name))
         {
             let policy = Policy::Copies(CopiesPolicy::default());
             until("the servers to accept a service", async || {
@@ -120,7 +120,9 @@ impl Show<'_> {
             "An ordinary Redis client now counts upward through the proxy, with one write for each number.\n\
              A write is acknowledged once a replica has it too, and only then does the proxy pass the reply on."
         });
-        let enough = writer.acknowledged.wait_for(|it| *it >= WRITES_BEFORE);
+        let enough = writer
+            .acknowledged
+            .wait_for(|count| *count >= WRITES_BEFORE);
         within("the first writes", async { enough.await.ok().map(drop) }).await?;
         Ok(writer)
     }
@@ -134,8 +136,8 @@ impl Show<'_> {
     /// The service, if all its instances are healthy.
     async fn healthy(&self) -> Result<Resolved, NotYet> {
         let now = self.resolve().await?;
-        let mut reports = now.instances.iter().map(|it| &it.report);
-        match reports.find(|it| it.health != Health::Healthy) {
+        let mut reports = now.instances.iter().map(|instance| &instance.report);
+        match reports.find(|report| report.health != Health::Healthy) {
             Some(ill) => Err(NotYet::State(format!(
                 "an instance is not healthy: {}",
                 ill.note
@@ -152,9 +154,9 @@ impl Show<'_> {
         until("a primary with two replicas in sync", async || {
             let now = self.healthy().await?;
             let assigned = now.primary().zip(now.assignment.as_ref());
-            let serves = assigned.is_some_and(|(primary, it)| {
-                primary.report.role == Some((InstanceRole::Primary, it.epoch))
-                    && it.in_sync.len() == THREE.len()
+            let serves = assigned.is_some_and(|(primary, assignment)| {
+                primary.report.role == Some((InstanceRole::Primary, assignment.epoch))
+                    && assignment.in_sync.len() == THREE.len()
             });
             let explained = self.client.admin().explain(&self.deployment.service).await;
             let decision = explained?.1.decision;
@@ -219,7 +221,7 @@ impl Show<'_> {
                 let now = now?.instances;
                 match now
                     .iter()
-                    .filter(|it| it.report.health == Health::Healthy)
+                    .filter(|instance| instance.report.health == Health::Healthy)
                     .count()
                 {
                     3 => Ok(()),
@@ -245,13 +247,13 @@ impl Show<'_> {
                 ])
                 .current_dir(deployment.processes.directory())
                 .env_clear()
-                .envs(std::env::var_os("PATH").map(|it| ("PATH", it)))
-                .envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|it| (it, "demo")))
+                .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
+                .envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|name| (name, "demo")))
                 .kill_on_drop(true)
                 .output();
-            let ran = ran.await.and_then(|it| match it.status.success() {
+            let ran = ran.await.and_then(|output| match output.status.success() {
                 true => Ok(()),
-                false => Err(io::Error::other(String::from_utf8_lossy(&it.stderr))),
+                false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr))),
             });
             ran.map_err(Error::system(format!("store an item of {name}")))?;
         }
@@ -288,8 +290,8 @@ impl Show<'_> {
             let read = read.receipts(Some(&self.deployment.service), 1).await;
             let (_, latest) = read?;
             // A primary that a person named by hand has no receipt to wait for.
-            let mut own = latest.iter().filter(|it| it.epoch == epoch);
-            match own.all(|it| it.account.timeline.contains_key(&Phase::Confirmed)) {
+            let mut own = latest.iter().filter(|receipt| receipt.epoch == epoch);
+            match own.all(|receipt| receipt.account.timeline.contains_key(&Phase::Confirmed)) {
                 true => Ok(()),
                 false => Err(NotYet::State("its timeline is not complete".to_owned())),
             }

@@ -86,7 +86,7 @@ impl Writing {
         let Answer::Value(value) = line.ask(&format!("GET {KEY}"), ANSWER_WITHIN).await? else {
             return Err(io::Error::other("the store refuses to read"));
         };
-        let found = value.and_then(|it| it.parse().ok()).unwrap_or(0);
+        let found = value.and_then(|value| value.parse().ok()).unwrap_or(0);
         self.found = Some(self.found.map_or(found, |before| before.min(found)));
         loop {
             let acknowledged = *self.count.borrow();

@@ -40,7 +40,7 @@ impl Companion {
     fn is_running(&mut self) -> bool {
         self.child
             .as_mut()
-            .is_some_and(|it| matches!(it.try_wait(), Ok(None)))
+            .is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 }
 

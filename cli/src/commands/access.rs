@@ -149,7 +149,7 @@ pub enum CaCommand {
 }
 
 fn role(text: &str) -> Result<AccessRole, &'static str> {
-    let role = AccessRole::parse(text).filter(|it| it.is_of_users());
+    let role = AccessRole::parse(text).filter(|role| role.is_of_users());
     role.ok_or("the role must be reader, service, operator or admin")
 }
 
@@ -219,7 +219,7 @@ pub(super) async fn access(
     command: AccessSubcommand,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let access = async || context.ops().await.map(|it| it.client().access());
+    let access = async || context.ops().await.map(|ops| ops.client().access());
     match command {
         AccessSubcommand::Who => {
             let entries = context.ops().await?.who().await?;
@@ -322,16 +322,16 @@ fn table(out: Out, entries: &[Entry]) -> String {
         "until",
         "connected from",
     ];
-    out.table(header, entries, |it| {
+    out.table(header, entries, |entry| {
         [
-            it.kind.clone(),
-            dash(Some(&it.name)),
-            dash(Some(&it.role)),
-            dash(Some(it.services.join(","))),
-            dash(Some(&it.standing)),
-            dash(it.key_since_ms),
-            dash(it.until_ms),
-            dash(Some(it.connected_from.join(","))),
+            entry.kind.clone(),
+            dash(Some(&entry.name)),
+            dash(Some(&entry.role)),
+            dash(Some(entry.services.join(","))),
+            dash(Some(&entry.standing)),
+            dash(entry.key_since_ms),
+            dash(entry.until_ms),
+            dash(Some(entry.connected_from.join(","))),
         ]
     })
 }

@@ -17,7 +17,7 @@ impl Address {
         let routed = || {
             servers
                 .iter()
-                .find_map(|it| source_towards(it.as_str().to_socket_addrs().ok()?.next()?))
+                .find_map(|server| source_towards(server.as_str().to_socket_addrs().ok()?.next()?))
         };
         let Some(given) = given else {
             let why = "this machine has no route to the servers. Check the network, or give this machine's address with --address";
@@ -33,16 +33,16 @@ impl Address {
         let resolved = (given, 0)
             .to_socket_addrs()
             .map_err(|why| wrong(&why.to_string()))?;
-        let mut all = Vec::from_iter(resolved.map(|it| it.ip().to_canonical()));
-        all.sort_by_key(|it| {
+        let mut all = Vec::from_iter(resolved.map(|address| address.ip().to_canonical()));
+        all.sort_by_key(|ip| {
             (
-                it.is_loopback(),
-                UdpSocket::bind((*it, 0)).is_err(),
-                it.is_ipv6(),
+                ip.is_loopback(),
+                UdpSocket::bind((*ip, 0)).is_err(),
+                ip.is_ipv6(),
             )
         });
-        let is_usable = |it: &&IpAddr| {
-            !it.is_unspecified() && !it.is_multicast() && **it != Ipv4Addr::BROADCAST
+        let is_usable = |ip: &&IpAddr| {
+            !ip.is_unspecified() && !ip.is_multicast() && **ip != Ipv4Addr::BROADCAST
         };
         let ip = *all
             .iter()
@@ -100,7 +100,7 @@ pub(super) fn outward() -> Option<IpAddr> {
     let route = procfs::net::route()
         .ok()?
         .into_iter()
-        .min_by_key(|it| it.mask)?;
+        .min_by_key(|route| route.mask)?;
     let next = if route.gateway.is_unspecified() {
         (route.destination.to_bits() | 1).into()
     } else {

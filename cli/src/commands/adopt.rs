@@ -127,8 +127,8 @@ pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), C
         .transpose()?;
     let ip = config(setup)?
         .pledge_address()
-        .map(|it| it.ip())
-        .filter(|it| !it.is_unspecified());
+        .map(|address| address.ip())
+        .filter(|ip| !ip.is_unspecified());
     let ip = ip.ok_or_else(|| {
         CommandError::invalid(
             "this machine's IP address is unknown, because agent.toml has none in pledge.listen. Set that \
@@ -259,7 +259,7 @@ async fn one(
             .found
             .lacks
             .iter()
-            .all(|it| it.severity < Severity::Critical)
+            .all(|lack| lack.severity < Severity::Critical)
     };
     if is_fit(&store) {
         if !is_listed {
@@ -296,8 +296,8 @@ async fn one(
     );
     checks
         .iter_mut()
-        .flat_map(|it| &mut it.statements)
-        .for_each(|it| *it = store.with_password(it));
+        .flat_map(|check| &mut check.statements)
+        .for_each(|statement| *statement = store.with_password(statement));
     setup.report.checks.extend(checks);
     Ok(Some(store).filter(is_fit))
 }
@@ -342,7 +342,7 @@ async fn log_in(
             .map_err(CommandError::invalid)?
             .remove(service);
         logins.extend(own.map(|tools| (tools, saved.clone())));
-    } else if config.services().any(|it| it.0 == service) {
+    } else if config.services().any(|configured| configured.0 == service) {
         return Ok(Err(format!(
             "agent.toml already has another instance of {service}. Adopt this one under another name, with --port and \
              --service"
@@ -361,7 +361,7 @@ async fn log_in(
         for password in known {
             let settings = password
                 .iter()
-                .map(|it| ("password".to_owned(), it.as_str().into()))
+                .map(|password| ("password".to_owned(), password.as_str().into()))
                 .collect();
             let tools = driver::tools(&agent::STORES, driver, at.clone(), settings);
             logins.extend(tools.ok().flatten().map(|tools| (tools, password)));

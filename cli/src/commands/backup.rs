@@ -104,7 +104,11 @@ impl Contents {
             cluster: label.cluster.clone(),
             current_at_ms: label.current_at,
             revision: state.revision().0,
-            nodes: state.nodes().values().filter(|it| it.is_present()).count(),
+            nodes: state
+                .nodes()
+                .values()
+                .filter(|node| node.is_present())
+                .count(),
             services: state.services().len(),
             has_ca_key: !label.keys.is_empty() && !state.access().cas.is_empty(),
         }
@@ -120,7 +124,7 @@ impl Contents {
         } = self;
         let time = self
             .current_at_ms
-            .map(|it| format!(" as of {it}"))
+            .map(|time| format!(" as of {time}"))
             .unwrap_or_default();
         output::escape(&format!(
             "cluster {cluster}{time} (revision {revision}), with {} and {}",
@@ -131,7 +135,7 @@ impl Contents {
 }
 
 fn passphrase(file: Option<&PathBuf>) -> Result<Option<String>, CommandError> {
-    file.map(|it| tenure_server::passphrase(it))
+    file.map(|file| tenure_server::passphrase(file))
         .transpose()
         .map_err(CommandError::invalid)
 }
@@ -235,7 +239,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
         recovery.aside.display()
     ));
     plan.extend(consequences(&recovery, is_secure));
-    plan.iter().for_each(|it| output::remark(it));
+    plan.iter().for_each(|line| output::remark(line));
     if !args.yes && !agreed("this restore")? {
         output::remark("Nothing was changed.");
         return Ok(Exit::Warning);
@@ -244,7 +248,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     recovery.carry_out().await.map_err(CommandError::fatal)?;
     drop(as_owner);
     // Half a file would make the next attempt fail, so it is replaced in one step.
-    let written = text.map(|it| tenure_host::secret::write(&file, it.as_bytes()));
+    let written = text.map(|text| tenure_host::secret::write(&file, text.as_bytes()));
     written.transpose().map_err(CommandError::local)?;
     let shape = serde_json::json!({ "server": server, "revision": recovery.state.revision(), "plan": plan });
     context.out.show(&shape, || next_steps(&home))?;
@@ -328,7 +332,7 @@ async fn drill(backup: Backup, keys: &KeySource, context: &Context) -> Result<Ex
         format!(
             "The drill has passed. A temporary server has restored {}, and was deleted again.\nIn a real restore:\n{}",
             contents.text(),
-            lines(report.iter().map(|it| format!("- {}", output::escape(it))))
+            lines(report.iter().map(|line| format!("- {}", output::escape(line))))
         )
     })?;
     Ok(Exit::ok_if(!needs_local_key))
@@ -345,7 +349,9 @@ fn next_steps(home: &Home) -> String {
 }
 
 fn is_topology(source: &Path) -> bool {
-    source.extension().is_some_and(|it| it == "toml")
+    source
+        .extension()
+        .is_some_and(|extension| extension == "toml")
 }
 
 fn read_file(source: &Path, cluster: Option<&str>) -> Result<Backup, CommandError> {
@@ -408,7 +414,7 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
         recovery
             .used_by_hooks()
             .iter()
-            .map(|it| format!("`{}`", output::escape(it))),
+            .map(|name| format!("`{}`", output::escape(name))),
     );
     if !used.is_empty() {
         all.push(format!(
@@ -432,7 +438,7 @@ fn what_comes_back(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
     for service in state
         .services()
         .keys()
-        .filter(|it| state.is_catalog_suspect(it))
+        .filter(|service| state.is_catalog_suspect(service))
     {
         all.push(format!(
             "{service} serves no reads or writes until you bring its catalog up to date with `tenure copies \
@@ -486,9 +492,10 @@ fn shared_settings(state: &State) -> Vec<String> {
 
 fn valid(state: &State) -> Vec<String> {
     let all = state.access().identities.iter();
-    let valid = all.filter(|(who, it)| !it.revoked && !matches!(who, Principal::Server(_)));
+    let valid =
+        all.filter(|(who, identity)| !identity.revoked && !matches!(who, Principal::Server(_)));
     valid
-        .map(|(who, it)| match it.rights.role {
+        .map(|(who, identity)| match identity.rights.role {
             role if role.is_of_users() => format!("{} ({role})", state.subject(who)),
             _ => state.subject(who).to_string(),
         })

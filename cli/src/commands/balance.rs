@@ -52,21 +52,26 @@ fn text(out: Out, view: &BalanceView) -> String {
     let table = out.table(
         ["node", "weight", "primaries", "services"],
         &view.nodes,
-        |it| {
-            let names = tenure_core::wording::join(&it.primaries, " ");
+        |node| {
+            let names = tenure_core::wording::join(&node.primaries, " ");
             [
-                it.node.clone(),
-                it.weight.to_string(),
-                it.primaries.len().to_string(),
+                node.node.clone(),
+                node.weight.to_string(),
+                node.primaries.len().to_string(),
                 names,
             ]
         },
     );
-    let moves = view
-        .moves
+    let moves = view.moves.iter().map(|planned| {
+        format!(
+            "move {} from {} to {}",
+            planned.service, planned.from, planned.to
+        )
+    });
+    let blocked = view
+        .blocked
         .iter()
-        .map(|it| format!("move {} from {} to {}", it.service, it.from, it.to));
-    let blocked = view.blocked.iter().map(|it| format!("blocked: {it}"));
+        .map(|reason| format!("blocked: {reason}"));
     let last = match view.moves.is_empty() {
         true => "No allowed switchover would spread the primaries more evenly.",
         false => "To carry out these switchovers, run `tenure cluster balance --yes`.",

@@ -64,7 +64,7 @@ impl Checked {
         };
         let read = found
             .version
-            .map(|it| Self::new(Severity::Ok, subject, format!("version {it}{role}")));
+            .map(|version| Self::new(Severity::Ok, subject, format!("version {version}{role}")));
         let lack = |InspectionFinding {
                         severity,
                         what,
@@ -80,17 +80,23 @@ impl Checked {
 
     /// One line for each check, and one indented line for each statement. A table would fold the statements.
     pub fn text(all: &[Self]) -> String {
-        lines(all.iter().flat_map(|it| {
-            let statements = it.statements.iter().map(|it| format!("    {it}"));
-            [format!("{:<9}{}: {}", it.severity, it.subject, it.what)]
-                .into_iter()
-                .chain(statements)
+        lines(all.iter().flat_map(|check| {
+            let statements = check
+                .statements
+                .iter()
+                .map(|statement| format!("    {statement}"));
+            [format!(
+                "{:<9}{}: {}",
+                check.severity, check.subject, check.what
+            )]
+            .into_iter()
+            .chain(statements)
         }))
     }
 
     pub fn worst(all: &[Self]) -> Severity {
         all.iter()
-            .map(|it| it.severity)
+            .map(|check| check.severity)
             .max()
             .unwrap_or(Severity::Ok)
     }
@@ -176,7 +182,7 @@ async fn stores(home: &Home, config: tenure_agent::AgentConfig, state: &State) -
         found.extend(Checked::of_instance(name.as_str(), here));
         for other in state
             .instances(&name)
-            .filter(|it| state.named(it.node) != (&own).into())
+            .filter(|instance| state.named(instance.node) != (&own).into())
         {
             let mut there = tools.inspect(Some(&other.endpoint)).await;
             // The check on that machine names the rest.

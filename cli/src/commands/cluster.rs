@@ -116,7 +116,7 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
             let table = || {
                 context
                     .out
-                    .table(["key", "value", "meaning"], rows, |it| it)
+                    .table(["key", "value", "meaning"], rows, |row| row)
             };
             context.out.show(&shown, table).map(|()| Exit::Ok)
         }
@@ -160,11 +160,11 @@ async fn versions(context: &Context) -> Result<Exit, CommandError> {
         let table = context.out.table(
             ["process", "version", "feature level"],
             &now.processes,
-            |it| {
+            |process| {
                 [
-                    it.process.clone(),
-                    dash(it.version.as_ref()),
-                    dash(it.feature_level),
+                    process.process.clone(),
+                    dash(process.version.as_ref()),
+                    dash(process.feature_level),
                 ]
             },
         );
@@ -182,7 +182,7 @@ fn described<T: Serialize + JsonSchema>(value: &T) -> Vec<[String; 3]> {
     let row = |(key, value): values::Pair| {
         let comment = |field: &str| schema["properties"][field]["description"].as_str();
         let comment = comment(&key).or(comment(&format!("{key}_ms")));
-        let meaning = dash(comment.and_then(|it| it.split([';', '.']).next()));
+        let meaning = dash(comment.and_then(|comment| comment.split([';', '.']).next()));
         [key, value, meaning.replace('\n', " ")]
     };
     values::pairs(value).into_iter().map(row).collect()

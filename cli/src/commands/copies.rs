@@ -196,9 +196,9 @@ pub(super) async fn run(
                     describe_obstacles(&all, Step::Removal)
                 )
             })?;
-            Ok(Exit::ok_if(
-                all.iter().all(|it| it.drain == 0 && it.removal == 0),
-            ))
+            Ok(Exit::ok_if(all.iter().all(|obstacles| {
+                obstacles.drain == 0 && obstacles.removal == 0
+            })))
         }
     }
 }
@@ -236,8 +236,8 @@ fn items(out: Out, all: &[ItemView]) -> String {
     out.table(
         ["item", "version", "size", "up to date", "copies"],
         all,
-        |it| {
-            let copies = it.copies.iter().map(|copy| {
+        |item| {
+            let copies = item.copies.iter().map(|copy| {
                 format!(
                     "{} ({}{})",
                     copy.node,
@@ -246,10 +246,10 @@ fn items(out: Out, all: &[ItemView]) -> String {
                 )
             });
             [
-                it.item.clone(),
-                it.version.to_string(),
-                wording::size(it.bytes),
-                format!("{} of {}", it.counted, it.wanted),
+                item.item.clone(),
+                item.version.to_string(),
+                wording::size(item.bytes),
+                format!("{} of {}", item.counted, item.wanted),
                 Vec::from_iter(copies).join(", "),
             ]
         },
@@ -318,7 +318,7 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
 }
 
 fn node_name(storage_nodes: &[StorageNodeSummary], node: NodeId) -> String {
-    match storage_nodes.iter().find(|it| it.node == node) {
+    match storage_nodes.iter().find(|summary| summary.node == node) {
         Some(storage_node) => storage_node.name.clone(),
         None => format!("id:{node}"),
     }
@@ -361,7 +361,9 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
             .summary
             .spare
             .saturating_add(now.summary.under_replicated);
-        let (looked, total) = now.rebalance.map_or((1, 1), |it| (it.looked, it.total));
+        let (looked, total) = now
+            .rebalance
+            .map_or((1, 1), |rebalance| (rebalance.looked, rebalance.total));
         bar.draw(
             looked.saturating_sub(left),
             total,

@@ -63,8 +63,11 @@ pub(super) async fn run(command: &ImportCommand, context: &Context) -> Result<Ex
         let files = imported
             .files
             .iter()
-            .map(|it| format!("\n# ==== {} ====\n{}", it.name, it.text));
-        let connecting = imported.connecting.iter().map(|it| format!("\n# {it}\n"));
+            .map(|file| format!("\n# ==== {} ====\n{}", file.name, file.text));
+        let connecting = imported
+            .connecting
+            .iter()
+            .map(|line| format!("\n# {line}\n"));
         notes.chain(files).chain(connecting).collect()
     })?;
     Ok(Exit::Ok)

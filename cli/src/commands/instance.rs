@@ -137,7 +137,7 @@ async fn read(
     let state = context.ops().await?.service_state(service).await?;
     let found = find_node(&state, node)
         .ok()
-        .and_then(|it| state.instance(service, it.id));
+        .and_then(|node| state.instance(service, node.id));
     let why = format!(
         "there is no instance of {service} on node {node}. `tenure service show {service}` lists the \
          instances"
@@ -160,25 +160,25 @@ pub(super) fn table(out: Out, instances: &[InstanceView]) -> String {
         "preference",
         "note",
     ];
-    out.table(header, instances, |it| {
-        let role = it
+    out.table(header, instances, |instance| {
+        let role = instance
             .role
             .as_ref()
-            .zip(it.role_epoch)
+            .zip(instance.role_epoch)
             .map(|(role, epoch)| match role.as_str() {
                 "peer" => role.clone(),
                 _ => format!("{role}, epoch {epoch}"),
             });
         [
-            it.service.to_string(),
-            it.node.clone(),
-            it.endpoint.to_string(),
-            dash(it.assigned),
-            it.health.clone(),
+            instance.service.to_string(),
+            instance.node.clone(),
+            instance.endpoint.to_string(),
+            dash(instance.assigned),
+            instance.health.clone(),
             dash(role),
-            dash(position(&it.position)),
-            it.preference.to_string(),
-            it.note.to_string(),
+            dash(position(&instance.position)),
+            instance.preference.to_string(),
+            instance.note.to_string(),
         ]
     })
 }

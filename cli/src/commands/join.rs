@@ -163,7 +163,7 @@ impl<'a> Setup<'a> {
                 || !config
                     .listens()
                     .iter()
-                    .all(|it| present.listens().contains(it))
+                    .all(|address| present.listens().contains(address))
             {
                 return Err(has_server(&self.home));
             }
@@ -208,7 +208,9 @@ impl<'a> Setup<'a> {
         let who = ops.who().await?;
         let count = |kind| {
             who.iter()
-                .filter(|it| it.kind == kind && it.role == "server" && it.standing != "ended")
+                .filter(|entry| {
+                    entry.kind == kind && entry.role == "server" && entry.standing != "ended"
+                })
                 .count()
         };
         let missing = SERVERS.saturating_sub(count("server"));
@@ -296,7 +298,7 @@ impl<'a> Setup<'a> {
                 .listens()
                 .first()?;
             Some(listen.ip())
-                .filter(|it| !it.is_unspecified())
+                .filter(|ip| !ip.is_unspecified())
                 .or_else(address::outward)
         };
         let ip = ip.or_else(of_server).ok_or_else(|| CommandError::invalid(format!(
@@ -567,7 +569,7 @@ fn node_details(
 }
 
 pub(super) fn check_server_ports(address: &Address, port: u16) -> Result<(), CommandError> {
-    check_free(&[port + 1, port].map(|it| SocketAddr::new(address.ip, it)))
+    check_free(&[port + 1, port].map(|port| SocketAddr::new(address.ip, port)))
 }
 
 /// Refuses an address at which this machine cannot listen. The cluster would record it, and use up the join token.

@@ -109,7 +109,7 @@ async fn everywhere(
             || own.contains(name)
             || state
                 .instances(name)
-                .any(|it| it.report.facts.ack_control.is_some())
+                .any(|instance| instance.report.facts.ack_control.is_some())
     };
     let is_meant = |name: &&ServiceName| args.services.is_empty() || args.services.contains(name);
     let services = Vec::from_iter(state.services().keys().filter(is_database).filter(is_meant));
@@ -148,7 +148,7 @@ async fn everywhere(
 fn farewell(state: &State, service: &ServiceName) -> Vec<String> {
     let primary = state
         .assignment(service)
-        .and_then(|it| state.instance(service, it.primary?.node));
+        .and_then(|assignment| state.instance(service, assignment.primary?.node));
     let Some(primary) = primary else {
         return vec![format!(
             "{service} has left Tenure, which had not changed its replication."
@@ -187,7 +187,11 @@ async fn check(file: &Path, context: &Context) -> Result<Exit, CommandError> {
             "the proxy process does not say whether applications use it ({why}). Try again, or stop tenure-proxy"
         ));
     }
-    if let Some(used) = reports.iter().flatten().find(|it| it.connections() > 0) {
+    if let Some(used) = reports
+        .iter()
+        .flatten()
+        .find(|report| report.connections() > 0)
+    {
         return blocked(format!(
             "applications are still connected to the proxy at {}. Connect them to {} itself, or stop tenure-proxy",
             used.listen, used.service

@@ -66,11 +66,11 @@ struct Progress {
 
 impl Progress {
     fn remaining(&self) -> Vec<String> {
-        let primaries = self.left.iter().map(|it| {
+        let primaries = self.left.iter().map(|explanation| {
             format!(
                 "The primary of {} is still on this node. {}",
-                it.service,
-                it.sentence()
+                explanation.service,
+                explanation.sentence()
             )
         });
         let copies = self.copies.iter().map(|(name, items)| {
@@ -110,7 +110,7 @@ impl<'a> Changing<'a> {
             state
                 .services()
                 .get(*name)
-                .is_some_and(|it| it.kind() == ServiceKind::Copies)
+                .is_some_and(|service| service.kind() == ServiceKind::Copies)
         };
         Ok(Self {
             primaries: primaries_on(&state, &node).collect(),
@@ -185,7 +185,9 @@ impl<'a> Changing<'a> {
                 .state(&[RecordKind::Assignment], std::slice::from_ref(name))
                 .await?;
             if let Some(now) = later.assignment(name)
-                && now.primary.is_some_and(|it| it.node != self.node.id)
+                && now
+                    .primary
+                    .is_some_and(|primary| primary.node != self.node.id)
             {
                 progress.moved.push(AssignmentView::new(&state, now));
                 continue;
@@ -199,16 +201,16 @@ impl<'a> Changing<'a> {
             let own = status
                 .storage_nodes
                 .iter()
-                .find(|it| it.node == self.node.id);
+                .find(|summary| summary.node == self.node.id);
             // A lost storage node never reports that it has deleted its copies.
             let left = match own {
                 Some(own) if own.lost => {
                     let all = self.ops.obstacles(&self.node.id.into(), 1).await?;
                     all.iter()
-                        .find(|it| it.service == name.as_str())
-                        .map_or(0, |it| it.removal)
+                        .find(|obstacles| obstacles.service == name.as_str())
+                        .map_or(0, |obstacles| obstacles.removal)
                 }
-                own => own.map_or(0, |it| it.items),
+                own => own.map_or(0, |own| own.items),
             };
             progress
                 .copies
@@ -223,28 +225,31 @@ impl<'a> Changing<'a> {
             (BTreeSet::new(), 0, Bar::new(self.context.out.json));
         loop {
             let progress = self.look().await?;
-            let moved = progress.moved.iter().map(|it| {
-                let to = it.primary.as_ref().map_or("nobody", |it| &it.node);
+            let moved = progress.moved.iter().map(|assignment| {
+                let to = assignment
+                    .primary
+                    .as_ref()
+                    .map_or("nobody", |primary| &primary.node);
                 (
-                    (it.service.clone(), None),
+                    (assignment.service.clone(), None),
                     format!(
                         "The primary of {} has moved to {to} (epoch {}).",
-                        it.service, it.epoch
+                        assignment.service, assignment.epoch
                     ),
                 )
             });
-            let blocked = progress.left.iter().filter_map(|it| {
-                let kind = it
+            let blocked = progress.left.iter().filter_map(|explanation| {
+                let kind = explanation
                     .blocker
                     .as_ref()
-                    .filter(|it| !it.blocker.reason.is_steady())?
+                    .filter(|view| !view.blocker.reason.is_steady())?
                     .kind;
                 Some((
-                    (it.service.clone(), Some(kind)),
+                    (explanation.service.clone(), Some(kind)),
                     format!(
                         "Waiting to move the primary of {}. {}",
-                        it.service,
-                        it.sentence()
+                        explanation.service,
+                        explanation.sentence()
                     ),
                 ))
             });
@@ -292,7 +297,7 @@ impl<'a> Changing<'a> {
             .obstacles(&self.node.id.into(), NAMED)
             .await
             .unwrap_or_default();
-        all.retain(|it| step.of(it).count > 0);
+        all.retain(|obstacles| step.of(obstacles).count > 0);
         match all.is_empty() {
             true => refused,
             false => refused
@@ -352,7 +357,7 @@ fn primaries_on<'a>(
 ) -> impl Iterator<Item = ServiceName> + 'a {
     let is_here = |name: &&ServiceName| {
         let primary = state.assignment(name).and_then(|now| now.primary);
-        primary.is_some_and(|it| it.node == node.id)
+        primary.is_some_and(|primary| primary.node == node.id)
     };
     state.services().keys().filter(is_here).cloned()
 }
@@ -376,7 +381,7 @@ pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, Co
     let done = it.drain(args.accept_loss).await?;
     let progress = match args.no_wait {
         true => it.look().await?,
-        false => it.wait(|it| it.remaining().is_empty()).await?,
+        false => it.wait(|progress| progress.remaining().is_empty()).await?,
     };
     let what = if progress.remaining().is_empty() {
         format!(
@@ -401,7 +406,7 @@ pub(super) async fn maintenance(
     it.holding.clear();
     if !it.primaries.is_empty() {
         let done = it.drain(false).await?;
-        progress = it.wait(|it| it.left.is_empty()).await?;
+        progress = it.wait(|progress| progress.left.is_empty()).await?;
         if !progress.left.is_empty() {
             let what = "is draining and not in maintenance yet, because it still has primaries. Run this command again \
                  to continue.";
@@ -424,7 +429,7 @@ pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, 
         it.drain(args.accept_loss).await?;
         let progress = match args.accept_loss {
             true => it.look().await?,
-            false => it.wait(|it| it.copies.is_empty()).await?,
+            false => it.wait(|progress| progress.copies.is_empty()).await?,
         };
         if !args.accept_loss && !progress.copies.is_empty() {
             let (name, left) = (&it.node.name, progress.remaining().join(" "));

@@ -36,7 +36,7 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
     let outages = reply
         .findings
         .iter()
-        .filter(|it| it.severity > Severity::Warning);
+        .filter(|finding| finding.severity > Severity::Warning);
     for it in outages.filter(|_| now.primary.is_some()) {
         remark(&format!("{} [{}] {}", it.severity, it.runbook, it.what));
     }
@@ -64,22 +64,22 @@ pub struct ExplainArgs {
 pub(super) async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, CommandError> {
     let reply = context.ops().await?.explain(&args.service).await?;
     let why = &reply.answer;
-    let code = why.blocker.as_ref().and_then(|it| it.runbook);
+    let code = why.blocker.as_ref().and_then(|blocker| blocker.runbook);
     let heading = match code {
         Some(code) => format!("{} [{code}] {}", reply.status, why.sentence()),
         None => format!("{}: {}", reply.status, why.sentence()),
     };
     // These findings would repeat the first line.
-    let is_new = |it: &&FindingView| {
+    let is_new = |finding: &&FindingView| {
         !matches!(
-            it.what.reason,
+            finding.what.reason,
             Problem::Blocked(_) | Problem::Moving(_) | Problem::Unguarded(_)
         )
     };
     let out = context.out;
     let mut messages = vec![out.paragraph(&heading)];
     let findings = reply.findings.iter().filter(is_new);
-    messages.extend(findings.map(|it| status::finding(out, it)));
+    messages.extend(findings.map(|finding| status::finding(out, finding)));
     let mut parts = vec![messages.join("\n")];
     if !why.facts.is_empty() {
         let facts = lines(why.facts.iter().map(|fact| format!("  {fact}")));
@@ -125,7 +125,8 @@ pub(super) async fn what_if(
 ) -> Result<Exit, CommandError> {
     let WhatIfCommand::Node(NodeEvent::Lost { of, verbose }) = command;
     let all = context.ops().await?.what_if_lost(&of.node).await?;
-    let (primaries, others) = all.split_at(all.partition_point(|it| it.spread.is_none()));
+    let (primaries, others) =
+        all.split_at(all.partition_point(|forecast| forecast.spread.is_none()));
     let moves = match primaries.is_empty() {
         true => format!(
             "{} is not the primary of any service, so no primary would move.",
@@ -133,32 +134,37 @@ pub(super) async fn what_if(
         ),
         false => forecasts(context.out, primaries, verbose),
     };
-    let left = others.iter().filter_map(|it| {
+    let left = others.iter().filter_map(|forecast| {
         Some(format!(
             "{} without {}: {}",
-            it.service,
+            forecast.service,
             of.node,
-            it.spread.as_ref()?
+            forecast.spread.as_ref()?
         ))
     });
     context.out.show(&all, || {
-        Vec::from_iter([moves].into_iter().chain(left.map(|it| escape(&it)))).join("\n\n")
+        Vec::from_iter([moves].into_iter().chain(left.map(|line| escape(&line)))).join("\n\n")
     })?;
-    let serves =
-        |it: &ForecastView| it.blocker.is_none() && it.spread.as_ref().is_none_or(|it| it.serves());
+    let serves = |forecast: &ForecastView| {
+        forecast.blocker.is_none()
+            && forecast
+                .spread
+                .as_ref()
+                .is_none_or(|spread| spread.serves())
+    };
     Ok(Exit::ok_if(all.iter().all(serves)))
 }
 
 fn forecasts(out: Out, all: &[ForecastView], verbose: bool) -> String {
-    let mut text = out.table(["service", "new primary", "outage"], all, |it| {
-        let outage = match it.outage_least_ms.zip(it.outage_most_ms) {
+    let mut text = out.table(["service", "new primary", "outage"], all, |forecast| {
+        let outage = match forecast.outage_least_ms.zip(forecast.outage_most_ms) {
             Some((least, most)) => {
                 format!("{:.1} to {:.1} s", least as f64 / 1e3, most as f64 / 1e3)
             }
             None => "until an operator acts".to_owned(),
         };
-        let to = it.takes_over.as_deref().unwrap_or("none");
-        [it.service.to_string(), to.to_owned(), outage]
+        let to = forecast.takes_over.as_deref().unwrap_or("none");
+        [forecast.service.to_string(), to.to_owned(), outage]
     });
     for one in all {
         if let Some(why) = &one.blocker {
@@ -176,7 +182,7 @@ fn forecasts(out: Out, all: &[ForecastView], verbose: bool) -> String {
         text += &format!(
             "\n\n{}\n{}",
             one.service,
-            lines(one.facts.iter().map(|it| format!("  {it}")))
+            lines(one.facts.iter().map(|fact| format!("  {fact}")))
         );
     }
     text
@@ -196,12 +202,12 @@ pub(super) async fn history(args: HistoryArgs, context: &Context) -> Result<Exit
     context.out.show(&entries, || {
         context
             .out
-            .table(["revision", "when", "who", "what"], &entries, |it| {
+            .table(["revision", "when", "who", "what"], &entries, |entry| {
                 [
-                    it.revision.to_string(),
-                    it.stamp.to_string(),
-                    it.actor.to_string(),
-                    it.to_string(),
+                    entry.revision.to_string(),
+                    entry.stamp.to_string(),
+                    entry.actor.to_string(),
+                    entry.to_string(),
                 ]
             })
     })?;

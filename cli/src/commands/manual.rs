@@ -169,7 +169,7 @@ async fn in_sync(
     );
     let in_sync = nodes
         .iter()
-        .map(|it| find_node(&state, it).map(|node| node.id));
+        .map(|name| find_node(&state, name).map(|node| node.id));
     let what = format!(
         "{service} now has {} in sync.",
         tenure_core::wording::counted(nodes.len(), "instance")

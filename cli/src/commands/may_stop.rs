@@ -46,7 +46,11 @@ pub(super) async fn run(args: MayStopArgs, context: &Context) -> Result<Exit, Co
     }
     context.out.show(&view, || match view.may_stop {
         true => "yes".to_owned(),
-        false => lines(view.obstacles.iter().map(|it| escape(&format!("no: {it}")))),
+        false => lines(
+            view.obstacles
+                .iter()
+                .map(|obstacle| escape(&format!("no: {obstacle}"))),
+        ),
     })?;
     Ok(Exit::ok_if(view.may_stop))
 }
@@ -54,8 +58,8 @@ pub(super) async fn run(args: MayStopArgs, context: &Context) -> Result<Exit, Co
 fn of_this_machine() -> Result<(Option<ServerId>, Option<NodeRef>), CommandError> {
     let home = Home::find();
     let there = |file: std::path::PathBuf| file.exists().then_some(file);
-    let server = there(home.server()).map(|it| tenure_server::ServerConfig::load(&it));
-    let agent = there(home.agent()).map(|it| tenure_agent::AgentConfig::load(&it));
+    let server = there(home.server()).map(|file| tenure_server::ServerConfig::load(&file));
+    let agent = there(home.agent()).map(|file| tenure_agent::AgentConfig::load(&file));
     match (
         server.transpose().map_err(CommandError::invalid)?,
         agent.transpose().map_err(CommandError::invalid)?,
@@ -65,8 +69,8 @@ fn of_this_machine() -> Result<(Option<ServerId>, Option<NodeRef>), CommandError
             home.config.display()
         ))),
         (server, agent) => Ok((
-            server.map(|it| it.server()),
-            agent.map(|it| it.node().into()),
+            server.map(|config| config.server()),
+            agent.map(|config| config.node().into()),
         )),
     }
 }

@@ -187,7 +187,10 @@ enum Command {
 pub fn parser() -> clap::Command {
     let cli = Cli::command();
     let mut list = String::new();
-    for command in cli.get_subcommands().filter(|it| !it.is_hide_set()) {
+    for command in cli
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set())
+    {
         let (name, about) = (
             command.get_name(),
             command.get_about().cloned().unwrap_or_default(),

@@ -209,7 +209,7 @@ async fn read(
     let node = find_node(&state, node)?;
     Ok((
         node.clone(),
-        state.pins().get(&node.id).map(|it| it.modified),
+        state.pins().get(&node.id).map(|pin| pin.modified),
     ))
 }
 
@@ -295,7 +295,7 @@ fn table(out: Out, all: &[NodeView]) -> String {
                 node.id.to_string(),
                 dash(node.zone.as_ref()),
                 node.lifecycle.to_string(),
-                dash(pin.as_ref().map(|it| it.pin.kind)),
+                dash(pin.as_ref().map(|view| view.pin.kind)),
                 dash(heard.as_ref()),
                 node.incarnation.to_string(),
                 node.weight.to_string(),
@@ -306,19 +306,19 @@ fn table(out: Out, all: &[NodeView]) -> String {
 }
 
 fn describe(out: Out, shown: &NodeDetail) -> String {
-    let reason = Some(&shown.node.node.reason).filter(|it| !it.as_str().is_empty());
-    let pin = shown.node.pin.as_ref().map(|it| &it.pin);
-    let pin = pin.map(|it| {
+    let reason = Some(&shown.node.node.reason).filter(|reason| !reason.as_str().is_empty());
+    let pin = shown.node.pin.as_ref().map(|view| &view.pin);
+    let pin = pin.map(|pin| {
         format!(
             "pinned {} {}: {}",
-            it.kind,
-            wording::until(it.until),
-            it.reason
+            pin.kind,
+            wording::until(pin.until),
+            pin.reason
         )
     });
     let facts = lines(
         reason
-            .map(|it| format!("reason: {it}"))
+            .map(|reason| format!("reason: {reason}"))
             .into_iter()
             .chain(pin),
     );

@@ -145,18 +145,18 @@ fn logs(out: Out, status: &StatusView) -> String {
         "purged",
         "pid",
     ];
-    let table = out.table(header, &status.servers, |it| {
+    let table = out.table(header, &status.servers, |server| {
         [
-            it.id.to_string(),
-            it.api.clone(),
-            it.role.as_deref().unwrap_or("no answer").to_owned(),
-            dash(it.term),
-            dash(it.last_log),
-            dash(it.committed),
-            dash(it.applied),
-            dash(it.checkpoint),
-            dash(it.purged),
-            dash(it.pid),
+            server.id.to_string(),
+            server.api.clone(),
+            server.role.as_deref().unwrap_or("no answer").to_owned(),
+            dash(server.term),
+            dash(server.last_log),
+            dash(server.committed),
+            dash(server.applied),
+            dash(server.checkpoint),
+            dash(server.purged),
+            dash(server.pid),
         ]
     });
     format!("{table}\n\n{}", findings(out, &status.findings))
@@ -184,13 +184,13 @@ fn digests(out: Out, all: &[DigestView]) -> String {
     out.table(
         ["server", "api", "applied", "revision", "digest"],
         all,
-        |it| {
-            let said = dash(it.digest.as_ref().or(it.error.as_ref()));
+        |server| {
+            let said = dash(server.digest.as_ref().or(server.error.as_ref()));
             [
-                dash(it.server),
-                it.api.clone(),
-                dash(it.applied),
-                dash(it.revision),
+                dash(server.server),
+                server.api.clone(),
+                dash(server.applied),
+                dash(server.revision),
                 said,
             ]
         },

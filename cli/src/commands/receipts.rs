@@ -104,7 +104,7 @@ pub(super) fn body(view: &ReceiptView) -> String {
     });
     lines.extend(labelled("candidates", candidates));
     // The lines on data say this already.
-    let is_new = |it: &&Evidence| !matches!(it, Evidence::Covered { .. });
+    let is_new = |evidence: &&Evidence| !matches!(evidence, Evidence::Covered { .. });
     let evidence = account.evidence.iter().filter(is_new);
     lines.extend(labelled("evidence", evidence.map(ToString::to_string)));
     lines.extend(labelled("timeline", timeline(view).into_iter()));

@@ -87,14 +87,14 @@ pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, C
                 let mut view = rehearse().await?;
                 let written = timeout(
                     WRITE_WITHIN,
-                    confirmed.wait_for(|it| it.latest.0 >= view.epoch),
+                    confirmed.wait_for(|confirmed| confirmed.latest.0 >= view.epoch),
                 )
                 .await;
                 view.probed(
                     written
                         .ok()
                         .and_then(Result::ok)
-                        .map(|it| Millis::from(it.longest_gap)),
+                        .map(|confirmed| Millis::from(confirmed.longest_gap)),
                 );
                 Ok::<_, CommandError>(view)
             };
@@ -118,7 +118,7 @@ impl Prober {
         service: &ServiceName,
     ) -> Result<Option<(Self, Confirmed)>, CommandError> {
         let config = crate::agent::load(&Home::find().agent()).ok();
-        let tools = config.and_then(|it| Launch::new(it).tools().ok()?.remove(service));
+        let tools = config.and_then(|config| Launch::new(config).tools().ok()?.remove(service));
         let state = ops.service_state(service).await?;
         // Without a primary the rehearsal is refused anyway, with a better reason.
         let Policy::Primary(policy) = find_service(&state, service)?.policy else {
@@ -173,9 +173,9 @@ impl Prober {
                 Ok(()) = self.primary.changed() => false,
             };
             if is_confirmed {
-                confirmed.send_modify(|it| {
-                    it.longest_gap = it.longest_gap.max(it.latest.1.elapsed());
-                    it.latest = (now.epoch, Instant::now());
+                confirmed.send_modify(|confirmed| {
+                    confirmed.longest_gap = confirmed.longest_gap.max(confirmed.latest.1.elapsed());
+                    confirmed.latest = (now.epoch, Instant::now());
                 });
             }
         }

@@ -76,7 +76,7 @@ fn preview(plan: &ReseedPlan) -> String {
     lines.extend(
         plan.given_up
             .iter()
-            .map(|it| format!("Give up:  {}", describe(it))),
+            .map(|instance| format!("Give up:  {}", describe(instance))),
     );
     format!(
         "{}\n\nAny write that {} lacks would be lost there. Offsets are comparable only within one history.\n\

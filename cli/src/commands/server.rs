@@ -123,7 +123,7 @@ async fn serve(
             () = reload.next() => {}
         }
         let config = ServerConfig::load(file).map_err(|why| why.to_string());
-        daemon::reloaded(config.map(|it| running.reload(it)));
+        daemon::reloaded(config.map(|config| running.reload(config)));
     }
     tokio::select! {
         () = running.shutdown() => Ok(Exit::Ok),

@@ -199,7 +199,7 @@ async fn add(
     if state
         .services()
         .get(&name)
-        .is_some_and(|it| is_as_given(it.policy))
+        .is_some_and(|service| is_as_given(service.policy))
     {
         return context.say(&format!(
             "Nothing changed. Service {name} exists already, with these values."
@@ -242,7 +242,10 @@ fn table(out: Out, all: &[ListedService]) -> String {
             [
                 service.name.to_string(),
                 dash(service.policy["kind"].as_str()),
-                dash(now.and_then(|now| now.primary.as_ref()).map(|it| &it.node)),
+                dash(
+                    now.and_then(|now| now.primary.as_ref())
+                        .map(|primary| &primary.node),
+                ),
                 dash(now.map(|now| now.epoch)),
                 dash(now.map(|now| now.in_sync.len())),
                 dash(now.map(|now| now.syncing.len())),
@@ -322,9 +325,9 @@ async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, Com
     while let Ok((_, explained)) = admin.explain(service).await {
         let mut facts = explained.facts;
         if !Fact::lease_is_shrinking(&facts) {
-            facts.retain(|it| {
+            facts.retain(|fact| {
                 matches!(
-                    it,
+                    fact,
                     Fact::Objective { .. } | Fact::Lease { .. } | Fact::ServiceLease { .. }
                 )
             });
@@ -332,7 +335,7 @@ async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, Com
             return Ok(Exit::ok_if(
                 !facts
                     .iter()
-                    .any(|it| matches!(it, Fact::Objective { met: false, .. })),
+                    .any(|fact| matches!(fact, Fact::Objective { met: false, .. })),
             ));
         }
         if !context.looks_again().await {

@@ -71,7 +71,7 @@ impl Report {
                 None => "Nothing changed.".to_owned(),
             };
             let mut parts = vec![Checked::text(&self.checks), changes, lines(&self.next)];
-            parts.retain(|it| !it.trim().is_empty());
+            parts.retain(|part| !part.trim().is_empty());
             parts.join("\n\n")
         })?;
         Ok(Exit::ok_if(self.is_complete()))

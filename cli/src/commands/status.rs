@@ -55,18 +55,19 @@ fn text(out: Out, status: &StatusView) -> String {
         counted(status.nodes, "node"),
     ));
     let header = ["server", "api", "role", "term", "applied", "behind", "pid"];
-    let servers = out.table(header, &status.servers, |it| {
-        let vote = if it.voter { "" } else { " (no vote)" };
+    let servers = out.table(header, &status.servers, |server| {
+        let vote = if server.voter { "" } else { " (no vote)" };
         [
-            format!("{}{}", it.id, if it.leader { " *" } else { "" }),
-            it.api.clone(),
-            it.role
+            format!("{}{}", server.id, if server.leader { " *" } else { "" }),
+            server.api.clone(),
+            server
+                .role
                 .as_ref()
                 .map_or("no answer".to_owned(), |role| format!("{role}{vote}")),
-            dash(it.term),
-            dash(it.applied),
-            dash(it.lag),
-            dash(it.pid),
+            dash(server.term),
+            dash(server.applied),
+            dash(server.lag),
+            dash(server.pid),
         ]
     });
     let mut parts = vec![
@@ -75,14 +76,14 @@ fn text(out: Out, status: &StatusView) -> String {
         servers,
         findings(out, &status.findings),
     ];
-    parts.retain(|it| !it.is_empty());
+    parts.retain(|part| !part.is_empty());
     parts.join("\n\n")
 }
 
 /// The primaries, those with a problem first.
 fn primaries(out: Out, status: &StatusView) -> String {
     let mut all = Vec::from_iter(&status.primaries);
-    all.sort_by_key(|it| it.writes == "confirmed");
+    all.sort_by_key(|primary| primary.writes == "confirmed");
     let header = [
         "service",
         "primary",
@@ -91,18 +92,18 @@ fn primaries(out: Out, status: &StatusView) -> String {
         "writes",
         "replicas in sync",
     ];
-    let table = out.table(header, all.iter().take(PRIMARIES_SHOWN), |it| {
+    let table = out.table(header, all.iter().take(PRIMARIES_SHOWN), |primary| {
         [
-            it.service.clone(),
-            dash(it.node.as_ref()),
-            dash(it.endpoint.as_ref()),
-            it.epoch.to_string(),
-            match it.writes.as_str() {
+            primary.service.clone(),
+            dash(primary.node.as_ref()),
+            dash(primary.endpoint.as_ref()),
+            primary.epoch.to_string(),
+            match primary.writes.as_str() {
                 "confirmed" => "ok".to_owned(),
                 other => other.to_owned(),
             },
             // This is the recorded number. Without a working primary, it says nothing about the present.
-            dash((it.writes == "confirmed").then_some(it.replicas_in_sync)),
+            dash((primary.writes == "confirmed").then_some(primary.replicas_in_sync)),
         ]
     });
     match all.len() {
@@ -120,7 +121,7 @@ pub(super) fn findings(out: Out, all: &[FindingView]) -> String {
     if all.is_empty() {
         return String::new();
     }
-    let each = all.iter().map(|it| finding(out, it));
+    let each = all.iter().map(|view| finding(out, view));
     let each: Vec<String> = each.collect();
     format!("{}\n\n{RUNBOOK}", each.join("\n"))
 }

@@ -109,13 +109,16 @@ pub(super) async fn run(args: SupportArgs, context: &Context) -> Result<Exit, Co
         .into_iter()
         .flatten()
         .flatten()
-        .map(|it| it.path());
-    let saved = beside.filter(|it| it.extension().is_some_and(|it| it == "password"));
-    secrets.extend(saved.filter_map(|it| Some(fs::read_to_string(it).ok()?.trim().to_owned())));
+        .map(|entry| entry.path());
+    let saved = beside.filter(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "password")
+    });
+    secrets.extend(saved.filter_map(|path| Some(fs::read_to_string(path).ok()?.trim().to_owned())));
     let file = args.file.display();
     parts
         .iter_mut()
-        .for_each(|it| it.1 = struck(&it.1, &secrets));
+        .for_each(|part| part.1 = struck(&part.1, &secrets));
     write(&args.file, &parts).map_err(|why| {
         CommandError::local(format!("cannot write {file}: {why}. Name a file that does not exist yet, in a writable directory"))
     })?;
@@ -147,7 +150,7 @@ async fn of_cluster(context: &Context) -> Vec<Part> {
             .iter()
             .flatten()
             .flatten()
-            .map(|it| it.service.name.clone())
+            .map(|view| view.service.name.clone())
             .take(EXPLAINED_MAX),
     );
     let mut parts = vec![
@@ -246,14 +249,18 @@ fn of_broken_line(line: &str, secrets: &mut Vec<String>) {
 fn withhold(key: &str, value: &mut toml::Value, secrets: &mut Vec<String>) {
     let is_secret = ["password", "passphrase", "secret", "token", "renamed"]
         .iter()
-        .any(|it| key.contains(it));
+        .any(|word| key.contains(word));
     let is_path = key.ends_with("_file") || key.ends_with("dir");
     match value {
         toml::Value::Table(table) => {
             let each = table.iter_mut();
-            each.for_each(|(inner, it)| withhold(if is_secret { key } else { inner }, it, secrets));
+            each.for_each(|(inner, value)| {
+                withhold(if is_secret { key } else { inner }, value, secrets)
+            });
         }
-        toml::Value::Array(all) => all.iter_mut().for_each(|it| withhold(key, it, secrets)),
+        toml::Value::Array(all) => all
+            .iter_mut()
+            .for_each(|value| withhold(key, value, secrets)),
         toml::Value::String(path)
             if is_path && (path.starts_with('/') || Path::new(path).exists()) =>
         {
@@ -261,16 +268,18 @@ fn withhold(key: &str, value: &mut toml::Value, secrets: &mut Vec<String>) {
             secrets.extend(
                 inside
                     .iter()
-                    .flat_map(|it| it.lines())
-                    .map(|it| it.trim().to_owned()),
+                    .flat_map(|text| text.lines())
+                    .map(|line| line.trim().to_owned()),
             );
         }
         toml::Value::String(text) if is_secret || !is_harmless(key, text) => {
             // A token may be one part of a URL, a header or an argument. Short parts are ordinary words.
             let parts = text
                 .split(['/', '?', '&', '=', ':', '@', ' '])
-                .filter(|it| it.len() >= 10);
-            let of_user = text.rsplit_once('@').and_then(|it| it.0.rsplit(':').next());
+                .filter(|part| part.len() >= 10);
+            let of_user = text
+                .rsplit_once('@')
+                .and_then(|halves| halves.0.rsplit(':').next());
             secrets.extend(parts.chain(of_user).map(str::to_owned));
             let whole = std::mem::replace(text, WITHHELD.to_owned());
             secrets.extend((is_secret || whole.len() >= 10).then_some(whole));
@@ -294,8 +303,8 @@ fn is_harmless(key: &str, text: &str) -> bool {
 
 /// The text without these secrets, and without invites.
 fn struck(text: &str, secrets: &[String]) -> String {
-    let escaped = |it: &String| {
-        serde_json::Value::from(it.as_str())
+    let escaped = |secret: &String| {
+        serde_json::Value::from(secret.as_str())
             .to_string()
             .trim_matches('"')
             .to_owned()
@@ -303,17 +312,18 @@ fn struck(text: &str, secrets: &[String]) -> String {
     let mut all = Vec::from_iter(
         secrets
             .iter()
-            .flat_map(|it| [it.clone(), escaped(it)])
-            .filter(|it| !it.is_empty()),
+            .flat_map(|secret| [secret.clone(), escaped(secret)])
+            .filter(|secret| !secret.is_empty()),
     );
-    let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"-_".contains(it));
+    let words = text
+        .split(|character: char| !character.is_ascii_alphanumeric() && !"-_".contains(character));
     all.extend(
         words
-            .filter(|it| it.starts_with("tenure1-"))
+            .filter(|word| word.starts_with("tenure1-"))
             .map(str::to_owned),
     );
     // A short secret may be part of a longer one, whose rest would then stay.
-    all.sort_by_key(|it| std::cmp::Reverse(it.len()));
+    all.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     all.iter().fold(text.to_owned(), |text, secret| {
         text.replace(secret, WITHHELD)
     })
@@ -371,7 +381,9 @@ mod tests {
                 "it said (withheld)",
                 "{line}"
             );
-            let shown = line.parse().map(|it| without_secrets(it, &mut secrets));
+            let shown = line
+                .parse()
+                .map(|table| without_secrets(table, &mut secrets));
             assert!(!shown.unwrap_or_default().contains("s3cret"), "{line}");
         }
     }

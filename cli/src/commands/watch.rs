@@ -122,7 +122,7 @@ impl WatchedState {
                 continue;
             }
             // The name must be read before the record is removed.
-            let name = NamedRecord::of(&self.state, &key).map(|it| it.key);
+            let name = NamedRecord::of(&self.state, &key).map(|record| record.key);
             match &after {
                 Some(record) => self.state.put(record.clone()),
                 None => self.state.delete(&key),

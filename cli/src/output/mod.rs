@@ -76,7 +76,7 @@ impl Out {
         cells: impl Fn(T) -> [String; N],
     ) -> String {
         let mut grid = table::Grid::new(&header, self.width);
-        items.into_iter().for_each(|it| grid.row(cells(it)));
+        items.into_iter().for_each(|row| grid.row(cells(row)));
         grid.to_string()
     }
 
@@ -110,13 +110,18 @@ pub fn remark(text: &str) {
 
 /// The text of a cell whose value may be missing.
 pub fn dash(value: Option<impl ToString>) -> String {
-    let text = value.map(|it| it.to_string()).filter(|it| !it.is_empty());
+    let text = value
+        .map(|value| value.to_string())
+        .filter(|text| !text.is_empty());
     text.unwrap_or_else(|| "-".to_owned())
 }
 
 /// Escapes each line, and joins them.
 pub fn lines(all: impl IntoIterator<Item = impl ToString>) -> String {
-    let escaped: Vec<String> = all.into_iter().map(|it| escape(&it.to_string())).collect();
+    let escaped: Vec<String> = all
+        .into_iter()
+        .map(|line| escape(&line.to_string()))
+        .collect();
     escaped.join("\n")
 }
 

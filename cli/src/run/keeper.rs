@@ -74,7 +74,12 @@ async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
     let client =
         Client::new(reach.servers.clone(), context.options(&reach)?).map_err(CommandError::from)?;
     let service = args.service.as_str();
-    let name = match (&args.node, client.credentials().map(|it| it.principal())) {
+    let name = match (
+        &args.node,
+        client
+            .credentials()
+            .map(|credentials| credentials.principal()),
+    ) {
         (Some(name), _) => name.to_string(),
         (None, Some(Principal::Node(id))) => name_of(&client, id).await?,
         (None, _) => format!("{}-{service}", crate::home::host_name()?),
@@ -86,15 +91,15 @@ async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
     node = args
         .zone
         .iter()
-        .fold(node, |node, it| node.zone(it.as_str()));
+        .fold(node, |node, zone| node.zone(zone.as_str()));
     node = args
         .preference
         .into_iter()
-        .fold(node, |node, it| node.preference(it));
+        .fold(node, |node, preference| node.preference(preference));
     node = args
         .pledges
         .into_iter()
-        .fold(node, |node, it| node.pledges_at(it));
+        .fold(node, |node, address| node.pledges_at(address));
     if args.ephemeral {
         node = node.ephemeral();
     }
@@ -222,8 +227,8 @@ impl Keeper<'_> {
         loop {
             arm()?;
             let status = tree::reap(program);
-            let rest = kill_at.map_or(Duration::MAX, |it| {
-                it.saturating_duration_since(Instant::now())
+            let rest = kill_at.map_or(Duration::MAX, |deadline| {
+                deadline.saturating_duration_since(Instant::now())
             });
             let left = lease.remaining().min(rest);
             if status.is_some() || left <= margin || self.is_orphan() {
@@ -261,7 +266,7 @@ impl Keeper<'_> {
                     if signal.is_some_and(asks_to_stop) {
                         checking.set(check_after(args.start_timeout));
                     }
-                    signal.into_iter().filter(|_| !is_repeat).for_each(|it| send(program, it));
+                    signal.into_iter().filter(|_| !is_repeat).for_each(|signal| send(program, signal));
                 }
                 () = lease.lost(), if cause.is_none() => {}
                 why = &mut checking, if is_checked => {

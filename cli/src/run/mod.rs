@@ -119,13 +119,23 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<Exit, CommandError>
     let log = args.daemon.start_log(context.out.json)?;
     let ended = match std::env::var(FRONT)
         .ok()
-        .and_then(|it| Pid::from_raw(it.parse().ok()?))
+        .and_then(|pid| Pid::from_raw(pid.parse().ok()?))
     {
         Some(front) => keeper::run(&args, context, front).await,
         None => front(&args).await,
     };
-    let (out, code) = (context.out, ended.as_ref().map_or_else(|it| it.0, |it| *it));
-    log.end_with(move || ended.err().iter().for_each(|it| out.failure(&it.1)));
+    let (out, code) = (
+        context.out,
+        ended
+            .as_ref()
+            .map_or_else(|failure| failure.0, |code| *code),
+    );
+    log.end_with(move || {
+        ended
+            .err()
+            .iter()
+            .for_each(|failure| out.failure(&failure.1))
+    });
     std::process::exit(code)
 }
 
@@ -167,14 +177,17 @@ fn check_program(program: PathBuf) -> Result<(), Stop> {
         false => {
             let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
             std::env::split_paths(&path)
-                .map(|it| it.join(&program))
+                .map(|directory| directory.join(&program))
                 .collect()
         }
     };
-    let found: Vec<_> = places.iter().filter_map(|it| it.metadata().ok()).collect();
+    let found: Vec<_> = places
+        .iter()
+        .filter_map(|path| path.metadata().ok())
+        .collect();
     let (code, why) = match found
         .iter()
-        .any(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+        .any(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
     {
         true => return Ok(()),
         false if found.is_empty() => (NOT_FOUND, "was not found. Check its name and PATH"),
@@ -212,8 +225,8 @@ impl Signals {
         // Under `nohup`, a handler would undo the protection for the program too.
         let wanted = PASSED
             .into_iter()
-            .filter(|it| *it != Signal::HUP || !tree::ignores(*it));
-        let take = |it: Signal| Ok((it, signal(SignalKind::from_raw(it.as_raw()))?));
+            .filter(|signal| *signal != Signal::HUP || !tree::ignores(*signal));
+        let take = |kind: Signal| Ok((kind, signal(SignalKind::from_raw(kind.as_raw()))?));
         let taken = wanted
             .chain([Signal::CHILD])
             .map(take)
@@ -228,7 +241,7 @@ impl Signals {
             let ready = self
                 .0
                 .iter_mut()
-                .find_map(|(name, it)| it.poll_recv(cx).is_ready().then_some(*name));
+                .find_map(|(name, stream)| stream.poll_recv(cx).is_ready().then_some(*name));
             ready.map_or(Poll::Pending, Poll::Ready)
         })
         .await

@@ -25,7 +25,11 @@ pub fn reap(wanted: Pid) -> Option<WaitStatus> {
 pub async fn kill_all(spared: &[Pid]) {
     loop {
         reap(getpid());
-        let left = Vec::from_iter(children().into_iter().filter(|it| !spared.contains(it)));
+        let left = Vec::from_iter(
+            children()
+                .into_iter()
+                .filter(|child| !spared.contains(child)),
+        );
         if left.is_empty() {
             return;
         }
@@ -70,12 +74,12 @@ fn children_of(parent: Pid) -> Vec<Pid> {
 
 /// Whether a signal has stopped the process, such as by Ctrl-Z.
 pub fn is_stopped(process: Pid) -> bool {
-    stat(process).is_some_and(|it| it.state == 'T')
+    stat(process).is_some_and(|stat| stat.state == 'T')
 }
 
 /// Whether this process ignores a signal. The answer for a real-time signal is always no.
 pub fn ignores(signal: Signal) -> bool {
-    stat(getpid()).is_some_and(|it| it.sigignore >> (signal.as_raw() - 1) & 1 == 1)
+    stat(getpid()).is_some_and(|stat| stat.sigignore >> (signal.as_raw() - 1) & 1 == 1)
 }
 
 /// `Process::status` would fail for a process whose name is not UTF-8.
@@ -87,6 +91,6 @@ fn stat(process: Pid) -> Option<Stat> {
 pub fn exit_code(status: WaitStatus) -> i32 {
     status
         .exit_status()
-        .or(status.terminating_signal().map(|it| 128 + it))
+        .or(status.terminating_signal().map(|signal| 128 + signal))
         .unwrap_or(super::OWN_FAILURE)
 }

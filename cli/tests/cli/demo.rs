@@ -46,7 +46,7 @@ impl Demo {
         let (until, from) = (Instant::now() + BOUND, self.said.len());
         while !texts
             .iter()
-            .all(|it| self.said[from..].concat().contains(it))
+            .all(|text| self.said[from..].concat().contains(text))
         {
             let left = until.saturating_duration_since(Instant::now());
             match self.lines.recv_timeout(left) {
@@ -61,7 +61,7 @@ impl Demo {
         let mut rests = self.said.iter().filter_map(|line| line.split_once(text));
         let word = rests
             .next_back()
-            .and_then(|it| it.1.split_whitespace().next());
+            .and_then(|halves| halves.1.split_whitespace().next());
         word.unwrap_or_else(|| panic!("no {text:?} in {:#?}", self.said))
             .to_owned()
     }
@@ -76,8 +76,8 @@ impl Demo {
                 || cwd.starts_with(&*directory)
         };
         let all = std::fs::read_dir("/proc").expect("Linux").flatten();
-        let ours = all.filter(|it| is_ours(&it.path()));
-        ours.map(|it| it.file_name().to_string_lossy().into_owned())
+        let ours = all.filter(|entry| is_ours(&entry.path()));
+        ours.map(|entry| entry.file_name().to_string_lossy().into_owned())
             .collect()
     }
 
@@ -140,10 +140,10 @@ fn shows_a_failover(demo: &mut Demo, service: &str) {
 
 /// Pastes the suggested commands, and then kills the primary that they leave.
 fn can_be_played_with(demo: &mut Demo) {
-    let suggested = demo.said.iter().skip_while(|it| !it.starts_with("Try"));
+    let suggested = demo.said.iter().skip_while(|line| !line.starts_with("Try"));
     let commands: Vec<_> = suggested
         .skip(1)
-        .filter(|it| !it.contains("kill"))
+        .filter(|line| !line.contains("kill"))
         .collect();
     assert!(commands.len() >= 4, "{commands:?}");
     for line in commands {
@@ -165,7 +165,7 @@ fn can_be_played_with(demo: &mut Demo) {
 
 #[test]
 fn without_redis_a_stand_in_fails_over_and_ctrl_c_leaves_nothing() {
-    let mut demo = Demo::start(|it| it.env("PATH", "/nonexistent"));
+    let mut demo = Demo::start(|command| command.env("PATH", "/nonexistent"));
     demo.wait_for(&["a stand-in for Redis"]);
     let introduction = demo.said.len() + 1;
     shows_a_failover(&mut demo, "stand-in");
@@ -177,7 +177,7 @@ fn without_redis_a_stand_in_fails_over_and_ctrl_c_leaves_nothing() {
 #[test]
 #[ignore = "needs redis-server"]
 fn with_redis_a_real_one_fails_over_and_ctrl_c_leaves_nothing() {
-    let mut demo = Demo::start(|it| it);
+    let mut demo = Demo::start(|command| command);
     demo.wait_for(&["Each database node runs"]);
     assert!(demo.said.concat().contains("a real Redis"), "none on PATH");
     shows_a_failover(&mut demo, "redis-server");
@@ -186,7 +186,7 @@ fn with_redis_a_real_one_fails_over_and_ctrl_c_leaves_nothing() {
 
 #[test]
 fn a_killed_demo_leaves_nothing_even_if_a_process_is_frozen() {
-    let mut demo = Demo::start(|it| it.arg("--no-redis"));
+    let mut demo = Demo::start(|command| command.arg("--no-redis"));
     demo.wait_for(&["crash Tenure's leader"]);
     // The demo and its janitor, three servers, three stores and seven agents.
     assert!(demo.processes().len() >= 15, "{:?}", demo.processes());
@@ -208,7 +208,7 @@ fn a_store_that_does_not_start_ends_the_demo_with_its_log() {
     let mut install = std::process::Command::new("install");
     install.arg(source).arg(path.path().join("redis-server"));
     assert!(install.status().expect("install runs").success());
-    let mut demo = Demo::start(|it| it.env("PATH", path.path()).stderr(Stdio::piped()));
+    let mut demo = Demo::start(|command| command.env("PATH", path.path()).stderr(Stdio::piped()));
     let stderr = demo.child.stderr.take().expect("stderr is piped");
     let message = std::io::read_to_string(stderr).expect("a text");
     assert!(

@@ -161,7 +161,7 @@ impl Access {
         let own = shared.in_memory(issued.into_file(key))?;
         let servers = self.shared.servers.all();
         Client::new(
-            servers.iter().map(|it| it.api().to_owned()),
+            servers.iter().map(|server| server.api().to_owned()),
             options.clone().with_credentials(Some(own)),
         )
     }

@@ -144,7 +144,7 @@ impl Access {
     ) -> Result<Done, Error> {
         let request = v1::SetRightsRequest {
             target: target.to_owned(),
-            role: role.map(|it| it.to_string()).unwrap_or_default(),
+            role: role.map(|role| role.to_string()).unwrap_or_default(),
             allow: texts(allow),
             deny: texts(deny),
             actor: self.shared.options.actor.clone(),
@@ -162,15 +162,15 @@ impl Access {
             ..self.plan(Repeat::Harmless)
         };
         let answer = call::ask(&self.shared, &plan, v1::WhoRequest {}).await?;
-        let entries = answer.entries.into_iter().map(|it| Entry {
-            kind: it.kind,
-            name: it.name,
-            role: it.role,
-            services: it.services,
-            standing: it.standing,
-            key_since_ms: it.key_since_ms.map(Timestamp),
-            until_ms: it.until_ms.map(Timestamp),
-            connected_from: it.connected_from,
+        let entries = answer.entries.into_iter().map(|entry| Entry {
+            kind: entry.kind,
+            name: entry.name,
+            role: entry.role,
+            services: entry.services,
+            standing: entry.standing,
+            key_since_ms: entry.key_since_ms.map(Timestamp),
+            until_ms: entry.until_ms.map(Timestamp),
+            connected_from: entry.connected_from,
         });
         Ok(entries.collect())
     }

@@ -69,7 +69,8 @@ impl Access {
     /// Renews, and sets `pause` to the time that the leader asks the client to wait before the next check.
     async fn renew_and_pace(&self, now: bool, pause: &mut Duration) -> Result<bool, Error> {
         let credentials = self.shared.options.credentials.as_ref();
-        let credentials = credentials.filter(|it| !matches!(it.principal(), Principal::Server(_)));
+        let credentials = credentials
+            .filter(|credentials| !matches!(credentials.principal(), Principal::Server(_)));
         let credentials = credentials
             .ok_or_else(|| local("only the credentials file of a node or a user can be renewed"))?;
         let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
@@ -84,7 +85,7 @@ impl Access {
             Err(error) => {
                 // This process must stop trusting a retired CA, even if the file cannot change.
                 trusting
-                    .map(|it| credentials.tls_identity().replace(it))
+                    .map(|trusting| credentials.tls_identity().replace(trusting))
                     .transpose()
                     .map_err(local)?;
                 Err(error)
@@ -126,7 +127,7 @@ impl Access {
             .servers
             .all()
             .iter()
-            .map(|it| it.endpoint().clone())
+            .map(|server| server.endpoint().clone())
             .collect();
         let shared = Arc::new(Shared::new(&servers, self.shared.options.clone())?);
         Access { shared }

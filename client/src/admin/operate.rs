@@ -198,7 +198,10 @@ impl Admin {
             .list(&filter, consistency)
             .await?;
         let mut state = State::default();
-        listed.records.into_iter().for_each(|it| state.put(it));
+        listed
+            .records
+            .into_iter()
+            .for_each(|record| state.put(record));
         Ok(**state.automation())
     }
 

@@ -193,8 +193,8 @@ fn server_state(wire: v1::ServerState) -> ServerState {
 fn primary_status(wire: v1::PrimaryStatus) -> PrimaryStatus {
     PrimaryStatus {
         service: wire.service,
-        node: Some(wire.node).filter(|it| !it.is_empty()),
-        endpoint: Some(wire.endpoint).filter(|it| !it.is_empty()),
+        node: Some(wire.node).filter(|node| !node.is_empty()),
+        endpoint: Some(wire.endpoint).filter(|endpoint| !endpoint.is_empty()),
         epoch: wire.epoch,
         writes: wire.writes,
         replicas_in_sync: wire.replicas_in_sync,

@@ -55,7 +55,12 @@ fn by_weight(
         true => 0,
         false => u64::from(peer.weight),
     };
-    let weights = || among.iter().enumerate().map(|(at, it)| weight(at, &it.0));
+    let weights = || {
+        among
+            .iter()
+            .enumerate()
+            .map(|(at, candidate)| weight(at, &candidate.0))
+    };
     let total: u64 = weights().sum();
     let mut left = draw().checked_rem(total)?;
     for (at, weight) in weights().enumerate() {

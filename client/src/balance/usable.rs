@@ -120,20 +120,25 @@ mod tests {
             (8, Health::Failing),
         ] {
             records.push(node(id, |_| {}));
-            records.push(instance(id, |it| it.report.health = health));
+            records.push(instance(id, |instance| instance.report.health = health));
         }
         for (id, lifecycle) in [
             (9, Lifecycle::Joining),
             (10, Lifecycle::Draining),
             (11, Lifecycle::Maintenance),
         ] {
-            records.push(node(id, |it| it.lifecycle = lifecycle));
+            records.push(node(id, |node| node.lifecycle = lifecycle));
             records.push(instance(id, |_| {}));
         }
-        records.extend([node(12, |it| it.weight = 0), instance(12, |_| {})]);
-        let earlier_life = |it: &mut Instance| it.reported_in = Incarnation(1);
+        records.extend([node(12, |node| node.weight = 0), instance(12, |_| {})]);
+        let earlier_life = |instance: &mut Instance| instance.reported_in = Incarnation(1);
         records.extend([node(13, |_| {}), instance(13, earlier_life)]);
-        let peers = usable(&records.into_iter().map(|it| (it.key(), it)).collect());
+        let peers = usable(
+            &records
+                .into_iter()
+                .map(|record| (record.key(), record))
+                .collect(),
+        );
         let nodes: Vec<u64> = peers.iter().map(|peer| peer.node.0).collect();
         assert_eq!(nodes, [1, 4, 7]);
         assert_eq!(peers[0].load, 30);

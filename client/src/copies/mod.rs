@@ -102,7 +102,7 @@ impl Copies {
         let zone = zone.map(names::zone).transpose()?;
         let request = v1::LocateRequest {
             service: self.name(),
-            items: items.iter().map(|it| it.as_str().to_owned()).collect(),
+            items: items.iter().map(|item| item.as_str().to_owned()).collect(),
             zone: zone.map_or_else(String::new, |zone| zone.as_str().to_owned()),
             consistency: consistency.to_wire(),
         };
@@ -126,7 +126,7 @@ impl Copies {
         names: &[ItemName],
         consistency: Consistency,
     ) -> Result<Items, Error> {
-        let names = names.iter().map(|it| it.as_str().to_owned()).collect();
+        let names = names.iter().map(|name| name.as_str().to_owned()).collect();
         let request = v1::ListItemsRequest {
             names,
             ..self.to_list(consistency)
@@ -146,7 +146,7 @@ impl Copies {
         consistency: Consistency,
     ) -> Result<Items, Error> {
         let request = v1::ListItemsRequest {
-            after: after.map_or_else(String::new, |it| it.as_str().to_owned()),
+            after: after.map_or_else(String::new, |after| after.as_str().to_owned()),
             limit,
             ..self.to_list(consistency)
         };
@@ -240,7 +240,7 @@ impl Copies {
         let sent = call::ask_without_id(&self.shared, &self.change(), request).await?;
         let results: Vec<_> = sent.answer.items.into_iter().map(accepted).collect();
         if sent.sent_before {
-            without_refusal(results.iter().filter_map(|it| it.as_ref().err()))?;
+            without_refusal(results.iter().filter_map(|result| result.as_ref().err()))?;
         }
         same_number(results, items.len())
     }
@@ -257,7 +257,10 @@ impl Copies {
             actor: self.actor(),
         };
         let answer = call::ask(&self.shared, &self.change(), request).await?;
-        let results = answer.items.into_iter().map(|it| accepted(it).map(drop));
+        let results = answer
+            .items
+            .into_iter()
+            .map(|item| accepted(item).map(drop));
         same_number(results.collect(), items.len())
     }
 
@@ -307,8 +310,10 @@ impl Copies {
         };
         let results: Vec<_> = sent.answer.items.into_iter().map(result).collect();
         if sent.sent_before {
-            let refusals = results.iter().filter_map(|it| it.as_ref().err());
-            without_refusal(refusals.filter(|it| !matches!(it, ItemRefusal::NoSuchItem(_))))?;
+            let refusals = results.iter().filter_map(|result| result.as_ref().err());
+            without_refusal(
+                refusals.filter(|refusal| !matches!(refusal, ItemRefusal::NoSuchItem(_))),
+            )?;
         }
         same_number(results, items.len())
     }

@@ -92,7 +92,7 @@ impl Copies {
     /// [`Error::OutcomeUnknown`] when there was no answer: check the status to see whether it runs. After all
     /// other errors the call had no effect, and [`Error::is_retryable`] says whether a retry may help.
     pub async fn verify(&self, items: &[ItemName]) -> Result<u64, Error> {
-        let items = items.iter().map(|it| it.as_str().to_owned()).collect();
+        let items = items.iter().map(|item| item.as_str().to_owned()).collect();
         self.send_verify(items, false).await
     }
 
@@ -136,10 +136,10 @@ impl Copies {
             | RebalanceAction::Cancel => self.change(),
         };
         let wire = call::ask(&self.shared, &plan, request).await?;
-        let node = |it: v1::rebalance_response::OfNode| BalancedNode {
-            node: NodeId(it.node),
-            comes: it.comes,
-            leaves: it.leaves,
+        let node = |wire: v1::rebalance_response::OfNode| BalancedNode {
+            node: NodeId(wire.node),
+            comes: wire.comes,
+            leaves: wire.leaves,
         };
         Ok(Balanced {
             looked: wire.looked,

@@ -74,7 +74,7 @@ fn seconds<S: serde::Serializer>(
     time: &Option<Duration>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    time.map(|it| it.as_secs()).serialize(serializer)
+    time.map(|time| time.as_secs()).serialize(serializer)
 }
 
 /// The progress of the repair.
@@ -218,7 +218,7 @@ impl Copies {
 
 fn summary(wire: &v1::CopiesStatusResponse) -> Summary {
     let usable = wire.by_usable.iter();
-    let usable = usable.map(|it| (u8::try_from(it.copies).unwrap_or(u8::MAX), it.items));
+    let usable = usable.map(|count| (u8::try_from(count.copies).unwrap_or(u8::MAX), count.items));
     Summary {
         items: wire.items,
         unwritten: wire.unwritten,

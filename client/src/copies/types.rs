@@ -58,7 +58,11 @@ impl Locations {
     /// The ids of these nodes' data directories, for [`Reported::directories`](super::Reported::directories).
     #[must_use]
     pub fn directories(&self, nodes: &[NodeId]) -> Vec<u64> {
-        let directory = |node| self.storage_nodes.get(node).map_or(0, |it| it.directory);
+        let directory = |node| {
+            self.storage_nodes
+                .get(node)
+                .map_or(0, |storage_node| storage_node.directory)
+        };
         nodes.iter().map(directory).collect()
     }
 

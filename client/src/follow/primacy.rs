@@ -83,7 +83,12 @@ mod tests {
     }
 
     fn primacy(records: Vec<Record>) -> (&'static str, u64) {
-        match primacy_of(&records.into_iter().map(|it| (it.key(), it)).collect()) {
+        match primacy_of(
+            &records
+                .into_iter()
+                .map(|record| (record.key(), record))
+                .collect(),
+        ) {
             Primacy::Nobody => ("nobody", 0),
             Primacy::Moved(primary) => ("moved", primary.epoch.0),
             Primacy::Serves(primary) => ("serves", primary.epoch.0),

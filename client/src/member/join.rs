@@ -105,7 +105,7 @@ pub async fn join(client: &Client, spec: &NodeSpec) -> Result<Joined, JoinError>
 /// of the node is alive. The heartbeats of a process that has died are older than the first attempt.
 pub(crate) async fn join_alone(client: &Client, spec: &NodeSpec) -> Result<Joined, JoinError> {
     let began = tokio::time::Instant::now();
-    let is_alive = |it: &Reject| matches!(it.values.detail, Some(Detail::AgentHeard(silent)) if began.elapsed() > Duration::from_millis(silent.0) + OUTLIVES);
+    let is_alive = |reject: &Reject| matches!(reject.values.detail, Some(Detail::AgentHeard(silent)) if began.elapsed() > Duration::from_millis(silent.0) + OUTLIVES);
     join_unless(client, spec, |error| {
         is_denied(error) || matches!(error, Error::Rejected(it) if is_alive(it))
     })
@@ -154,8 +154,8 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
         return Err(Failure::Final(JoinError::OtherCluster(status.cluster)));
     }
     let (nodes, automation, era) = read(client).await?;
-    let is_lost = |id: &NodeId| *id < era.node_floor() && nodes.iter().all(|it| it.id != *id);
-    if let Some(node) = spec.former.map(|it| it.node).filter(is_lost) {
+    let is_lost = |id: &NodeId| *id < era.node_floor() && nodes.iter().all(|node| node.id != *id);
+    if let Some(node) = spec.former.map(|former| former.node).filter(is_lost) {
         let (incarnation, name) = (Incarnation(0), spec.name.clone());
         let member = Member { node, incarnation };
         client
@@ -195,8 +195,8 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
 /// newer backup. The node must not wait for servers of an earlier era, because only its heartbeats can move them on.
 fn lowest_after(former: Option<Member>) -> Incarnation {
     // Servers that were never restored take no incarnation back.
-    let former = former.filter(|it| it.incarnation.era() > Era(0));
-    former.map_or(Incarnation(0), |it| it.incarnation.next())
+    let former = former.filter(|former| former.incarnation.era() > Era(0));
+    former.map_or(Incarnation(0), |former| former.incarnation.next())
 }
 
 /// Gives a node that has joined the zone, labels and weight of `spec`. Retries without a limit while no server answers.

@@ -135,7 +135,11 @@ impl Registrar {
     ) -> T {
         let filter = Filter {
             kinds: [RecordKind::Node, RecordKind::Service, RecordKind::Instance].into(),
-            services: self.instances.iter().map(|it| it.service.clone()).collect(),
+            services: self
+                .instances
+                .iter()
+                .map(|instance| instance.service.clone())
+                .collect(),
         };
         let (mut watch, mut cache) = (self.client.watch(&filter), Cache::default());
         let mut problems = Vec::new();
@@ -164,7 +168,7 @@ impl Registrar {
             if let ControlFlow::Break(end) = report(&found) {
                 return end;
             }
-            for problem in found.iter().filter(|it| !problems.contains(it)) {
+            for problem in found.iter().filter(|problem| !problems.contains(problem)) {
                 tracing::warn!("{problem}");
             }
             problems = found;
@@ -187,7 +191,9 @@ impl Registrar {
         } else {
             Some(watch.next().await)
         };
-        let mut concerned = event.transpose()?.is_none_or(|it| self.take(cache, it));
+        let mut concerned = event
+            .transpose()?
+            .is_none_or(|event| self.take(cache, event));
         // Each check goes through all services, and there may be thousands. So process all waiting events first.
         while let Ok(event) = timeout(Duration::ZERO, watch.next()).await {
             concerned |= self.take(cache, event?);
@@ -278,9 +284,12 @@ impl Registrar {
         if cache
             .node
             .as_ref()
-            .is_none_or(|it| it.incarnation < self.member.incarnation)
+            .is_none_or(|node| node.incarnation < self.member.incarnation)
         {
-            return self.come_back(cache.revision).await.map(|it| vec![it]);
+            return self
+                .come_back(cache.revision)
+                .await
+                .map(|problem| vec![problem]);
         }
         if let Some(session_states) = &self.session_states {
             session_states.accepted().await;

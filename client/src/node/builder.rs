@@ -109,12 +109,12 @@ impl NodeBuilder {
         let zone = self
             .zone
             .as_ref()
-            .map(|it| Zone::new(it).map_err(invalid("zone", it)))
+            .map(|zone| Zone::new(zone).map_err(invalid("zone", zone)))
             .transpose()?;
         let instances = checked(self.instances)?;
         let slots = instances
             .iter()
-            .filter_map(|(service, it)| Some((service.clone(), it.slot.clone()?)))
+            .filter_map(|(service, instance)| Some((service.clone(), instance.slot.clone()?)))
             .collect();
         let config = NodeConfig {
             spec: NodeSpec {
@@ -167,7 +167,7 @@ fn checked(named: Vec<Named>) -> Result<BTreeMap<ServiceName, Wanted>, NodeError
             return Err(NodeError::Invalid(why));
         }
         let endpoint = endpoint
-            .map(|it| Endpoint::new(&it).map_err(invalid("endpoint", &it)))
+            .map(|endpoint| Endpoint::new(&endpoint).map_err(invalid("endpoint", &endpoint)))
             .transpose()?;
         let slot = store.is_none().then(watch::Sender::<RoleSlot>::default);
         let store =

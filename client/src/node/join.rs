@@ -125,12 +125,15 @@ async fn serve(
     mut left: oneshot::Receiver<Departure>,
     fail: impl Fn(NodeError),
 ) {
-    let stores = config.instances.iter().filter(|(_, it)| it.slot.is_none());
+    let stores = config
+        .instances
+        .iter()
+        .filter(|(_, instance)| instance.slot.is_none());
     let stores: Vec<ServiceName> = stores.map(|(name, _)| name.clone()).collect();
     let slots = config
         .instances
         .iter()
-        .filter_map(|(name, it)| Some((name.clone(), it.slot.clone()?)));
+        .filter_map(|(name, instance)| Some((name.clone(), instance.slot.clone()?)));
     let slots = BTreeMap::from_iter(slots);
     let (mut tasks, registrar) = tokio::select! {
         begun = begin(client, config) => match begun {
@@ -149,10 +152,10 @@ async fn serve(
     let registering = registrar.run(|problems: &[RegistrationProblem]| {
         let _gone = joined
             .take_if(|_| problems.is_empty())
-            .map(|it| it.send(()));
+            .map(|joined| joined.send(()));
         let mut ends = problems
             .iter()
-            .filter_map(|it| NodeError::of_problem(it, &name, joined.is_none()));
+            .filter_map(|problem| NodeError::of_problem(problem, &name, joined.is_none()));
         ends.next()
             .map_or(ControlFlow::Continue(()), ControlFlow::Break)
     });
@@ -161,7 +164,7 @@ async fn serve(
         why = tasks.serve() => Some(why),
         () = leaving => None,
     };
-    let is_awaited = why.is_none() && slots.values().any(|it| it.borrow().is_latest_primary);
+    let is_awaited = why.is_none() && slots.values().any(|slot| slot.borrow().is_latest_primary);
     match why {
         Some(why) => fail(why),
         None => tasks.hand_over(&stores).await,
@@ -188,18 +191,21 @@ async fn wind_down(client: &Client, slots: &BTreeMap<ServiceName, watch::Sender<
             Some(Policy::Primary(policy)) => policy,
             Some(_) | None => PrimaryPolicy::stateless(),
         };
-        slot.send_modify(|it| it.wind_down(policy.stop_timeout()));
+        slot.send_modify(|slot| slot.wind_down(policy.stop_timeout()));
     }
     for (_, slot) in working {
-        drop(slot.subscribe().wait_for(|it| !it.is_working()).await);
+        drop(slot.subscribe().wait_for(|slot| !slot.is_working()).await);
     }
 }
 
 #[cfg(feature = "tls")]
 fn has_shared_credentials(client: &Client) -> bool {
-    client
-        .credentials()
-        .is_some_and(|it| matches!(it.principal(), tenure_core::access::Principal::User(_)))
+    client.credentials().is_some_and(|credentials| {
+        matches!(
+            credentials.principal(),
+            tenure_core::access::Principal::User(_)
+        )
+    })
 }
 
 #[cfg(not(feature = "tls"))]
@@ -250,7 +256,7 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Tasks, Registrar)
     let services = Vec::from_iter(config.instances.keys().cloned());
     check_name(&client, &config, &records)?;
     let wanted = config.instances.iter();
-    let are_peers = wanted.map(|(service, it)| is_peer(service, it, &records));
+    let are_peers = wanted.map(|(service, instance)| is_peer(service, instance, &records));
     let are_peers = are_peers.collect::<Result<Vec<bool>, NodeError>>()?;
     let ip = own_address(&client).await?;
     let questions = match are_peers.contains(&false) {
@@ -286,7 +292,7 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Tasks, Registrar)
         session: clock::now().0,
         agent: questions
             .as_ref()
-            .map(|it| reachable(it.address(), ip))
+            .map(|questions| reachable(questions.address(), ip))
             .transpose()?,
         services,
         kept: is_new.then(PersistentState::default),
@@ -337,21 +343,20 @@ async fn read(client: &Client) -> Result<Vec<Record>, Error> {
 #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
 fn check_name(client: &Client, config: &NodeConfig, records: &[Record]) -> Result<(), NodeError> {
     let name = &config.spec.name;
-    let mut nodes = records.iter().filter_map(|it| {
-        if let Record::Node(node) = it {
+    let mut nodes = records.iter().filter_map(|record| {
+        if let Record::Node(node) = record {
             Some(node)
         } else {
             None
         }
     });
     let own = nodes
-        .find(|it| it.is_present() && it.name == *name)
-        .map(|it| it.id);
+        .find(|node| node.is_present() && node.name == *name)
+        .map(|node| node.id);
     #[cfg(feature = "tls")]
-    if let Some(credentials) = client
-        .credentials()
-        .filter(|it| Some(it.principal()) != own.map(tenure_core::access::Principal::Node))
-    {
+    if let Some(credentials) = client.credentials().filter(|credentials| {
+        Some(credentials.principal()) != own.map(tenure_core::access::Principal::Node)
+    }) {
         let why = format!(
             "{} is not the credentials file of node {name}",
             credentials.path().display()
@@ -423,7 +428,7 @@ async fn own_address(client: &Client) -> Result<IpAddr, NodeError> {
                 Ipv6Addr::UNSPECIFIED.into()
             };
             if let Ok(own) = UdpSocket::bind((any, 0))
-                .and_then(|it| it.connect(to).and_then(|()| it.local_addr()))
+                .and_then(|socket| socket.connect(to).and_then(|()| socket.local_addr()))
             {
                 return Ok(own.ip());
             }

@@ -76,7 +76,7 @@ impl Node {
     /// [`NodeError::Invalid`] as for [`next_role`](Self::next_role).
     pub fn set_failing(&self, service: &str, why: Option<&str>) -> Result<(), NodeError> {
         self.slot(service)?
-            .send_modify(|it| it.error = why.map(str::to_owned));
+            .send_modify(|slot| slot.error = why.map(str::to_owned));
         Ok(())
     }
 
@@ -86,9 +86,9 @@ impl Node {
     /// # Errors
     /// [`NodeError::Invalid`] as for [`next_role`](Self::next_role).
     pub fn set_unproven(&self, service: &str, why: Option<&str>) -> Result<(), NodeError> {
-        self.slot(service)?.send_if_modified(|it| {
-            let before = std::mem::replace(&mut it.unproven, why.map(str::to_owned));
-            before != it.unproven
+        self.slot(service)?.send_if_modified(|slot| {
+            let before = std::mem::replace(&mut slot.unproven, why.map(str::to_owned));
+            before != slot.unproven
         });
         Ok(())
     }
@@ -141,6 +141,6 @@ async fn why_it_ended(mut ended: watch::Receiver<Option<NodeError>>) -> NodeErro
         .wait_for(Option::is_some)
         .await
         .ok()
-        .and_then(|it| it.clone());
+        .and_then(|outcome| outcome.clone());
     why.unwrap_or_else(|| NodeError::Stopped("its thread has panicked".to_owned()))
 }

@@ -131,17 +131,17 @@ enum LeaseState {
 /// Waits for an offer that the program has not received yet.
 pub(super) async fn next_role(slot: &watch::Sender<RoleSlot>) -> Role {
     let mut changes = slot.subscribe();
-    slot.send_if_modified(|it| {
-        let is_back = matches!(it.lease_state, LeaseState::Withdrawn);
+    slot.send_if_modified(|slot| {
+        let is_back = matches!(slot.lease_state, LeaseState::Withdrawn);
         if is_back {
-            it.lease_state = LeaseState::Free;
+            slot.lease_state = LeaseState::Free;
         }
         is_back
     });
     loop {
         let mut role = None;
-        slot.send_if_modified(|it| {
-            role = it.take(slot);
+        slot.send_if_modified(|current| {
+            role = current.take(slot);
             role.is_some()
         });
         match role {
@@ -248,7 +248,7 @@ impl Program {
         let is_primary = matches!(next, Offer::Primary(_));
         self.slot.send_modify(|slot| slot.set_offer(next));
         if is_primary {
-            drop(timeout(TAKEN_WITHIN, self.changes.wait_for(|it| it.is_taken)).await);
+            drop(timeout(TAKEN_WITHIN, self.changes.wait_for(|slot| slot.is_taken)).await);
         }
     }
 

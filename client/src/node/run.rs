@@ -31,14 +31,15 @@ struct Servers {
 
 impl Link for Servers {
     fn beat(&self, beat: Heartbeat) {
-        self.progress.send_modify(|it| it.sent = beat.sequence);
+        self.progress
+            .send_modify(|progress| progress.sent = beat.sequence);
         self.sessions.heartbeat(beat);
     }
 
     async fn grant(&mut self) -> Option<Grant> {
         let grant = self.sessions.next().await?;
         self.progress
-            .send_modify(|it| it.answered = it.answered.max(grant.answers));
+            .send_modify(|progress| progress.answered = progress.answered.max(grant.answers));
         Some(grant)
     }
 }
@@ -111,11 +112,11 @@ impl Tasks {
     /// Asks for a switchover of these services, and waits for it. You may drop the future.
     pub(super) async fn hand_over(&mut self, services: &[ServiceName]) {
         let _has_ended = self.control.send(Control::Leave).await;
-        let is_primary = |it| {
+        let is_primary = |service| {
             self.shared
                 .lock()
                 .machine
-                .primary_of(it, clock::now())
+                .primary_of(service, clock::now())
                 .is_some()
         };
         if services.iter().any(is_primary) {
@@ -139,7 +140,7 @@ impl Tasks {
         drop(
             timeout(
                 heard_within,
-                self.progress.wait_for(|it| it.answered > last),
+                self.progress.wait_for(|progress| progress.answered > last),
             )
             .await,
         );

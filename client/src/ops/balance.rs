@@ -70,7 +70,7 @@ impl Ops {
                 let primaries = primaries_by_node.entry(instance.node).or_default();
                 if assignment
                     .primary
-                    .is_some_and(|it| it.node == instance.node)
+                    .is_some_and(|primary| primary.node == instance.node)
                 {
                     primaries.push(assignment.service.clone());
                 }
@@ -80,13 +80,17 @@ impl Ops {
         for (node, primaries) in primaries_by_node {
             nodes.push(LoadView {
                 node: node_name(&state, node),
-                weight: state.nodes().get(&node).map_or(0, |it| it.weight),
+                weight: state.nodes().get(&node).map_or(0, |record| record.weight),
                 primaries,
             });
         }
 
-        let may_move =
-            |service: &ServiceName| !status.findings.iter().any(|it| forbids_move(it, service));
+        let may_move = |service: &ServiceName| {
+            !status
+                .findings
+                .iter()
+                .any(|finding| forbids_move(finding, service))
+        };
         let mut moves = Vec::new();
         for planned in tenure_core::balance(&state, may_move) {
             moves.push(MoveView {
@@ -101,7 +105,7 @@ impl Ops {
         for finding in &status.findings {
             if assignments
                 .iter()
-                .any(|it| forbids_move(finding, &it.service))
+                .any(|assignment| forbids_move(finding, &assignment.service))
             {
                 blocked.push(finding.what.to_string());
             }
@@ -141,10 +145,11 @@ impl Ops {
         loop {
             let findings = self.client.admin().findings(service).await?.into_iter();
             // Only an operator ends that finding, so waiting would not help.
-            let open = findings.filter(|it| !matches!(it.what, Problem::FailedOver { .. }));
+            let open =
+                findings.filter(|finding| !matches!(finding.what, Problem::FailedOver { .. }));
             let remaining = open
                 .map(FindingView::from)
-                .find(|it| forbids_move(it, service));
+                .find(|finding| forbids_move(finding, service));
             if remaining.is_none() || Instant::now() >= until {
                 return Ok(remaining);
             }

@@ -274,7 +274,9 @@ impl Ops {
                 continue;
             };
             let pending = self.pending_findings(service, primary.node_id).await?;
-            let awaited = pending.iter().find(|it| !needs_operator(&it.what.reason));
+            let awaited = pending
+                .iter()
+                .find(|finding| !needs_operator(&finding.what.reason));
             match awaited {
                 Some(finding) if Instant::now() < until => {
                     waiting(awaited_after_start(&finding.what.reason));
@@ -300,12 +302,12 @@ impl Ops {
         primary: NodeId,
     ) -> Result<Vec<FindingView>, Error> {
         let mut findings = self.status().await?.findings;
-        findings.retain(|it| prevents_failover(it, service));
+        findings.retain(|finding| prevents_failover(finding, service));
         // An operator reports the health of a primary that will never have an agent.
         let state = self.service_state(service).await?;
         let instance = state.instance(service, primary);
-        if instance.is_some_and(|it| it.report.health != Health::Unknown) {
-            findings.retain(|it| !matches!(it.what.reason, Problem::Unwatched { .. }));
+        if instance.is_some_and(|instance| instance.report.health != Health::Unknown) {
+            findings.retain(|finding| !matches!(finding.what.reason, Problem::Unwatched { .. }));
         }
         Ok(findings)
     }
@@ -402,14 +404,14 @@ impl Ops {
             Some(replica) => vec![replica.clone()],
             None => state
                 .instances(service)
-                .map(|it| NodeRef::Id(it.node))
+                .map(|instance| NodeRef::Id(instance.node))
                 .collect(),
         };
         let mut given_up = others
             .iter()
             .map(data_of)
             .collect::<Result<Vec<_>, Error>>()?;
-        given_up.retain(|it| it.node != kept.node);
+        given_up.retain(|data| data.node != kept.node);
         Ok(ReseedPlan { kept, given_up })
     }
 
@@ -643,7 +645,7 @@ impl Ops {
     /// `view.revision` is that of the last one. A new plan shows what is left.
     pub async fn apply(&self, view: &mut PlanView) -> Result<(), Error> {
         for steps in view.plan.steps.chunks(BATCH_COMMANDS_MAX) {
-            let batch = Command::Batch(steps.iter().map(|it| it.command.clone()).collect());
+            let batch = Command::Batch(steps.iter().map(|step| step.command.clone()).collect());
             view.revision = Some(self.client.admin().execute(batch).await?.revision);
         }
         view.applied = view.revision.is_some();
@@ -697,7 +699,7 @@ fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
 
 /// What the first promotion waits for, to follow "waiting for". The refusal itself would read like a failure.
 fn awaited_before_start(why: &Error, service: &ServiceName, node: &NodeRef) -> String {
-    match why.blocked().and_then(|it| it.blocker) {
+    match why.blocked().and_then(|blocked| blocked.blocker) {
         Some(Blocker::FirstHasNonMembers { .. }) => format!("an agent on each replica of {node}"),
         Some(Blocker::Busy { .. }) => "another change of the primary to end".to_owned(),
         Some(Blocker::NoQuorum | Blocker::NotLeading) | None => "Tenure's leader".to_owned(),
@@ -738,6 +740,8 @@ fn moved_view(
         primary: node_name(state, moved.node),
         primary_id: moved.node,
         epoch: moved.epoch,
-        receipt: moved.receipt.map(|it| ReceiptView::new(state, it)),
+        receipt: moved
+            .receipt
+            .map(|receipt| ReceiptView::new(state, receipt)),
     })
 }

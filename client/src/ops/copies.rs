@@ -143,8 +143,8 @@ impl Ops {
         let services = state
             .services()
             .values()
-            .filter(|it| it.kind() == ServiceKind::Copies);
-        Ok(services.map(|it| it.name.clone()).collect())
+            .filter(|service| service.kind() == ServiceKind::Copies);
+        Ok(services.map(|service| service.name.clone()).collect())
     }
 
     /// The status of each service that keeps copies, or of the named one.
@@ -170,8 +170,11 @@ impl Ops {
         let has_troubled_node = current
             .storage_nodes
             .iter()
-            .any(|it| it.lost || it.is_disk_low());
-        let copies_differ = current.verify.as_ref().is_some_and(|it| it.differ > 0);
+            .any(|node| node.lost || node.is_disk_low());
+        let copies_differ = current
+            .verify
+            .as_ref()
+            .is_some_and(|verify| verify.differ > 0);
         let status = if has_unreadable {
             Severity::Critical
         } else if current.summary.under_replicated > 0 || has_troubled_node || copies_differ {
@@ -239,7 +242,11 @@ impl Ops {
         }
         Ok(ItemsView {
             status,
-            items: found.items.iter().map(|it| item_view(it, &found)).collect(),
+            items: found
+                .items
+                .iter()
+                .map(|item| item_view(item, &found))
+                .collect(),
             missing,
             more: found.more,
         })
@@ -314,7 +321,7 @@ fn item_view(item: &ItemCopies, found: &Items) -> ItemView {
         let name = found
             .storage_nodes
             .get(&copy.node)
-            .and_then(|it| it.name.as_ref());
+            .and_then(|node| node.name.as_ref());
         CopyView {
             node: name.map_or_else(|| format!("id:{}", copy.node), ToString::to_string),
             node_id: copy.node,
@@ -325,7 +332,7 @@ fn item_view(item: &ItemCopies, found: &Items) -> ItemView {
     ItemView {
         item: item.name.to_string(),
         version: item.version,
-        checksum: item.checksum.map(|it| it.to_string()),
+        checksum: item.checksum.map(|checksum| checksum.to_string()),
         bytes: item.size,
         wanted: item.wanted,
         counted: item.counted,

@@ -28,7 +28,7 @@ pub(super) fn value_changes(state: &State, command: &Command) -> Vec<ValueChange
     }
     all.into_iter()
         .map(|(key, [old, new])| ValueChange { key, old, new })
-        .filter(|it| it.old != it.new)
+        .filter(|change| change.old != change.new)
         .collect()
 }
 
@@ -74,7 +74,7 @@ fn before_and_after(state: &State, command: &Command) -> Option<(Vec<Pair>, Vec<
 
 fn of_node(zone: Option<&Zone>, labels: &Attributes, weight: u32) -> Vec<Pair> {
     let mut pairs = vec![("weight".to_owned(), weight.to_string())];
-    pairs.extend(zone.map(|it| ("zone".to_owned(), it.to_string())));
+    pairs.extend(zone.map(|zone| ("zone".to_owned(), zone.to_string())));
     for (key, value) in labels.iter() {
         pairs.push((format!("labels.{key}"), value.to_string()));
     }

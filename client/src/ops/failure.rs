@@ -108,7 +108,7 @@ impl OpsError {
     }
 
     fn because(self, reason: Option<impl Serialize + Display>) -> Self {
-        let reason = reason.and_then(|it| serde_json::to_value(Worded::new(it)).ok());
+        let reason = reason.and_then(|reason| serde_json::to_value(Worded::new(reason)).ok());
         Self { reason, ..self }
     }
 }

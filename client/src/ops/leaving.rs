@@ -31,8 +31,8 @@ impl Ops {
         }
         let epoch = state
             .assignment(service)
-            .filter(|it| it.primary.is_some())
-            .map(|it| it.epoch);
+            .filter(|assignment| assignment.primary.is_some())
+            .map(|assignment| assignment.epoch);
         for instance in state.instances(service) {
             let role = if is_primary(&state, instance) {
                 InstanceRole::Primary
@@ -40,7 +40,7 @@ impl Ops {
                 InstanceRole::Replica
             };
             if !instance.report.health.serves()
-                || epoch.is_some_and(|it| instance.report.role != Some((role, it)))
+                || epoch.is_some_and(|epoch| instance.report.role != Some((role, epoch)))
             {
                 let node = state.named(instance.node);
                 return Err(Error::Invalid(format!(
@@ -64,7 +64,7 @@ impl Ops {
         let state = self.leaving_state().await?;
         let Some(instance) = state
             .find_node(&node.into())
-            .and_then(|it| state.instance(service, it.id))
+            .and_then(|record| state.instance(service, record.id))
         else {
             return Ok(());
         };
@@ -93,8 +93,8 @@ impl Ops {
         let state = self.leaving_state().await?;
         let left = state
             .instances(service)
-            .filter(|it| !is_primary(&state, it) || it.preference > 0);
-        let left = Vec::from_iter(left.map(|it| state.named(it.node)));
+            .filter(|instance| !is_primary(&state, instance) || instance.preference > 0);
+        let left = Vec::from_iter(left.map(|instance| state.named(instance.node)));
         if let Some(found) = state
             .services()
             .get(service)
@@ -116,6 +116,6 @@ impl Ops {
 fn is_primary(state: &State, instance: &Instance) -> bool {
     let primary = state
         .assignment(&instance.service)
-        .and_then(|it| it.primary);
-    primary.is_some_and(|it| it.node == instance.node)
+        .and_then(|assignment| assignment.primary);
+    primary.is_some_and(|primary| primary.node == instance.node)
 }

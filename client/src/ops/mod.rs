@@ -203,7 +203,7 @@ impl Ops {
             Ok(DigestView::new(api, digest))
         };
         let servers = self.status().await?.servers;
-        futures_util::future::try_join_all(servers.into_iter().map(|it| ask(it.api))).await
+        futures_util::future::try_join_all(servers.into_iter().map(|server| ask(server.api))).await
     }
 
     /// The assignment of a service, and whether its primary serves. `NotFound` also for a kind of service that has no primary.
@@ -280,7 +280,7 @@ impl Ops {
             .await?;
         Ok(receipts
             .into_iter()
-            .map(|it| ReceiptView::new(&state, it))
+            .map(|receipt| ReceiptView::new(&state, receipt))
             .collect())
     }
 
@@ -293,7 +293,9 @@ impl Ops {
             let all = self
                 .receipts(Some(service), RECEIPTS_PER_SERVICE_MAX as u32)
                 .await?;
-            let found = all.into_iter().find(|it| it.record.epoch == epoch);
+            let found = all
+                .into_iter()
+                .find(|receipt| receipt.record.epoch == epoch);
             let is_confirmed = found.as_ref().is_some_and(|receipt| {
                 receipt
                     .record
@@ -324,7 +326,7 @@ impl Ops {
         Ok(state
             .services()
             .values()
-            .map(|it| ListedService::new(&state, it))
+            .map(|service| ListedService::new(&state, service))
             .collect())
     }
 
@@ -336,7 +338,7 @@ impl Ops {
             service: ListedService::new(&state, find_service(&state, name)?),
             instances: state
                 .instances(name)
-                .map(|it| InstanceView::new(&state, it))
+                .map(|instance| InstanceView::new(&state, instance))
                 .collect(),
         })
     }
@@ -361,10 +363,12 @@ impl Ops {
         let node = find_node(&state, node)?;
         let instances = state
             .services_on(node.id)
-            .filter_map(|it| state.instance(it, node.id));
+            .filter_map(|service| state.instance(service, node.id));
         Ok(NodeDetail {
             node: NodeView::new(&state, node, &heard),
-            instances: instances.map(|it| InstanceView::new(&state, it)).collect(),
+            instances: instances
+                .map(|instance| InstanceView::new(&state, instance))
+                .collect(),
         })
     }
 
@@ -380,7 +384,7 @@ impl Ops {
             pauses: state
                 .pauses()
                 .values()
-                .map(|it| PauseView::new(&state, it))
+                .map(|pause| PauseView::new(&state, pause))
                 .collect(),
         })
     }
@@ -426,8 +430,8 @@ pub fn find_node<'a>(state: &'a State, node: &NodeRef) -> Result<&'a NodeRecord,
     if let Some(found) = state.find_node(node) {
         return Ok(found);
     }
-    let present = state.nodes().values().filter(|it| it.is_present());
-    let names: Vec<&str> = present.map(|it| it.name.as_str()).collect();
+    let present = state.nodes().values().filter(|node| node.is_present());
+    let names: Vec<&str> = present.map(|node| node.name.as_str()).collect();
     let known = match names.len() {
         0 => "The cluster has no nodes".to_owned(),
         1 => format!("The only node is {}", names[0]),

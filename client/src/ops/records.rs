@@ -66,7 +66,7 @@ impl ListedService {
     pub(super) fn new(state: &State, service: &Service) -> Self {
         let healthy = state
             .instances(&service.name)
-            .filter(|it| state.health(it).serves());
+            .filter(|instance| state.health(instance).serves());
         Self {
             service: ServiceView::new(state, service),
             healthy: healthy.count(),
@@ -123,7 +123,7 @@ impl AssignmentView {
             incarnation: member.incarnation.0,
             endpoint: state
                 .instance(&assignment.service, member.node)
-                .map(|it| it.endpoint.clone()),
+                .map(|instance| instance.endpoint.clone()),
         });
         Self {
             service: assignment.service.clone(),
@@ -164,7 +164,11 @@ impl Assigned {
             .is_some_and(|primary| primary.node == node)
         {
             Some(Self::Primary)
-        } else if (facts.lags || is_down) && assignment.acknowledgers().any(|it| it == node) {
+        } else if (facts.lags || is_down)
+            && assignment
+                .acknowledgers()
+                .any(|acknowledger| acknowledger == node)
+        {
             Some(Self::Behind)
         } else if assignment.in_sync.contains(&node) {
             Some(Self::InSync)
@@ -258,12 +262,15 @@ pub struct NodeView {
 
 impl NodeView {
     pub(super) fn new(state: &State, node: &NodeRecord, heard: &[Hearing]) -> Self {
-        let heard = heard.iter().find(|it| it.node == node.id);
+        let heard = heard.iter().find(|hearing| hearing.node == node.id);
         Self {
             node: node.clone(),
-            pin: state.pins().get(&node.id).map(|it| PinView::new(state, it)),
-            silent_ms: heard.map(|it| it.silent.0),
-            lost: heard.is_some_and(|it| it.lost),
+            pin: state
+                .pins()
+                .get(&node.id)
+                .map(|pin| PinView::new(state, pin)),
+            silent_ms: heard.map(|hearing| hearing.silent.0),
+            lost: heard.is_some_and(|hearing| hearing.lost),
             heard: heard.map(ToString::to_string),
         }
     }
@@ -438,7 +445,9 @@ impl NamedRecord {
             | Key::Floor(_)
             | Key::Item(..) => return None,
         };
-        let record = state.get(key).and_then(|it| RecordView::of(state, it));
+        let record = state
+            .get(key)
+            .and_then(|record| RecordView::of(state, record));
         Some(Self {
             kind,
             key: name,

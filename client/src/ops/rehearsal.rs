@@ -66,7 +66,7 @@ impl RehearsalView {
 
     /// Adds a sentence that begins with `what` and goes on with the time.
     fn measured(&mut self, what: &str, outage: Millis) {
-        match self.objective_ms.filter(|it| outage > *it) {
+        match self.objective_ms.filter(|objective| outage > *objective) {
             Some(objective) => self.fail(format!(
                 "{what} {outage}, which is above the objective of {objective}."
             )),
@@ -118,7 +118,9 @@ impl Ops {
             view.from, view.to, view.epoch
         );
         view.summary.insert(0, headline);
-        view.outage_ms = moved.receipt.and_then(|it| it.timeline.confirmed_ms);
+        view.outage_ms = moved
+            .receipt
+            .and_then(|receipt| receipt.timeline.confirmed_ms);
         match view.outage_ms {
             Some(outage) => view.measured("According to the receipt, the outage lasted", outage),
             None => view.fail(format!(
@@ -159,7 +161,7 @@ impl Ops {
             }
         }
         let pin = state.pins().get(&primary.node_id);
-        if pin.is_some_and(|it| it.kind == PinKind::Up) {
+        if pin.is_some_and(|pin| pin.kind == PinKind::Up) {
             let node = &primary.node;
             return Err(not_now(format!(
                 "The primary {node} is pinned up. To let it move, run `tenure node unpin {node}`."
@@ -170,11 +172,13 @@ impl Ops {
                 "No replica could take over. Run `tenure explain {service}` to see why."
             ))
         };
-        let forecast = forecasts.into_iter().find(|it| it.service == *service);
+        let forecast = forecasts
+            .into_iter()
+            .find(|forecast| forecast.service == *service);
         let forecast = forecast.ok_or_else(no_successor)?;
         let successor = forecast.takes_over_id.ok_or_else(no_successor)?.into();
         let objective_ms = match find_service(&state, service)?.policy {
-            Policy::Primary(policy) => Some(policy.outage_ms).filter(|it| it.0 > 0),
+            Policy::Primary(policy) => Some(policy.outage_ms).filter(|objective| objective.0 > 0),
             Policy::Peers(_) | Policy::Copies(_) => None,
         };
         let objective = match objective_ms {

@@ -181,10 +181,10 @@ async fn items_at_risk(
         let page = copies
             .list(after.as_ref(), limit, Consistency::Linearizable)
             .await?;
-        for item in page.items.iter().filter(|it| it.checksum.is_some()) {
+        for item in page.items.iter().filter(|item| item.checksum.is_some()) {
             totals.add(item, policy.write_min, lost);
         }
-        after = page.items.last().map(|it| it.name.clone());
+        after = page.items.last().map(|item| item.name.clone());
         if !page.more {
             return Ok(totals);
         }

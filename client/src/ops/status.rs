@@ -104,7 +104,7 @@ impl From<ClusterStatus> for StatusView {
     fn from(status: ClusterStatus) -> Self {
         let findings: Vec<FindingView> = status.findings.into_iter().map(Into::into).collect();
         let server = |state: ServerState| {
-            let raft = status.logs.iter().find(|it| it.server == state.id);
+            let raft = status.logs.iter().find(|log| log.server == state.id);
             ServerView::new(state, raft)
         };
         Self {
@@ -126,11 +126,12 @@ impl From<ClusterStatus> for StatusView {
 
 impl StatusView {
     pub(super) fn plain_findings(&self) -> Vec<Finding> {
-        let plain = |it: &FindingView| {
-            it.what
+        let plain = |finding: &FindingView| {
+            finding
+                .what
                 .reason
                 .clone()
-                .of(it.subject.reason.clone(), it.severity)
+                .of(finding.subject.reason.clone(), finding.severity)
         };
         self.findings.iter().map(plain).collect()
     }
@@ -138,8 +139,12 @@ impl StatusView {
     /// The part of the health that is about the servers.
     #[must_use]
     pub fn of_servers(mut self) -> Self {
-        self.findings
-            .retain(|it| matches!(it.subject.reason, Subject::Servers | Subject::Server(_)));
+        self.findings.retain(|finding| {
+            matches!(
+                finding.subject.reason,
+                Subject::Servers | Subject::Server(_)
+            )
+        });
         self.primaries.clear();
         self.status = worst(&self.findings);
         self
@@ -149,7 +154,7 @@ impl StatusView {
 fn worst(findings: &[FindingView]) -> Severity {
     findings
         .iter()
-        .map(|it| it.severity)
+        .map(|finding| finding.severity)
         .max()
         .unwrap_or(Severity::Ok)
 }
@@ -179,18 +184,18 @@ impl ServerView {
             leader: state.leader,
             lag: state.lag,
             reachable: raft.is_some(),
-            role: raft.map(|it| it.role.to_string()),
-            term: raft.map(|it| it.term),
-            last_log: raft.map(|it| it.last_log.0),
-            committed: raft.map(|it| it.committed.0),
-            applied: raft.map(|it| it.applied.0),
-            checkpoint: raft.map(|it| it.checkpoint.0),
-            purged: raft.map(|it| it.purged.0),
-            pid: raft.map(|it| it.pid),
-            version: raft.map(|it| it.version.clone()),
-            feature_level: raft.map(|it| it.feature_level),
-            checkpoint_ms: raft.and_then(|it| it.checkpoint_at).map(|at| at.0),
-            sync_p99_us: raft.and_then(|it| it.sync_p99_us),
+            role: raft.map(|raft| raft.role.to_string()),
+            term: raft.map(|raft| raft.term),
+            last_log: raft.map(|raft| raft.last_log.0),
+            committed: raft.map(|raft| raft.committed.0),
+            applied: raft.map(|raft| raft.applied.0),
+            checkpoint: raft.map(|raft| raft.checkpoint.0),
+            purged: raft.map(|raft| raft.purged.0),
+            pid: raft.map(|raft| raft.pid),
+            version: raft.map(|raft| raft.version.clone()),
+            feature_level: raft.map(|raft| raft.feature_level),
+            checkpoint_ms: raft.and_then(|raft| raft.checkpoint_at).map(|at| at.0),
+            sync_p99_us: raft.and_then(|raft| raft.sync_p99_us),
         }
     }
 }
@@ -224,21 +229,21 @@ impl DigestView {
         Self {
             api,
             error,
-            server: answer.map(|it| it.server.0),
-            applied: answer.map(|it| it.applied.0),
-            revision: answer.map(|it| it.revision.0),
-            digest: answer.map(|it| it.digest.clone()),
+            server: answer.map(|answer| answer.server.0),
+            applied: answer.map(|answer| answer.applied.0),
+            revision: answer.map(|answer| answer.revision.0),
+            digest: answer.map(|answer| answer.digest.clone()),
         }
     }
 
     /// Writes continue while the servers answer, so only digests of the same log entry are compared.
     #[must_use]
     pub fn compare(all: &[Self]) -> DigestComparison {
-        let answered: Vec<&Self> = all.iter().filter(|it| it.error.is_none()).collect();
+        let answered: Vec<&Self> = all.iter().filter(|answer| answer.error.is_none()).collect();
         let mut alike = 0;
         for one in &answered {
-            let comparable = answered.iter().filter(|it| it.applied == one.applied);
-            if comparable.clone().any(|it| it.digest != one.digest) {
+            let comparable = answered.iter().filter(|other| other.applied == one.applied);
+            if comparable.clone().any(|other| other.digest != one.digest) {
                 return DigestComparison::Different;
             }
             alike = alike.max(comparable.count());

@@ -29,14 +29,17 @@ impl Ops {
         let findings = status.plain_findings();
         let mut obstacles = stopping::of_cluster(&findings);
         if let Some(server) = server {
-            let known = status.servers.iter().find(|it| it.id == server.0);
+            let known = status
+                .servers
+                .iter()
+                .find(|candidate| candidate.id == server.0);
             let known = known.ok_or_else(|| {
                 not_found(format!(
                     "there is no server {server}. Run `tenure raft status` to see the servers"
                 ))
             })?;
-            let voters = status.servers.iter().filter(|it| it.voter);
-            let voters = Vec::from_iter(voters.map(|it| ServerId(it.id)));
+            let voters = status.servers.iter().filter(|server| server.voter);
+            let voters = Vec::from_iter(voters.map(|voter| ServerId(voter.id)));
             obstacles.extend(stopping::of_server(&findings, &voters, server, &known.api));
         }
         if let Some(node) = node.filter(|_| status.leader.is_some()) {

@@ -53,7 +53,7 @@ pub fn parse(file: &str, text: &str) -> Result<Topology, Error> {
             // The file may be another one that was named by mistake, with passwords in it.
             wrong(tenure_host::secret::mistake(
                 text,
-                why.span().map(|it| it.start),
+                why.span().map(|span| span.start),
                 why.message(),
             ))
         })?;
@@ -82,7 +82,7 @@ pub fn parse(file: &str, text: &str) -> Result<Topology, Error> {
 pub fn print(state: &State) -> String {
     let quoted = |text: &str| toml::Value::from(text);
     let mut lines = Vec::new();
-    for node in state.nodes().values().filter(|it| it.is_present()) {
+    for node in state.nodes().values().filter(|node| node.is_present()) {
         lines.push(format!("\n[nodes.{}]\nweight = {}", node.name, node.weight));
         if let Some(zone) = &node.zone {
             lines.push(format!("zone = {}", quoted(zone.as_str())));
@@ -104,7 +104,10 @@ pub fn print(state: &State) -> String {
                 lines.push(format!("{key} = {}", quoted(&value)));
             }
         }
-        if let Some(primary) = state.assignment(name).and_then(|it| it.primary) {
+        if let Some(primary) = state
+            .assignment(name)
+            .and_then(|assignment| assignment.primary)
+        {
             lines.push(format!("first_primary = \"{}\"", state.named(primary.node)));
         }
         for instance in state.instances(name) {
@@ -220,7 +223,7 @@ mod tests {
             assert!(
                 ["t.toml", place, allowed]
                     .iter()
-                    .all(|it| error.contains(it)),
+                    .all(|part| error.contains(part)),
                 "{error}"
             );
         }

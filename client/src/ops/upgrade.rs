@@ -47,17 +47,17 @@ impl Ops {
                 feature_level: server.feature_level,
             });
         }
-        for node in state.nodes().values().filter(|it| it.is_present()) {
+        for node in state.nodes().values().filter(|node| node.is_present()) {
             let agent = state.of_agent(node.id);
             processes.push(VersionView {
                 process: format!("node {}", node.name),
-                version: agent.map(|it| it.version.to_string()),
-                feature_level: agent.map(|it| it.feature_level),
+                version: agent.map(|agent| agent.version.to_string()),
+                feature_level: agent.map(|agent| agent.feature_level),
             });
         }
         Ok(VersionsView {
             feature_level: state.settings().feature_level,
-            supported: state.common_level(status.servers.iter().map(|it| it.feature_level)),
+            supported: state.common_level(status.servers.iter().map(|server| server.feature_level)),
             processes,
         })
     }
@@ -78,14 +78,14 @@ impl Ops {
         let highest = versions
             .processes
             .iter()
-            .filter_map(|it| it.feature_level)
+            .filter_map(|process| process.feature_level)
             .max();
         if highest > Some(to) {
             let older = versions
                 .processes
                 .iter()
-                .filter(|it| it.feature_level == Some(to));
-            let older: Vec<&str> = older.map(|it| it.process.as_str()).collect();
+                .filter(|process| process.feature_level == Some(to));
+            let older: Vec<&str> = older.map(|process| process.process.as_str()).collect();
             return Err(declined(format!(
                 "the upgrade cannot be finalized while an older version still runs. Upgrade {} first",
                 listed(&older)

@@ -254,7 +254,9 @@ mod tests {
     use tenure_core::{Automation, ControlLoss, Millis, PrimaryPolicy, TopologyNode};
 
     fn given(line: &str) -> Vec<Pair> {
-        let pairs = line.split_whitespace().filter_map(|it| it.split_once('='));
+        let pairs = line
+            .split_whitespace()
+            .filter_map(|pair| pair.split_once('='));
         pairs
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect()

@@ -133,7 +133,7 @@ mod tests {
 
         fn offers(&self, expected: &Arc<Connection>, now: u64) -> bool {
             let offered = self.pool.get(&self.agent, NODE, self.at(now));
-            offered.is_some_and(|it| Arc::ptr_eq(&it, expected))
+            offered.is_some_and(|connection| Arc::ptr_eq(&connection, expected))
         }
     }
 

@@ -36,14 +36,16 @@ impl Failures {
             return;
         }
         let takes_role = is_attach(request) || request.promotion().is_some();
-        let earlier = self.0.take_if(|it| takes_role || it.request == *request);
+        let earlier = self
+            .0
+            .take_if(|failure| takes_role || failure.request == *request);
         if let Some(error) = error {
             let now = Instant::now();
             self.0 = Some(Failure {
                 request: request.clone(),
                 intention: describe::intention(service, request),
                 why: error.to_string(),
-                since: earlier.map_or(now, |it| it.since),
+                since: earlier.map_or(now, |failure| failure.since),
                 latest: now,
             });
         }
@@ -52,11 +54,13 @@ impl Failures {
     pub(super) fn report(&mut self, seen: &mut Observation) {
         // The leader makes a replica that cannot attach idle, and lets it try again only much later.
         let is_unlinked = seen.role != Observed::Following { linked: true };
-        self.0.take_if(|it| {
-            it.latest.elapsed() > FORGOTTEN_AFTER && !(is_attach(&it.request) && is_unlinked)
+        self.0.take_if(|failure| {
+            failure.latest.elapsed() > FORGOTTEN_AFTER
+                && !(is_attach(&failure.request) && is_unlinked)
         });
-        let is_news = |it: &&Failure| {
-            it.latest - it.since >= REPORTED_AFTER && !seen.note.as_str().contains(&it.why)
+        let is_news = |failure: &&Failure| {
+            failure.latest - failure.since >= REPORTED_AFTER
+                && !seen.note.as_str().contains(&failure.why)
         };
         let Some(Failure { intention, why, .. }) = self.0.as_ref().filter(is_news) else {
             return;

@@ -162,7 +162,7 @@ impl Instance {
     ///
     /// It has the highest level. With a lower one, `--log warn` would print warnings without their service.
     fn span(&self, epoch: Option<Epoch>) -> Span {
-        tracing::error_span!("service", service = %self.context.service, epoch = epoch.map(|it| it.0))
+        tracing::error_span!("service", service = %self.context.service, epoch = epoch.map(|epoch| epoch.0))
     }
 
     fn take_over_directions(&mut self) {

@@ -220,7 +220,9 @@ impl<S: StateSaver> Outputs<S> {
         if self.unsaved_pledges.len() <= UNSAVED_PLEDGES_MAX {
             return None;
         }
-        self.unsaved_pledges.pop_front().map(|it| refuse(it.ask))
+        self.unsaved_pledges
+            .pop_front()
+            .map(|pledge| refuse(pledge.ask))
     }
 
     /// Carries out an output. Heartbeats, requests and answers to other agents are the runner's part.
@@ -251,7 +253,7 @@ impl<S: StateSaver> Outputs<S> {
     fn update_leases(&mut self) {
         self.leases.retain(|service, lease| {
             let kept = self.kept.services.get(service);
-            let Some(kept) = kept.filter(|it| it.writes_in == Some(lease.epoch())) else {
+            let Some(kept) = kept.filter(|kept| kept.writes_in == Some(lease.epoch())) else {
                 lease.revoke();
                 return false;
             };

@@ -108,7 +108,7 @@ impl RunnerState {
         match conclusion {
             Some(conclusion) => {
                 let error = conclusion.outcome.as_ref().err();
-                known.failure = error.map(|it| it.why().to_string());
+                known.failure = error.map(|error| error.why().to_string());
             }
             None => {
                 known.observation = report.seen.clone();

@@ -71,13 +71,14 @@ impl Store for Obedient {
     }
 
     async fn run(&mut self, _: &Goal, _: &Facts, access: &WriteAccess) -> Result<(), StoreError> {
-        self.0.send_modify(|it| it.lease = access.lease().cloned());
+        self.0
+            .send_modify(|told| told.lease = access.lease().cloned());
         Ok(())
     }
 
     async fn fence(&mut self, _: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
         self.0
-            .send_modify(|it| it.fences_as_primary += usize::from(it.lease.take().is_some()));
+            .send_modify(|told| told.fences_as_primary += usize::from(told.lease.take().is_some()));
         Ok(FenceResult::ReadBack)
     }
 
@@ -408,7 +409,7 @@ async fn a_lease_that_ends_before_its_renewal_reaches_the_store_leads_to_a_fence
     let mut tasks = JoinSet::new();
     let runner = Runner::new(parts, &mut tasks).unwrap();
     tasks.spawn(async { runner.run().await.unwrap() });
-    let promoted = timeout(BOUND, told.wait_for(|it| it.lease.is_some())).await;
+    let promoted = timeout(BOUND, told.wait_for(|told| told.lease.is_some())).await;
     let lease = promoted
         .expect("it is promoted")
         .unwrap()
@@ -418,6 +419,6 @@ async fn a_lease_that_ends_before_its_renewal_reaches_the_store_leads_to_a_fence
     assert_eq!(told.borrow().fences_as_primary, 0);
     // The store's lease is over, while that of the state machine goes on and is renewed.
     lease.revoke();
-    let fenced = timeout(BOUND, told.wait_for(|it| it.fences_as_primary > 0)).await;
+    let fenced = timeout(BOUND, told.wait_for(|told| told.fences_as_primary > 0)).await;
     drop(fenced.expect("it is fenced").unwrap());
 }

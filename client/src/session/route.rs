@@ -38,8 +38,11 @@ impl Route {
     pub(super) fn only(&mut self, beat: &Heartbeat, now: Instant) -> Option<ServerId> {
         self.sent = beat.sequence;
         // Every server needs the free space of a storage node.
-        let is_plain =
-            beat.is_of_peers() && beat.statuses.iter().all(|it| it.storage_node.is_none());
+        let is_plain = beat.is_of_peers()
+            && beat
+                .statuses
+                .iter()
+                .all(|status| status.storage_node.is_none());
         let is_known = self.to_all_at.is_some_and(|at| now < at + TO_ALL_EVERY);
         let only = self.leader.take().filter(|_| is_plain && is_known);
         if only.is_none() {

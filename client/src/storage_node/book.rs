@@ -154,9 +154,11 @@ impl OrderBook {
         let mut state = self.state.lock();
         state
             .suspects
-            .retain(|item| orders.iter().all(|it| it.item != *item));
-        let wanted: BTreeMap<OrderName, CopyOrder> =
-            orders.into_iter().map(|it| (name(&it), it)).collect();
+            .retain(|item| orders.iter().all(|order| order.item != *item));
+        let wanted: BTreeMap<OrderName, CopyOrder> = orders
+            .into_iter()
+            .map(|order| (name(&order), order))
+            .collect();
         state.orders.retain(|name, entry| {
             let stays = wanted.contains_key(name);
             entry
@@ -215,7 +217,7 @@ impl OrderBook {
     /// Asks the leader to order a verification of this node's copy.
     pub fn suspect(&self, item: &ItemName) {
         let mut state = self.state.lock();
-        state.suspects.retain(|it| it != item);
+        state.suspects.retain(|suspect| suspect != item);
         state.suspects.push_back(item.clone());
         if state.suspects.len() > SUSPECTS_MAX {
             state.suspects.pop_front();

@@ -308,7 +308,8 @@ async fn reach<S: Store>(
             return Err(StoreError::UnderWay { what });
         }
         let maintenance = state.maintenance;
-        let admitted = state.change_intents(|it| planned.admit(maintenance, it, wall_clock()));
+        let admitted =
+            state.change_intents(|intents| planned.admit(maintenance, intents, wall_clock()));
         if let Err(unmet @ Withheld::Unmet { .. }) = &admitted {
             state.unmet = Some(unmet.to_string());
         }
@@ -402,7 +403,9 @@ async fn observe_and_repair<S: Store>(
     let mut postponed = None;
     for repair in repairs.steps {
         let maintenance = state.maintenance;
-        let ran = match state.change_intents(|it| repair.admit(maintenance, it, wall_clock())) {
+        let ran = match state
+            .change_intents(|intents| repair.admit(maintenance, intents, wall_clock()))
+        {
             Ok(admitted) => {
                 has_run = true;
                 let access = WriteAccess { lease: None };
@@ -483,18 +486,19 @@ impl LoopState {
         let unmet = self
             .unmet
             .clone()
-            .filter(|it| !seen.note.as_str().contains(it))
-            .map(|it| {
-                format!("{it} (Tenure checks again by itself, which can take over a minute)")
+            .filter(|unmet| !seen.note.as_str().contains(unmet))
+            .map(|unmet| {
+                format!("{unmet} (Tenure checks again by itself, which can take over a minute)")
             });
         warn(seen, unmet);
-        self.problems.retain(|_, it| it.at.elapsed() < PROBLEM_FOR);
+        self.problems
+            .retain(|_, problem| problem.at.elapsed() < PROBLEM_FOR);
         for problem in self.problems.values() {
             warn(seen, Some(problem.sentence.clone()));
         }
         self.notices.retain(|_, until| Instant::now() < *until);
         if !self.notices.is_empty() {
-            let own = Some(seen.note.as_str()).filter(|it| !it.is_empty());
+            let own = Some(seen.note.as_str()).filter(|note| !note.is_empty());
             let all = own
                 .into_iter()
                 .chain(self.notices.keys().map(String::as_str));
@@ -520,7 +524,7 @@ pub fn warn(seen: &mut Observation, warning: Option<String>) {
         return;
     };
     let said = [warning.as_str(), seen.note.as_str()];
-    let said: Vec<&str> = said.into_iter().filter(|it| !it.is_empty()).collect();
+    let said: Vec<&str> = said.into_iter().filter(|text| !text.is_empty()).collect();
     seen.note = Note::truncated(&said.join("; "));
     if seen.health == Health::Healthy {
         seen.health = Health::Degraded;

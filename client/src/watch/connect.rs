@@ -68,7 +68,7 @@ pub(super) async fn open(
     let server = choice.server(&shared);
     let open = choice
         .over
-        .and_then(|it| it.lock().get(server.endpoint()).cloned());
+        .and_then(|connections| connections.lock().get(server.endpoint()).cloned());
     let mut client = open.map_or_else(|| server.own_discovery(), DiscoveryClient::new);
     let answer = tokio::time::timeout(shared.options.attempt, client.watch(request)).await;
     let lost = match answer {

@@ -34,7 +34,7 @@ pub(crate) struct Freshness(Arc<Mutex<Option<ReportedAge>>>);
 impl Freshness {
     pub(super) fn note(&self, reported: ReportedAge) {
         let (mut best, now) = (self.0.lock(), clock::now());
-        if best.is_none_or(|it| reported.by(now) < it.by(now)) {
+        if best.is_none_or(|best| reported.by(now) < best.by(now)) {
             *best = Some(reported);
         }
     }
@@ -42,6 +42,6 @@ impl Freshness {
     pub(crate) fn age(&self) -> Duration {
         self.0
             .lock()
-            .map_or(Duration::MAX, |it| it.by(clock::now()))
+            .map_or(Duration::MAX, |age| age.by(clock::now()))
     }
 }

@@ -21,7 +21,10 @@ impl CachedWatch {
     fn take(&mut self, event: WatchEvent) -> bool {
         match event {
             WatchEvent::Snapshot { revision, records } => {
-                self.cache = records.into_iter().map(|it| (it.key(), it)).collect();
+                self.cache = records
+                    .into_iter()
+                    .map(|record| (record.key(), record))
+                    .collect();
                 self.revision = Some(revision);
                 true
             }
@@ -79,7 +82,12 @@ impl Pair {
 
     /// The returned view is at least as new as that of either watch, so the age of either holds for it.
     fn note_ages(&self) {
-        for age in self.sides.iter().flatten().filter_map(|it| it.watch.age) {
+        for age in self
+            .sides
+            .iter()
+            .flatten()
+            .filter_map(|side| side.watch.age)
+        {
             self.freshness.note(age);
         }
     }

@@ -192,7 +192,7 @@ impl Watch {
 
     fn take(&mut self, message: v1::WatchResponse) -> Result<Option<WatchEvent>, Lost> {
         self.heard = Instant::now();
-        let age = message.header.map(|it| ReportedAge::new(it.age_ms));
+        let age = message.header.map(|header| ReportedAge::new(header.age_ms));
         let event = self.cursor.take(message).map_err(|error| match error {
             StreamError::Elsewhere(why) => Lost::Elsewhere(why),
             StreamError::End(error) => Lost::End(error),

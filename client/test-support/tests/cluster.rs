@@ -36,8 +36,12 @@ async fn clusters_are_separate_and_end_when_stopped_or_dropped() {
             .unwrap_err()
             .is_retryable()
     );
-    let addresses = [&one, &other].map(|it| it.address().to_owned());
+    let addresses = [&one, &other].map(|cluster| cluster.address().to_owned());
     one.stop().await;
     drop(other);
-    assert!(addresses.iter().all(|it| TcpStream::connect(it).is_err()));
+    assert!(
+        addresses
+            .iter()
+            .all(|address| TcpStream::connect(address).is_err())
+    );
 }

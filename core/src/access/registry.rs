@@ -19,7 +19,9 @@ impl Registry {
     #[must_use]
     pub fn redeemed(&self, invite: &Fingerprint, key: &Fingerprint) -> Option<&Arc<Identity>> {
         let mut all = self.identities.values();
-        all.find(|it| it.invite == Some(*invite) && it.key.key == *key && !it.revoked)
+        all.find(|identity| {
+            identity.invite == Some(*invite) && identity.key.key == *key && !identity.revoked
+        })
     }
 
     pub(crate) fn get(&self, key: &AccessKey) -> Option<AccessRecord> {

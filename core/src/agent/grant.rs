@@ -48,7 +48,10 @@ impl Agent {
             self.contact.leased();
             self.rules.lease = grant.lease;
             // A primary that lives on pledges has not heard of a shorter lease. It would stop if its requests were refused.
-            let is_pledged = self.instances.values().any(|it| now < it.pledge.until);
+            let is_pledged = self
+                .instances
+                .values()
+                .any(|instance| now < instance.pledge.until);
             self.rules.pledge_max = match is_pledged {
                 true => grant.pledge_max.max(self.rules.pledge_max),
                 false => grant.pledge_max,
@@ -115,7 +118,10 @@ impl Agent {
     /// again. It could then lose data that an operator has put there since. A holder would keep its orders, and
     /// would later mistake equal orders for done.
     fn forget_left_out(&mut self, directives: &[Directive], done: &mut Vec<AgentOutput>) {
-        let named: BTreeSet<_> = directives.iter().map(|it| &it.service).collect();
+        let named: BTreeSet<_> = directives
+            .iter()
+            .map(|directive| &directive.service)
+            .collect();
         let instances = self.instances.iter_mut();
         for (service, instance) in instances.filter(|(service, _)| !named.contains(service)) {
             instance.set_directive(None);
@@ -167,7 +173,7 @@ impl Instance {
         }
         self.answers
             .rebuild
-            .take_if(|it| Some(it.order) != directive.rebuild);
+            .take_if(|rebuild| Some(rebuild.order) != directive.rebuild);
         if directive.survey.is_none() {
             self.answers.surveyed = None;
         }
@@ -205,7 +211,8 @@ impl Instance {
     /// a lease holder meanwhile.
     pub(super) fn is_adopted(&self, now: Moment) -> bool {
         let wanted = self.directive.as_ref();
-        let wanted = wanted.is_some_and(|it| matches!(it.wanted, DesiredRole::Primary { .. }));
+        let wanted =
+            wanted.is_some_and(|directive| matches!(directive.wanted, DesiredRole::Primary { .. }));
         now < self.lease.adopted_until && self.epoch == FIRST && wanted
     }
 

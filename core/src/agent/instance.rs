@@ -115,7 +115,7 @@ impl Instance {
             pledged_until: self.pledge.until,
             surveyed: self.pledge.refuses,
             leaseholder: self.pledge.leaseholder,
-            ack_settings: primary.and_then(|it| it.acks),
+            ack_settings: primary.and_then(|primary| primary.acks),
         }
     }
 
@@ -152,7 +152,7 @@ impl Instance {
     fn is_paused(&self, now: Moment) -> bool {
         let proven = self.proven();
         let primary = self.writes_in.and_then(|epoch| proven.primary_in(epoch));
-        primary.is_some_and(|it| it.is_paused(now))
+        primary.is_some_and(|primary| primary.is_paused(now))
     }
 
     pub(super) fn primary_state(&self, now: Moment) -> PrimaryState {
@@ -199,7 +199,7 @@ impl Instance {
             Attachable::Only(members) => members.keys().copied().collect(),
             Attachable::Uncertain(members) => {
                 let mut nodes: BTreeSet<NodeId> = members.keys().copied().collect();
-                let wanted = self.directive.as_ref().map(|it| &it.wanted);
+                let wanted = self.directive.as_ref().map(|directive| &directive.wanted);
                 if let Some(DesiredRole::Primary { detached, .. }) = wanted
                     && !nodes.is_empty()
                 {

@@ -77,14 +77,16 @@ impl Agent {
             ..PersistentState::default()
         });
         kept.membership_records
-            .retain(|it, _| start.services.contains(it));
-        kept.services.retain(|it, _| start.services.contains(it));
-        kept.pledgers.retain(|it, _| start.services.contains(it));
+            .retain(|service, _| start.services.contains(service));
+        kept.services
+            .retain(|service, _| start.services.contains(service));
+        kept.pledgers
+            .retain(|service, _| start.services.contains(service));
         // Restored servers may not know of the longest pledge that this node gave before the boot.
         let pledged = start
             .before_boot
             .rules
-            .map_or(Millis(0), |it| it.pledge_max);
+            .map_or(Millis(0), |rules| rules.pledge_max);
         let quarantine = match start.kept {
             Some(_) => Moment(0),
             None => now.after(lease::cautious(start.lease.max(pledged), 100)),
@@ -94,8 +96,8 @@ impl Agent {
         let instance = |service: &ServiceName| {
             let before_boot = start.before_boot.services.get(service);
             let booted = || PersistentService {
-                epoch: before_boot.map_or(Epoch(0), |it| it.epoch),
-                complete_run: before_boot.map_or(0, |it| it.complete_run),
+                epoch: before_boot.map_or(Epoch(0), |kept| kept.epoch),
+                complete_run: before_boot.map_or(0, |kept| kept.complete_run),
                 ..PersistentService::default()
             };
             let known = kept.services.get(service).copied().unwrap_or_else(booted);
@@ -412,7 +414,7 @@ impl Agent {
     #[must_use]
     pub fn standing(&self, service: &ServiceName, now: Moment) -> WriteRight {
         let instance = self.instances.get(service);
-        let Some(instance) = instance.filter(|it| it.writes_in.is_some()) else {
+        let Some(instance) = instance.filter(|instance| instance.writes_in.is_some()) else {
             return WriteRight::Idle;
         };
         let left = instance.may_write_until().since(now);

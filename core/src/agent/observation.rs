@@ -80,7 +80,9 @@ impl Instance {
     pub(super) fn lags(&self) -> bool {
         let limit = crate::PrimaryPolicy::default().max_lag();
         let is_late = self.report.seen.facts.apply_lag >= Some(limit);
-        self.directive.as_ref().map_or(is_late, |it| it.lags)
+        self.directive
+            .as_ref()
+            .map_or(is_late, |directive| directive.lags)
     }
 
     fn is_linked(&self) -> bool {

@@ -42,7 +42,7 @@ impl EarlierRuns {
         if seen.run == 0 {
             return;
         }
-        self.present.take_if(|it| it.run != seen.run);
+        self.present.take_if(|present| present.run != seen.run);
         let present = self.present.get_or_insert(PresentRun {
             run: seen.run,
             since_heartbeat: next,
@@ -69,7 +69,7 @@ impl EarlierRuns {
 
     /// Takes in the members by a grant that has a lease, and that answers this heartbeat.
     pub fn directed(&mut self, node: NodeId, members: &MembershipRecord, heartbeat: u64) {
-        let is_about_it = |it: &&mut PresentRun| heartbeat >= it.since_heartbeat;
+        let is_about_it = |present: &&mut PresentRun| heartbeat >= present.since_heartbeat;
         let Some(present) = self.present.as_mut().filter(is_about_it) else {
             return;
         };

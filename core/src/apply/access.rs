@@ -23,7 +23,7 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
         AccessCommand::BindServer { id, key } => bind(change, *id, *key),
         AccessCommand::Invite(new) => invite(change, now, new),
         AccessCommand::Withdraw(id) => {
-            withdraw(change, |it| it.id == *id);
+            withdraw(change, |invite| invite.id == *id);
             Ok(None)
         }
         AccessCommand::Redeem {
@@ -103,10 +103,11 @@ fn set_rights(
 
 /// The identities of the present nodes that have joined with a user's credentials.
 fn sponsored_by(state: &State, user: &Principal) -> Vec<Arc<Identity>> {
-    let present = state.nodes.values().filter(|it| it.is_present());
-    let identities = present.filter_map(|it| state.access.identities.get(&Principal::Node(it.id)));
+    let present = state.nodes.values().filter(|node| node.is_present());
+    let identities =
+        present.filter_map(|node| state.access.identities.get(&Principal::Node(node.id)));
     identities
-        .filter(|it| it.sponsor.as_ref() == Some(user))
+        .filter(|identity| identity.sponsor.as_ref() == Some(user))
         .cloned()
         .collect()
 }
@@ -119,7 +120,10 @@ fn sponsor(
     key: KeyEntry,
 ) -> ApplyResult {
     let (subject, user) = changeable(change, by)?;
-    let known = change.state.find_node(&NodeRef::from(name)).map(|it| it.id);
+    let known = change
+        .state
+        .find_node(&NodeRef::from(name))
+        .map(|node| node.id);
     let id = known.unwrap_or_else(|| change.state.next_node());
     let mut identity = Identity {
         principal: Principal::Node(id),
@@ -138,14 +142,13 @@ fn sponsor(
         modified: change.revision,
     };
     let is_own = change.state.sponsor_of(id) == Some(by)
-        && change
-            .state
-            .services_on(id)
-            .all(|it| user.rights.services.contains(it) && change.state.is_without_data(it));
+        && change.state.services_on(id).all(|service| {
+            user.rights.services.contains(service) && change.state.is_without_data(service)
+        });
     let identities = &change.state.access.identities;
     if identities
         .get(&identity.principal)
-        .is_some_and(|it| it.revoked)
+        .is_some_and(|identity| identity.revoked)
     {
         // A node that has only lost its rights with its user comes back with it, but without its old key.
         if !is_own {
@@ -235,10 +238,10 @@ fn put(change: &mut Change<'_>, identity: Identity) -> ApplyResult {
     }
     let with_same_keys = all
         .get(&identity.principal)
-        .filter(|it| (it.key, it.next) == (identity.key, identity.next));
+        .filter(|existing| (existing.key, existing.next) == (identity.key, identity.next));
     let identity = Arc::new(Identity {
         modified: change.revision,
-        keys_modified: with_same_keys.map(|it| it.keys_since()),
+        keys_modified: with_same_keys.map(|existing| existing.keys_since()),
         ..identity
     });
     change.put(Record::Access(AccessRecord::Identity(identity)));
@@ -248,7 +251,7 @@ fn put(change: &mut Change<'_>, identity: Identity) -> ApplyResult {
 /// Returns all CAs. Rejects the command if `newest` is no longer the key of the newest CA.
 fn cas(change: &Change<'_>, newest: Option<Fingerprint>) -> Result<Vec<Ca>, Reject> {
     let all = &change.state.access.cas;
-    if all.last().map(|it| it.key) != newest {
+    if all.last().map(|ca| ca.key) != newest {
         return Err(Reject::new(RejectCode::Changed, Subject::Ca));
     }
     Ok(all.to_vec())
@@ -273,10 +276,10 @@ fn retire(change: &mut Change<'_>, now: Timestamp, keep: Fingerprint, force: boo
     let is_behind = |id| {
         state
             .identity(&Principal::Node(id), now)
-            .is_ok_and(|it| it.key.ca != keep)
+            .is_ok_and(|identity| identity.key.ca != keep)
     };
-    let behind = state.nodes.values().filter(|it| is_behind(it.id));
-    let behind: Vec<&NodeName> = behind.map(|it| &it.name).collect();
+    let behind = state.nodes.values().filter(|node| is_behind(node.id));
+    let behind: Vec<&NodeName> = behind.map(|node| &node.name).collect();
     if !force && !behind.is_empty() {
         let (count, first) = (behind.len() as u64, Detail::first(behind));
         let reject = Reject::new(RejectCode::TransitionNotAllowed, Subject::Ca);
@@ -330,7 +333,7 @@ fn invite(change: &mut Change<'_>, now: Timestamp, invite: &JoinTokenRecord) -> 
         invite.rights.services.len(),
         RIGHTS_SERVICES_MAX,
     )?;
-    withdraw(change, |it| it.until <= now);
+    withdraw(change, |invite| invite.until <= now);
     within_limit(
         Subject::Invite,
         change.state.access.invites.len(),
@@ -348,8 +351,8 @@ fn withdraw(change: &mut Change<'_>, is_void: impl Fn(&JoinTokenRecord) -> bool)
         .access
         .invites
         .values()
-        .filter(|it| is_void(it));
-    for id in void.map(|it| it.id).collect::<Vec<_>>() {
+        .filter(|invite| is_void(invite));
+    for id in void.map(|invite| invite.id).collect::<Vec<_>>() {
         change.delete(&Key::Access(AccessKey::Invite(id.0)));
     }
 }
@@ -379,7 +382,7 @@ fn redeem(
         (_, _, _) => return Err(Reject::new(RejectCode::Invalid, Subject::Invite)),
     };
     // A thief may have made invites and nodes with the key that is replaced here. So those end too.
-    withdraw(change, |it| it.by == principal);
+    withdraw(change, |invite| invite.by == principal);
     for node in sponsored_by(change.state, &principal) {
         revoke(change, &node.principal, true)?;
     }
@@ -410,8 +413,8 @@ fn new_server(
     let servers = &change.state.servers;
     let mut admitted = servers
         .values()
-        .filter(|it| it.status == ServerStatus::Admitted);
-    if let Some(there) = admitted.find(|it| it.raft == *raft || it.api == *api) {
+        .filter(|server| server.status == ServerStatus::Admitted);
+    if let Some(there) = admitted.find(|server| server.raft == *raft || server.api == *api) {
         return Err(Reject::new(
             RejectCode::AlreadyExists,
             Subject::Server(there.id),
@@ -434,25 +437,25 @@ fn invited_node(
     let invited = invite
         .name
         .as_ref()
-        .and_then(|it| NodeName::new(it.as_str()).ok());
+        .and_then(|name| NodeName::new(name.as_str()).ok());
     let nameless = || Reject::new(RejectCode::Invalid, Subject::Invite);
     let name = asked.or(invited.as_ref()).ok_or_else(nameless)?;
     let state = &*change.state;
-    let known = state.find_node(&NodeRef::from(name)).map(|it| it.id);
+    let known = state.find_node(&NodeRef::from(name)).map(|node| node.id);
     // A machine that chooses its own name must not take over another node, or get the data of other services.
     let is_free = |id| {
         !state.access.identities.contains_key(&Principal::Node(id))
             && state
                 .services_on(id)
-                .all(|it| invite.rights.services.contains(it))
+                .all(|service| invite.rights.services.contains(service))
     };
     let is_covered = match &invited {
         Some(invited) => invited == name,
         None => known.is_none_or(is_free),
     };
     let identity = known.and_then(|id| state.access.identities.get(&Principal::Node(id)));
-    let is_for_another = invited.as_ref().is_some_and(|it| it != name);
-    if identity.is_some_and(|it| !it.revoked) && !invite.replaces && !is_for_another {
+    let is_for_another = invited.as_ref().is_some_and(|invited| invited != name);
+    if identity.is_some_and(|identity| !identity.revoked) && !invite.replaces && !is_for_another {
         return Err(Reject::denied(name, Denied::NameTaken(name.clone())));
     }
     if !is_covered {
@@ -505,9 +508,12 @@ fn revoke(change: &mut Change<'_>, of: &Principal, now: bool) -> ApplyResult {
     };
     // An open join token for the same name would undo the revocation.
     let is_user = identity.rights.role.is_of_users();
-    withdraw(change, |it| {
-        let is_named = it.name.as_ref().is_some_and(|it| it.as_str() == name);
-        it.by == *of || (is_named && it.rights.role.is_of_users() == is_user)
+    withdraw(change, |invite| {
+        let is_named = invite
+            .name
+            .as_ref()
+            .is_some_and(|invited| invited.as_str() == name);
+        invite.by == *of || (is_named && invite.rights.role.is_of_users() == is_user)
     });
     identity.revoked = true;
     put(change, identity)

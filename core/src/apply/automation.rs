@@ -117,7 +117,7 @@ fn not_leaving(change: &Change<'_>, scope: &Scope) -> Result<(), Reject> {
         .state
         .pauses
         .get(scope)
-        .filter(|it| it.leaving().is_some())
+        .filter(|pause| pause.leaving().is_some())
     else {
         return Ok(());
     };

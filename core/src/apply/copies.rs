@@ -167,7 +167,7 @@ fn turn(change: &mut Change<'_>, name: &ServiceName, of: Member, lost: bool) -> 
     let storage_node = change
         .state
         .catalog(name)
-        .and_then(|it| it.storage_node(node.id));
+        .and_then(|catalog| catalog.storage_node(node.id));
     let Some((was, directory)) =
         storage_node.map(|storage_node| (storage_node.is_lost(), storage_node.directory()))
     else {

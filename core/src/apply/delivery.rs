@@ -14,14 +14,14 @@ pub(super) fn note(change: &mut Change<'_>, hook: &HookName, upto: Revision) -> 
         // The state does not know which hooks are still configured. Evict the oldest cursor, because a removed hook
         // falls behind all others.
         let all = change.state.deliveries.values();
-        if let Some(last) = all.min_by_key(|it| it.upto).cloned() {
+        if let Some(last) = all.min_by_key(|delivery| delivery.upto).cloned() {
             change.delete(&Key::Delivery(last.hook.clone()));
         }
     }
     change.put(Record::Delivery(Arc::new(Delivery {
         hook: hook.clone(),
-        upto: known.as_ref().map_or(upto, |it| it.upto.max(upto)),
-        dropped: known.map_or(0, |it| it.dropped),
+        upto: known.as_ref().map_or(upto, |known| known.upto.max(upto)),
+        dropped: known.map_or(0, |known| known.dropped),
     })));
     Ok(None)
 }
@@ -36,7 +36,10 @@ pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
         && routine.len() > max
         && let Some(oldest) = next_to_forget(state, max)
     {
-        let is_needed = state.deliveries.values().any(|it| it.upto < oldest);
+        let is_needed = state
+            .deliveries
+            .values()
+            .any(|delivery| delivery.upto < oldest);
         if is_needed && routine.len() <= HOOK_QUEUE_MAX as usize {
             break;
         }
@@ -47,7 +50,10 @@ pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
         .len()
         .saturating_sub(state.derived.routine_history.len())
         > ACCESS_HISTORY_MAX
-        && let Some(oldest) = state.history.values().find(|it| it.what.is_about_access())
+        && let Some(oldest) = state
+            .history
+            .values()
+            .find(|entry| entry.what.is_about_access())
     {
         forget(state, oldest.revision, hidden);
     }
@@ -56,8 +62,12 @@ pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
 /// The oldest entry of a topic that fills more than a quarter of the history, or else the oldest of all. Otherwise one
 /// program in a crash loop would erase the past of every other service.
 fn next_to_forget(state: &State, max: usize) -> Option<Revision> {
-    let largest = state.derived.topics.values().max_by_key(|it| it.len());
-    let flooding = largest.filter(|it| it.len() > (max / 4).max(1));
+    let largest = state
+        .derived
+        .topics
+        .values()
+        .max_by_key(|entries| entries.len());
+    let flooding = largest.filter(|entries| entries.len() > (max / 4).max(1));
     flooding
         .unwrap_or(&state.derived.routine_history)
         .first()
@@ -65,7 +75,11 @@ fn next_to_forget(state: &State, max: usize) -> Option<Revision> {
 }
 
 fn forget(state: &mut State, entry: Revision, hidden: &mut Vec<Key>) {
-    for behind in state.deliveries.values_mut().filter(|it| it.upto < entry) {
+    for behind in state
+        .deliveries
+        .values_mut()
+        .filter(|delivery| delivery.upto < entry)
+    {
         Arc::make_mut(behind).dropped = behind.dropped.saturating_add(1);
         hidden.push(Key::Delivery(behind.hook.clone()));
     }

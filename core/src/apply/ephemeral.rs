@@ -31,11 +31,19 @@ pub(super) fn dismiss(change: &mut Change<'_>, member: Member) -> ApplyResult {
 /// The removed ephemeral nodes whose names no receipt needs. The highest id stays, because new ids are counted from it.
 fn forgettable(state: &State) -> BTreeSet<NodeId> {
     let earlier = state.nodes().values().rev().skip(1);
-    let removed = earlier.filter(|it| !it.is_present() && state.is_ephemeral(it.id));
-    let mut ids: BTreeSet<NodeId> = removed.map(|it| it.id).collect();
-    for receipt in state.services().keys().flat_map(|it| state.receipts(it)) {
-        let primaries = receipt.from.iter().chain([&receipt.to]).map(|it| it.node);
-        for id in primaries.chain(receipt.account.considered.iter().map(|it| it.node)) {
+    let removed = earlier.filter(|node| !node.is_present() && state.is_ephemeral(node.id));
+    let mut ids: BTreeSet<NodeId> = removed.map(|node| node.id).collect();
+    for receipt in state
+        .services()
+        .keys()
+        .flat_map(|service| state.receipts(service))
+    {
+        let primaries = receipt
+            .from
+            .iter()
+            .chain([&receipt.to])
+            .map(|primary| primary.node);
+        for id in primaries.chain(receipt.account.considered.iter().map(|row| row.node)) {
             ids.remove(&id);
         }
     }

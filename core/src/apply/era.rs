@@ -89,9 +89,9 @@ fn enter_era(change: &mut Change<'_>, above: Era, confirmed: Era) -> Result<Era,
     let modified = change.revision;
     let state = &*change.state;
     // The lost log may have used up a join token, or answered a client's request.
-    let clients = state.clients.keys().map(|it| Key::Client(*it));
+    let clients = state.clients.keys().map(|client| Key::Client(*client));
     let invites = state.access.invites.keys();
-    let invites = invites.map(|it| Key::Access(AccessKey::Invite(it.0)));
+    let invites = invites.map(|id| Key::Access(AccessKey::Invite(id.0)));
     for key in Vec::from_iter(clients.chain(invites)) {
         change.delete(&key);
     }
@@ -122,17 +122,24 @@ fn suspensions(state: &State, modified: Revision) -> Vec<Record> {
         }))),
         Policy::Primary(_) | Policy::Peers(_) => None,
     };
-    let all = state.services.iter().map(|(name, it)| (name, it.policy));
+    let all = state
+        .services
+        .iter()
+        .map(|(name, service)| (name, service.policy));
     all.filter_map(suspension).collect()
 }
 
 /// Whether an operator reports the service's primary. No agent could answer its roll call.
 fn is_manual(state: &State, name: &ServiceName) -> bool {
-    let primary = state.assignment(name).and_then(|it| it.primary);
-    let instance = primary.and_then(|it| state.instance(name, it.node));
+    let primary = state
+        .assignment(name)
+        .and_then(|assignment| assignment.primary);
+    let instance = primary.and_then(|primary| state.instance(name, primary.node));
     // An agent that has no role in this log may have got one in its lost part.
-    let is_by_operator = |it: &Report| it.health != Health::Unknown && !it.facts.from_agent;
-    !state.is_kept_by_agents(name) && instance.is_some_and(|it| is_by_operator(&it.report))
+    let is_by_operator =
+        |report: &Report| report.health != Health::Unknown && !report.facts.from_agent;
+    !state.is_kept_by_agents(name)
+        && instance.is_some_and(|instance| is_by_operator(&instance.report))
 }
 
 /// Makes the result of a roll call the assignment of a service.
@@ -163,7 +170,7 @@ pub(super) fn adopt(
         next.syncing = record.syncing.iter().copied().filter(is_placed).collect();
         // Promise 3: the sets prove nothing under another `write_acks`, or without a member that has acknowledged writes.
         let write_acks = failover::primary_policy(change, name)?.acks_in_force();
-        let has_all_members = record.members().all(|it| is_placed(&it));
+        let has_all_members = record.members().all(|member| is_placed(&member));
         if write_acks != record.write_acks || !has_all_members {
             next = next.restated();
         }
@@ -190,7 +197,7 @@ pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeNa
     };
     let is_another = known
         .as_ref()
-        .is_some_and(|it| it.name != *name || !it.is_present());
+        .is_some_and(|known| known.name != *name || !known.is_present());
     if !may_be_lost || is_another || member.node == NodeId(0) {
         return Err(Reject::new(
             RejectCode::NotFound,
@@ -231,7 +238,11 @@ fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<Node
     };
     let state = &*change.state;
     let services = Vec::from_iter(state.services_on(declared.id).cloned());
-    let has_role = |it: &ServiceName| state.assignment(it).is_some_and(|it| it.primary.is_some());
+    let has_role = |service: &ServiceName| {
+        state
+            .assignment(service)
+            .is_some_and(|assignment| assignment.primary.is_some())
+    };
     let has_identity = state
         .access
         .identities
@@ -331,9 +342,10 @@ impl Restore {
             .flatten()
         {
             let source = state.servers.get(&table.source);
-            table.is_restored |= source.is_some_and(|it| it.status == ServerStatus::Admitted);
+            table.is_restored |=
+                source.is_some_and(|source| source.status == ServerStatus::Admitted);
         }
-        for id in Vec::from_iter(state.servers.keys().copied().filter(|it| *it != server)) {
+        for id in Vec::from_iter(state.servers.keys().copied().filter(|id| *id != server)) {
             self.commit(state, Command::RetireServer { id })?;
         }
         self.commit(
@@ -348,7 +360,7 @@ impl Restore {
         if let Some(own) = state
             .servers
             .get(&server)
-            .filter(|it| it.status == ServerStatus::Admitted)
+            .filter(|own| own.status == ServerStatus::Admitted)
         {
             let unbound = ServerRecord {
                 directory_id: None,

@@ -193,7 +193,7 @@ fn check_complete(
 ) -> Result<(), Reject> {
     let policy = primary_policy(change, &now.service)?;
     let receipt = change.state.receipt(&now.service, now.epoch);
-    let chosen_at = receipt.map_or(&Position::Unknown, |it| it.chosen_at());
+    let chosen_at = receipt.map_or(&Position::Unknown, |receipt| receipt.chosen_at());
     let loss = match account.is_reseed() {
         true => LossPolicy::Available,
         false => policy.loss,
@@ -345,7 +345,7 @@ fn acknowledge(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> App
     let is_new = change
         .state
         .receipt(name, epoch)
-        .is_some_and(|it| !it.acknowledged || it.amended);
+        .is_some_and(|receipt| !receipt.acknowledged || receipt.amended);
     if let Some(now) = change.state.assignment(name).filter(|_| is_new) {
         let next = Assignment {
             modified: change.revision,

@@ -15,7 +15,7 @@ pub(super) fn entry(state: &State, envelope: &Envelope) -> Option<HistoryEntry> 
     };
     let mut all = commands
         .iter()
-        .filter_map(|it| Some((it, event(state, it)?)));
+        .filter_map(|command| Some((command, event(state, command)?)));
     let (first, what) = all.next()?;
     Some(HistoryEntry {
         revision: state.revision,
@@ -52,7 +52,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         Command::ConfirmRecovery { era, after: None } => Event::RecoveryConfirmed(era.0),
         Command::Adopt { service, membership_record, .. } => Event::Recovered {
             service: service.clone(),
-            primary: membership_record.primary.map(|it| state.named(it.node)),
+            primary: membership_record.primary.map(|primary| state.named(primary.node)),
             epoch: membership_record.epoch,
         },
         Command::SetLifecycle { node, to, .. } => Event::Lifecycle { node: named(node), to: *to },
@@ -91,7 +91,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         Command::ReportInstance { service, member, report, .. } => {
             let what = report.facts.destroyed.clone()?;
             let event = Event::Destroyed { instance: instance(service, &NodeRef::Id(member.node)), what };
-            return state.history().values().rev().all(|it| it.what != event).then_some(event);
+            return state.history().values().rev().all(|entry| entry.what != event).then_some(event);
         }
         Command::Access(what) => return access_event(state, what),
         Command::Batch(_)

@@ -116,9 +116,9 @@ fn check_endpoint(
     node: &NodeRecord,
     endpoint: &Endpoint,
 ) -> Result<(), Reject> {
-    let kind = |service: &ServiceName| state.services().get(service).map(|it| it.kind());
+    let kind = |service: &ServiceName| state.services().get(service).map(|service| service.kind());
     let has_data = |service: &ServiceName| {
-        let policy = state.services().get(service).map(|it| it.policy);
+        let policy = state.services().get(service).map(|service| service.policy);
         matches!(policy, Some(crate::Policy::Primary(it)) if !it.stateless)
     };
     let clashes = |(service, _): &&(ServiceName, NodeId)| match kind(name) {

@@ -52,11 +52,11 @@ impl State {
         let known = envelope
             .request
             .as_ref()
-            .and_then(|it| self.answer_known(it));
+            .and_then(|request| self.answer_known(request));
         let early = match self.permits(envelope) {
             // Promise 6: if the first attempt took effect, a reject would wrongly say that nothing changed.
             Err(reject) => known
-                .filter(|it| matches!(it, Outcome::Done(_)))
+                .filter(|outcome| matches!(outcome, Outcome::Done(_)))
                 .or(Some(Outcome::Rejected(reject))),
             Ok(()) => known,
         };
@@ -98,7 +98,7 @@ impl State {
         let Some(by) = &envelope.by else {
             return Ok(());
         };
-        let client = envelope.request.map(|it| Ask::Client(it.client));
+        let client = envelope.request.map(|request| Ask::Client(request.client));
         let mut asks = [Ask::Command(&envelope.command)].into_iter().chain(client);
         let allowed = asks.try_for_each(|ask| self.may(by, ask, envelope.stamp));
         allowed.map_err(|why| Reject::denied(self.subject(by), why))

@@ -134,8 +134,12 @@ fn hand_primaries_to(change: &mut Change<'_>, first: Member) {
     let state = &*change.state;
     let placed = state
         .services_on(first.node)
-        .filter_map(|it| state.assignment(it));
-    let waiting = placed.filter(|it| it.primary.is_some_and(|it| it.node == first.node));
+        .filter_map(|service| state.assignment(service));
+    let waiting = placed.filter(|assignment| {
+        assignment
+            .primary
+            .is_some_and(|primary| primary.node == first.node)
+    });
     for now in waiting.cloned().collect::<Vec<_>>() {
         let next = Assignment {
             primary: Some(first),

@@ -20,7 +20,7 @@ pub(crate) fn has_every_acknowledged_write(
     to: NodeId,
 ) -> bool {
     let intact = |node: &NodeId| {
-        let row = account.considered.iter().find(|it| it.node == *node)?;
+        let row = account.considered.iter().find(|row| row.node == *node)?;
         (heard.contains(node) && !row.restarted).then_some(&row.position)
     };
     let Some(chosen) = intact(&to) else {
@@ -46,20 +46,20 @@ pub(crate) fn has_every_acknowledged_write(
             has(chosen, history, needed, [other, &account.old_primary])
         }
     };
-    let is_replica = |node: &&NodeId| now.primary.is_none_or(|it| it.node != **node);
+    let is_replica = |node: &&NodeId| now.primary.is_none_or(|primary| primary.node != **node);
     let replicas = now.in_sync.iter().chain(&now.syncing).filter(is_replica);
-    let left_out = replicas.filter(|it| !is_included(it)).count();
+    let left_out = replicas.filter(|node| !is_included(node)).count();
     u32::try_from(left_out).is_ok_and(|left_out| left_out < write_acks)
         && now
             .in_sync
             .iter()
             .filter(is_replica)
-            .any(|it| is_included(&it))
+            .any(|node| is_included(&node))
 }
 
 /// Whether `to` is the old primary itself, and has all that its process had when it exited.
 pub(super) fn has_kept_all(now: &Assignment, account: &Account, to: NodeId) -> bool {
-    now.primary.is_some_and(|it| it.node == to)
+    now.primary.is_some_and(|primary| primary.node == to)
         && account.fence == FenceProof::Exited
         && account.old_primary.history().is_some()
         && lacks_at_most(account, to, 0)
@@ -67,7 +67,7 @@ pub(super) fn has_kept_all(now: &Assignment, account: &Account, to: NodeId) -> b
 
 /// Whether `to` lacks at most `lacks` of the old primary's position.
 pub(super) fn lacks_at_most(account: &Account, to: NodeId, lacks: u64) -> bool {
-    let Some(row) = account.considered.iter().find(|it| it.node == to) else {
+    let Some(row) = account.considered.iter().find(|row| row.node == to) else {
         return false;
     };
     match &account.old_primary {
@@ -85,7 +85,7 @@ pub(super) fn lacks_at_most(account: &Account, to: NodeId, lacks: u64) -> bool {
 }
 
 fn histories(position: &Position) -> BTreeSet<&HistoryId> {
-    let ancestors = position.ancestry().iter().map(|it| &it.history);
+    let ancestors = position.ancestry().iter().map(|ancestor| &ancestor.history);
     ancestors.chain(position.history()).collect()
 }
 
@@ -122,11 +122,13 @@ fn has<const N: usize>(
     let mut same = BTreeSet::from([history]);
     for _ in &links {
         for link in &links {
-            if link.iter().any(|it| same.contains(it)) {
+            if link.iter().any(|history| same.contains(history)) {
                 same.extend(link);
             }
         }
     }
-    chosen.offset().is_some_and(|it| it >= offset)
-        && chosen.history().is_some_and(|it| same.contains(it))
+    chosen.offset().is_some_and(|reached| reached >= offset)
+        && chosen
+            .history()
+            .is_some_and(|history| same.contains(history))
 }

@@ -112,8 +112,10 @@ fn check_acks(
     next: &Policy,
 ) -> Result<(), Reject> {
     let instances = change.state.instances(name);
-    let have =
-        count(instances.filter(|it| matches!(it.report.role, Some((InstanceRole::Replica, _)))));
+    let have = count(
+        instances
+            .filter(|instance| matches!(instance.report.role, Some((InstanceRole::Replica, _)))),
+    );
     let need = acks_of(next);
     if need > acks_of(now).max(have) && change.state.has_confirmed_primary(name) {
         return Err(
@@ -167,7 +169,7 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ap
     let others = change
         .state
         .instances(name)
-        .filter(|it| Some(it.node) != primary && !change.state.has_left(it))
+        .filter(|instance| Some(instance.node) != primary && !change.state.has_left(instance))
         .count();
     if others > 0 {
         return Err(Reject::new(RejectCode::ServiceHasInstances, name)
@@ -199,16 +201,18 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ap
 /// Promise 1: a later stateless service of this name begins by itself, and knows of no primary to fence.
 fn check_stopped(state: &State, service: &Service) -> Result<(), Reject> {
     let is_stateless = matches!(service.policy, Policy::Primary(it) if it.stateless);
-    let primary = state.assignment(&service.name).and_then(|it| it.primary);
+    let primary = state
+        .assignment(&service.name)
+        .and_then(|assignment| assignment.primary);
     let Some(primary) = primary.filter(|_| is_stateless) else {
         return Ok(());
     };
     let has_stopped = state
         .instance(&service.name, primary.node)
-        .is_some_and(|it| {
-            it.reported_in >= primary.incarnation
-                && it.report.health == Health::Failing
-                && it.report.role.is_none()
+        .is_some_and(|instance| {
+            instance.reported_in >= primary.incarnation
+                && instance.report.health == Health::Failing
+                && instance.report.role.is_none()
         });
     match has_stopped {
         true => Ok(()),

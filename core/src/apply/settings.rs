@@ -47,7 +47,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
         Command::ShareTables { expected, tables } => {
             unchanged(&Subject::Settings, *expected, now.modified)?;
             Settings {
-                shared: Some(tables.clone()).filter(|it| !it.is_empty()),
+                shared: Some(tables.clone()).filter(|tables| !tables.is_empty()),
                 ..Settings::clone(&now)
             }
         }

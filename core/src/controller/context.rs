@@ -93,12 +93,12 @@ impl<'a> Context<'a> {
                 .voters
                 .iter()
                 .filter_map(|id| self.state.servers().get(id));
-            let mut addresses = voters.flat_map(|it| [&it.raft, &it.api]);
-            addresses.any(|it| it.host() == instance.host())
+            let mut addresses = voters.flat_map(|voter| [&voter.raft, &voter.api]);
+            addresses.any(|address| address.host() == instance.host())
         };
         let names = self.state.services_on(node);
         let mut instances = names.filter_map(|name| self.state.instance(name, node));
-        match instances.any(|it| is_beside_voter(&it.endpoint)) {
+        match instances.any(|instance| is_beside_voter(&instance.endpoint)) {
             true => self.server.raft_lease,
             false => Millis(0),
         }

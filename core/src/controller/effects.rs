@@ -91,7 +91,7 @@ impl Effects {
     /// Whether the pin of a node is proposed, and has no outcome yet.
     pub fn is_handling_absence(&self) -> bool {
         let mut open = self.proposals.values();
-        open.any(|it| matches!(it, Proposal::Absence))
+        open.any(|proposal| matches!(proposal, Proposal::Absence))
     }
 
     /// Forgets a proposal whose outcome has arrived, and returns its purpose.

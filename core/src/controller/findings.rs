@@ -46,8 +46,8 @@ impl<'a> Heard<'a> {
         let nodes = ctx
             .state
             .instances(name)
-            .filter(|it| !ctx.state.has_left(it))
-            .map(|it| it.node);
+            .filter(|instance| !ctx.state.has_left(instance))
+            .map(|instance| instance.node);
         Some(Self {
             ctx,
             service,
@@ -62,7 +62,10 @@ impl<'a> Heard<'a> {
             Policy::Peers(policy) => Vec::from_iter(self.of_peers(policy)),
             Policy::Copies(policy) => self.of_storage_nodes(policy),
         };
-        found.extend(self.of_instances().map(|it| it.of(self.subject(), Warning)));
+        found.extend(
+            self.of_instances()
+                .map(|problem| problem.of(self.subject(), Warning)),
+        );
         found
     }
 
@@ -73,7 +76,7 @@ impl<'a> Heard<'a> {
     fn heard(&self) -> impl Iterator<Item = (NodeId, &'a InstanceStatus)> {
         self.statuses
             .iter()
-            .filter_map(|(node, it)| Some((*node, (*it)?)))
+            .filter_map(|(node, status)| Some((*node, (*status)?)))
     }
 
     /// How many instances on the chosen nodes serve, and how many more may serve.
@@ -84,8 +87,8 @@ impl<'a> Heard<'a> {
             None => self.ctx.state.unheard_health(&self.service.name, *node),
         };
         let healths = chosen.map(health);
-        let unknown = count(healths.clone().filter(|it| *it == Health::Unknown));
-        (count(healths.filter(|it| it.serves())), unknown)
+        let unknown = count(healths.clone().filter(|health| *health == Health::Unknown));
+        (count(healths.filter(|health| health.serves())), unknown)
     }
 
     /// The finding that fewer than `need` instances are seen to serve.
@@ -149,10 +152,10 @@ impl<'a> Heard<'a> {
         let counts = |node| {
             catalog
                 .storage_node(node)
-                .is_some_and(|it| !it.is_lost() && it.fresh().0 > 0)
+                .is_some_and(|storage_node| !storage_node.is_lost() && storage_node.fresh().0 > 0)
         };
         let is_down = |(node, status): &&(NodeId, Option<&InstanceStatus>)| {
-            counts(*node) && status.is_none_or(|it| !it.report.health.serves())
+            counts(*node) && status.is_none_or(|status| !status.report.health.serves())
         };
         let down = u8::try_from(self.statuses.iter().filter(is_down).count()).unwrap_or(u8::MAX);
         let at_most = |copies| {
@@ -176,10 +179,10 @@ impl<'a> Heard<'a> {
         let returned = status
             .returned
             .as_ref()
-            .filter(|it| it.has_extra_writes())?;
+            .filter(|returned| returned.has_extra_writes())?;
         let receipt = self.ctx.state.receipt(&self.service.name, returned.epoch);
         let is_reported = receipt
-            .and_then(|it| it.from)
+            .and_then(|receipt| receipt.from)
             .is_some_and(|from| from.node == node);
         let (node, tail) = (self.ctx.name_of(node), returned.tail.clone());
         (!is_reported).then_some(Problem::DataReplaced { node, tail })
@@ -195,7 +198,8 @@ impl<'a> Heard<'a> {
                 why: report.note.clone(),
             });
             let warning = report.facts.warning.as_ref().map(crate::Note::as_str);
-            let warning = warning.filter(|it| !is_unwell || !report.note.as_str().contains(it));
+            let warning =
+                warning.filter(|warning| !is_unwell || !report.note.as_str().contains(warning));
             let warns = warning.map(|warning| Problem::InstanceWarns {
                 node: self.ctx.name_of(node),
                 warning: warning.to_owned(),
@@ -230,11 +234,11 @@ pub(super) fn proxies<'a>(
         let proxies = cluster
             .heard(ctx, node)
             .into_iter()
-            .flat_map(|it| &it.beat.self_tests.proxies);
+            .flat_map(|known| &known.beat.self_tests.proxies);
         all.extend(
             proxies
-                .filter(|it| it.service == *service)
-                .map(|it| (node, it)),
+                .filter(|proxy| proxy.service == *service)
+                .map(|proxy| (node, proxy)),
         );
     }
     all
@@ -260,10 +264,10 @@ pub(super) fn of_proxies(
     service: &ServiceName,
 ) -> Vec<Finding> {
     let mut all = proxies(ctx, cluster, service);
-    all.sort_by_key(|(_, it)| it.role);
+    all.sort_by_key(|(_, proxy)| proxy.role);
     let can_write = all
         .iter()
-        .any(|(_, it)| it.role == InstanceRole::Primary && it.error.is_none());
+        .any(|(_, proxy)| proxy.role == InstanceRole::Primary && proxy.error.is_none());
     let finding = |(node, proxy): &(NodeId, &ProxyStatus)| {
         let problem = Problem::ProxyFails {
             why: proxy.error.clone()?,
@@ -279,15 +283,16 @@ pub(super) fn of_proxies(
 /// The faults of agents that belong to no service. A server that is down has a finding of its own.
 pub(super) fn of_agents(ctx: Context<'_>, cluster: &Cluster, answering: &[String]) -> Vec<Finding> {
     let (mut own, mut of_sessions) = (Vec::new(), Vec::new());
-    for known in cluster.members.iter().filter(|it| it.is_heard(ctx)) {
-        let finding =
-            |it: Problem| it.of(Subject::Node(ctx.state.named(known.member.node)), Warning);
+    for known in cluster.members.iter().filter(|known| known.is_heard(ctx)) {
+        let finding = |problem: Problem| {
+            problem.of(Subject::Node(ctx.state.named(known.member.node)), Warning)
+        };
         for fault in &known.beat.self_tests.faults {
             let why = fault.why.clone();
             if fault.kind == FaultKind::Agent {
                 own.push(finding(Problem::AgentFails { why }));
             } else if let FaultKind::Server(api) = &fault.kind
-                && answering.iter().any(|it| it == api.as_str())
+                && answering.iter().any(|address| address == api.as_str())
             {
                 let api = api.clone();
                 of_sessions.push(finding(Problem::NoSession { api, why }));
@@ -296,6 +301,6 @@ pub(super) fn of_agents(ctx: Context<'_>, cluster: &Cluster, answering: &[String
     }
     [own, of_sessions]
         .into_iter()
-        .flat_map(|it| it.into_iter().take(NAMED_MAX))
+        .flat_map(|findings| findings.into_iter().take(NAMED_MAX))
         .collect()
 }

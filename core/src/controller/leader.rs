@@ -179,10 +179,10 @@ impl LeaderState {
                 .beat
                 .statuses
                 .iter()
-                .filter(|it| it.primary_state.writes_in().is_some());
-            let assignments = claimed.filter_map(|it| ctx.state.assignment(&it.service));
-            let unmoved = assignments.filter(|it| it.primary == Some(known.member));
-            services.extend(unmoved.map(|it| it.service.clone()));
+                .filter(|status| status.primary_state.writes_in().is_some());
+            let assignments = claimed.filter_map(|status| ctx.state.assignment(&status.service));
+            let unmoved = assignments.filter(|assignment| assignment.primary == Some(known.member));
+            services.extend(unmoved.map(|assignment| assignment.service.clone()));
         }
         for service in services {
             self.step(ctx, &service, |_, _, _| {});
@@ -253,7 +253,9 @@ impl LeaderState {
         let known = self.cluster.members.get(member.node);
         let services = known.map(MemberState::urgent_services).unwrap_or_default();
         for service in &services {
-            self.step(ctx, service, |it, view, _| it.on_heartbeat(view, member));
+            self.step(ctx, service, |state, view, _| {
+                state.on_heartbeat(view, member)
+            });
         }
         let (cluster, effects) = (&self.cluster, &mut self.effects);
         if let Some(known) = cluster.members.get(member.node) {
@@ -310,7 +312,8 @@ impl LeaderState {
     /// sorted list of the services that have just computed their directives.
     fn grant(&mut self, ctx: Context<'_>, node: NodeId, stepped: &[ServiceName]) {
         let known = self.cluster.members.get(node);
-        let Some(known) = known.filter(|it| self.cluster.witnesses.may_answer(ctx, node, &it.beat))
+        let Some(known) =
+            known.filter(|known| self.cluster.witnesses.may_answer(ctx, node, &known.beat))
         else {
             return;
         };
@@ -340,13 +343,17 @@ impl LeaderState {
                 if let Some(limit) = state.lease_limit(&view, member) {
                     grant.lease = grant.lease.min(limit);
                 }
-                grant
-                    .directives
-                    .extend(state.issue(&view, member).map(|it| signed(ctx, it)));
+                grant.directives.extend(
+                    state
+                        .issue(&view, member)
+                        .map(|directive| signed(ctx, directive)),
+                );
             } else {
                 let copies = self.copies.get(service).filter(|_| may_grant);
                 grant.directives.push(Directive {
-                    orders: copies.map(|it| it.orders_for(node)).unwrap_or_default(),
+                    orders: copies
+                        .map(|copies| copies.orders_for(node))
+                        .unwrap_or_default(),
                     ..Directive::plain(service, Epoch(0), DesiredRole::Peer)
                 });
             }
@@ -381,7 +388,7 @@ impl LeaderState {
             drift_permille: automation.drift_permille,
             control_loss: automation.control_loss,
             pledge_max: self.cluster.pledge_max(ctx, member.node),
-            lifecycle: node.map_or(Lifecycle::Removed, |it| it.lifecycle),
+            lifecycle: node.map_or(Lifecycle::Removed, |node| node.lifecycle),
             directives: Vec::new(),
         }
     }

@@ -239,7 +239,7 @@ impl Controller {
             &self.leader.as_ref()?.cluster,
         );
         let heard = cluster.hearing(ctx);
-        let unheard = heard.iter().flat_map(|it| it.findings(state));
+        let unheard = heard.iter().flat_map(|hearing| hearing.findings(state));
         Some(
             unheard
                 .chain(cluster.witnesses.findings(ctx))
@@ -261,7 +261,11 @@ impl Controller {
     ) -> Option<Vec<Forecast>> {
         let ctx = self.context(now, wall, state);
         let leader = self.leader.as_ref()?;
-        let forecast = |service| read(leader, ctx, service, |it, view| it.forecast(view, node))?;
+        let forecast = |service| {
+            read(leader, ctx, service, |state, view| {
+                state.forecast(view, node)
+            })?
+        };
         Some(state.services_on(node).filter_map(forecast).collect())
     }
 
@@ -287,7 +291,10 @@ impl Controller {
     /// How many orders of a kind the storage nodes of a service's copies have. 0 when this server does not lead.
     #[must_use]
     pub fn copy_orders(&self, service: &ServiceName, kind: crate::OrderKind) -> usize {
-        let copies = self.leader.as_ref().and_then(|it| it.copies.get(service));
+        let copies = self
+            .leader
+            .as_ref()
+            .and_then(|leader| leader.copies.get(service));
         copies.map_or(0, |copies| copies.orders_of(kind))
     }
 

@@ -58,7 +58,8 @@ impl Reports {
             // heartbeat.
             let fits = due.len() < BATCH_COMMANDS_MAX;
             // The history names only the first event of a batch. So a second destructive act waits too.
-            let [before, act] = [&now.report, &status.report].map(|it| it.facts.destroyed.as_ref());
+            let [before, act] =
+                [&now.report, &status.report].map(|report| report.facts.destroyed.as_ref());
             let is_new_act = act.is_some() && act != before;
             if differs && fits && !(is_new_act && has_act) && !self.proposed.contains(&key) {
                 has_act |= is_new_act;
@@ -88,7 +89,7 @@ impl Reports {
             cluster
                 .members
                 .get(**node)
-                .is_none_or(|it| it.may_be_overdue(ctx))
+                .is_none_or(|known| known.may_be_overdue(ctx))
         };
         let nodes = ctx.state.nodes().keys().filter(is_quiet);
         let intervals: &Intervals = &nodes.map(|node| (*node, ctx.intervals(*node))).collect();
@@ -100,8 +101,8 @@ impl Reports {
             intervals
                 .keys()
                 .flat_map(instances)
-                .filter(move |it| is_silent(ctx, cluster, intervals, it, overdue))
-                .filter(|it| !self.proposed.contains(&key_of(it)))
+                .filter(move |instance| is_silent(ctx, cluster, intervals, instance, overdue))
+                .filter(|instance| !self.proposed.contains(&key_of(instance)))
         };
         if !cluster.lease.may_judge(ctx) || silent(true).next().is_none() {
             return;

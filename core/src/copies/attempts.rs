@@ -57,7 +57,7 @@ impl Attempts {
         let failures = last.map_or(0, |attempt| attempt.failures);
         let attempt = Attempt {
             from: None,
-            failed_from: last.and_then(|it| it.from),
+            failed_from: last.and_then(|attempt| attempt.from),
             failures: failures.saturating_add(1),
             not_before: now.after(limits.pause_after(failures)),
         };

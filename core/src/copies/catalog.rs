@@ -445,8 +445,10 @@ impl Catalog {
             zones.len()
         };
         let before = zones(&takers);
-        let left: Vec<&StorageNodeState> =
-            takers.into_iter().filter(|it| it.node != node).collect();
+        let left: Vec<&StorageNodeState> = takers
+            .into_iter()
+            .filter(|taker| taker.node != node)
+            .collect();
         let (nodes, after) = (left.len(), zones(&left));
         let spread = self.policy.spread_zones;
         self.obstacles(node, name, |row, number| {

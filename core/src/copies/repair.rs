@@ -302,7 +302,7 @@ impl<'a> Planner<'a> {
             }
             Some(_) | None => {}
         }
-        let source = self.source(row, attempt.and_then(|it| it.failed_from));
+        let source = self.source(row, attempt.and_then(|attempt| attempt.failed_from));
         let source = source.filter(|_| self.may_receive(to));
         if let Some(from) = source {
             self.reserve(Some(from), to);
@@ -330,8 +330,8 @@ impl<'a> Planner<'a> {
         let nodes = storage_nodes
             .filter(|storage_node| !storage_node.lost)
             .map(|storage_node| storage_node.node);
-        let has_others = nodes.clone().any(|it| Some(it) != failed);
-        let nodes = nodes.filter(|it| !has_others || Some(*it) != failed);
+        let has_others = nodes.clone().any(|node| Some(node) != failed);
+        let nodes = nodes.filter(|node| !has_others || Some(*node) != failed);
         let load = |node| {
             let sending = self.sending.get(&node).copied().unwrap_or_default();
             let load = self.views.get(&node).map_or(0, |view| view.load);

@@ -112,16 +112,16 @@ impl Catalog {
 
     /// Repair leaves items without data alone. So this is the only way to their missing copies.
     fn fill_up(&mut self, slot: u32, nodes: &[NodeId]) {
-        let takers = Vec::from_iter(nodes.iter().flat_map(|it| self.taker(*it)));
+        let takers = Vec::from_iter(nodes.iter().flat_map(|node| self.taker(*node)));
         for number in takers {
-            let Some(row) = self.slab.get(slot).filter(|it| !it.is_written()) else {
+            let Some(row) = self.slab.get(slot).filter(|row| !row.is_written()) else {
                 return;
             };
-            let counts = |it: &&Cell| {
-                !it.is_dropping()
+            let counts = |cell: &&Cell| {
+                !cell.is_dropping()
                     && self
                         .storage_nodes
-                        .get(it.storage_node())
+                        .get(cell.storage_node())
                         .is_some_and(super::StorageNodeState::counts)
             };
             let have = row.cells().iter().filter(counts).count();
@@ -196,7 +196,7 @@ impl Catalog {
             let is_replaced = report
                 .directories
                 .get(at)
-                .is_some_and(|it| *it != 0 && Some(*it) != now);
+                .is_some_and(|directory| *directory != 0 && Some(*directory) != now);
             if !is_replaced && !storage_nodes.contains(&number) {
                 storage_nodes.push(number);
                 let lost = self
@@ -266,8 +266,11 @@ impl Catalog {
         let mut numbers = numbers.collect::<Result<BTreeSet<u16>, _>>()?;
         let cell = |number: &u16| row.and_then(|row| row.cell(*number));
         // An order to delete this very version may be under way.
-        numbers.retain(|it| !(is_known && cell(it).is_some_and(Cell::is_dropping)));
-        let added = numbers.iter().filter(|it| cell(it).is_none()).count();
+        numbers.retain(|number| !(is_known && cell(number).is_some_and(Cell::is_dropping)));
+        let added = numbers
+            .iter()
+            .filter(|number| cell(number).is_none())
+            .count();
         check_copies(added.saturating_add(row.map_or(0, |row| row.cells().len())))?;
         if numbers.is_empty() {
             return Err(CopiesRefusal::TooFewCopies {

@@ -160,6 +160,6 @@ impl Fact {
                 left = node_lost.minus(*exited);
             }
         }
-        facts.iter().any(|it| matches!(it, Self::Lease { node, lease, .. } if Some(node) == primary && *lease < left))
+        facts.iter().any(|fact| matches!(fact, Self::Lease { node, lease, .. } if Some(node) == primary && *lease < left))
     }
 }

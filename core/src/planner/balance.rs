@@ -36,10 +36,10 @@ pub fn balance(state: &State, may_move: impl Fn(&ServiceName) -> bool) -> Vec<Mo
     while let Some(best) = most_useful(state, &counts, &open) {
         counts
             .entry(best.from)
-            .and_modify(|it| *it = it.saturating_sub(1));
+            .and_modify(|count| *count = count.saturating_sub(1));
         let count = counts.entry(best.to).or_default();
         *count = count.saturating_add(1);
-        open.retain(|it| it.service != best.service);
+        open.retain(|other| other.service != best.service);
         plan.push(best);
     }
     plan
@@ -49,18 +49,19 @@ fn most_useful(state: &State, counts: &BTreeMap<NodeId, u64>, open: &[Move]) -> 
     let count = |node| counts.get(&node).copied().unwrap_or(0);
     // What one more primary adds to the sum at a node that has `count` of them.
     let cost = |node, count: u64| {
-        let weight = state.nodes().get(&node).map_or(0, |it| it.weight);
+        let weight = state.nodes().get(&node).map_or(0, |node| node.weight);
         let added = count
             .saturating_mul(2)
             .saturating_add(1)
             .saturating_mul(1 << 32);
         added.checked_div(weight.into()).unwrap_or(u64::MAX)
     };
-    let gain = |it: &Move| {
-        cost(it.from, count(it.from).saturating_sub(1)).saturating_sub(cost(it.to, count(it.to)))
+    let gain = |candidate: &Move| {
+        cost(candidate.from, count(candidate.from).saturating_sub(1))
+            .saturating_sub(cost(candidate.to, count(candidate.to)))
     };
-    let best = open.iter().rev().max_by_key(|it| gain(it));
-    best.filter(|it| gain(it) > 0).cloned()
+    let best = open.iter().rev().max_by_key(|candidate| gain(candidate));
+    best.filter(|best| gain(best) > 0).cloned()
 }
 
 /// The moves that operators' decisions allow for one primary.
@@ -70,7 +71,7 @@ fn possible(state: &State, now: &Assignment, from: NodeId) -> Vec<Move> {
     let is_pinned = state
         .pins()
         .get(&from)
-        .is_some_and(|it| it.kind == PinKind::Up);
+        .is_some_and(|pin| pin.kind == PinKind::Up);
     let scopes = [
         Scope::Cluster,
         Scope::Service(service.clone()),
@@ -81,21 +82,21 @@ fn possible(state: &State, now: &Assignment, from: NodeId) -> Vec<Move> {
     }
     let least = state
         .instance(service, from)
-        .map_or(0, |it| it.preference)
+        .map_or(0, |instance| instance.preference)
         .max(1);
-    let fit = state.instances(service).filter(|it| {
-        it.node != from
-            && now.in_sync.contains(&it.node)
-            && it.preference >= least
-            && !it.report.facts.never_primary
-            && state.health(it).serves()
-            && state.takes_load(it.node)
-            && !is_paused(Scope::Node(it.node))
+    let fit = state.instances(service).filter(|instance| {
+        instance.node != from
+            && now.in_sync.contains(&instance.node)
+            && instance.preference >= least
+            && !instance.report.facts.never_primary
+            && state.health(instance).serves()
+            && state.takes_load(instance.node)
+            && !is_paused(Scope::Node(instance.node))
     });
-    fit.map(|it| Move {
+    fit.map(|instance| Move {
         service: service.clone(),
         from,
-        to: it.node,
+        to: instance.node,
     })
     .collect()
 }

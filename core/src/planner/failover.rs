@@ -112,15 +112,15 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Bloc
     let Some(best) = eligible().next() else {
         return Err(no_candidate(input));
     };
-    let proven = |it| {
+    let proven = |answer| {
         Some((
-            it,
+            answer,
             Completeness::Proven {
-                heard: proof(input, &answers, it)?,
+                heard: proof(input, &answers, answer)?,
             },
         ))
     };
-    let allowed = |it| Some((it, allowed_loss(input, it)?));
+    let allowed = |answer| Some((answer, allowed_loss(input, answer)?));
     let decided = match input.policy.stateless {
         true => Some((best, Completeness::Stateless)),
         false => eligible()
@@ -136,9 +136,9 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Bloc
         });
     };
     // An instance that has writes beyond the primary's history must discard its data to follow, so it is not in sync.
-    let is_equal = |it: &&Answer<'_>| {
-        it.position.compare(&chosen.position) == Comparison::Equal
-            && it.position.offset() == it.candidate.position.offset()
+    let is_equal = |answer: &&Answer<'_>| {
+        answer.position.compare(&chosen.position) == Comparison::Equal
+            && answer.position.offset() == answer.candidate.position.offset()
     };
     let equals = answers.iter().filter(is_equal).chain([chosen]);
     Ok(FailoverDecision {
@@ -146,7 +146,7 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Bloc
         completeness,
         old_primary: input.primary.clone(),
         considered: considered(input, &answers, chosen),
-        equals: equals.map(|it| it.candidate.node).collect(),
+        equals: equals.map(|answer| answer.candidate.node).collect(),
     })
 }
 
@@ -154,9 +154,13 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Bloc
 /// the candidates.
 pub(crate) fn another_has_more(input: &FailoverInput<'_>, node: NodeId) -> bool {
     let answers = answers::ranked(input);
-    let own = answers.iter().find(|it| it.candidate.node == node);
-    let mut fit = answers.iter().filter(|it| it.candidate.unfit.is_none());
-    fit.any(|it| own.is_none_or(|own| it.data > own.data && !likely_lags(input, it, own)))
+    let own = answers.iter().find(|answer| answer.candidate.node == node);
+    let mut fit = answers
+        .iter()
+        .filter(|answer| answer.candidate.unfit.is_none());
+    fit.any(|answer| {
+        own.is_none_or(|own| answer.data > own.data && !likely_lags(input, answer, own))
+    })
 }
 
 /// Whether `replica` probably lacks writes that the restarted `primary` has, although their positions do not compare.
@@ -185,9 +189,9 @@ fn proof(
         return None;
     }
     let in_receipt = answers.iter().take(PROOF_ANSWERS_MAX);
-    let usable = in_receipt.filter(|it| it.unusable.is_none());
-    let covered = usable.filter(|it| chosen.position.covers(&it.position));
-    let heard: BTreeSet<NodeId> = covered.map(|it| it.candidate.node).collect();
+    let usable = in_receipt.filter(|answer| answer.unusable.is_none());
+    let covered = usable.filter(|answer| chosen.position.covers(&answer.position));
+    let heard: BTreeSet<NodeId> = covered.map(|answer| answer.candidate.node).collect();
     let proves = input
         .assignment
         .proves_complete(&heard, input.policy.acks_in_force());
@@ -206,17 +210,17 @@ fn allowed_loss(input: &FailoverInput<'_>, chosen: &Answer<'_>) -> Option<Comple
 }
 
 fn no_candidate(input: &FailoverInput<'_>) -> Blocker {
-    let why = |it: &Candidate| it.unfit.clone().unwrap_or(PassedOver::NoAnswer);
+    let why = |candidate: &Candidate| candidate.unfit.clone().unwrap_or(PassedOver::NoAnswer);
     let mut candidates = input.candidates.iter();
     let Some(node) = input.only else {
-        let one = |it: &Candidate| Excluded {
-            node: it.name.clone(),
-            why: why(it),
+        let one = |candidate: &Candidate| Excluded {
+            node: candidate.name.clone(),
+            why: why(candidate),
         };
         let excluded = candidates.map(one).collect();
         return Blocker::NoCandidate { excluded };
     };
-    match candidates.find(|it| it.node == node) {
+    match candidates.find(|candidate| candidate.node == node) {
         Some(it) => Blocker::Unfit {
             node: it.name.clone(),
             why: why(it),
@@ -235,18 +239,22 @@ fn considered(
     answers: &[Answer<'_>],
     chosen: &Answer<'_>,
 ) -> Vec<Considered> {
-    let answered = answers.iter().map(|it| Considered {
-        node: it.candidate.node,
-        position: it.candidate.position.clone(),
-        restarted: !it.candidate.data_intact,
-        passed_over: (it.candidate.node != chosen.candidate.node).then(|| passed_over(it, chosen)),
+    let answered = answers.iter().map(|answer| Considered {
+        node: answer.candidate.node,
+        position: answer.candidate.position.clone(),
+        restarted: !answer.candidate.data_intact,
+        passed_over: (answer.candidate.node != chosen.candidate.node)
+            .then(|| passed_over(answer, chosen)),
     });
-    let silent = input.candidates.iter().filter(|it| !it.answered);
-    let silent = silent.map(|it| Considered {
-        node: it.node,
+    let silent = input
+        .candidates
+        .iter()
+        .filter(|candidate| !candidate.answered);
+    let silent = silent.map(|candidate| Considered {
+        node: candidate.node,
         position: Position::Unknown,
         restarted: false,
-        passed_over: Some(it.unfit.clone().unwrap_or(PassedOver::NoAnswer)),
+        passed_over: Some(candidate.unfit.clone().unwrap_or(PassedOver::NoAnswer)),
     });
     let rows = answered.chain(silent).enumerate();
     let kept = rows.filter(|(at, row)| *at < PROOF_ANSWERS_MAX || row.passed_over.is_none());

@@ -83,19 +83,21 @@ impl Census {
     /// Notes a heartbeat.
     pub fn hear(&mut self, now: Moment, node: NodeId, beat: &Heartbeat) {
         let (mark, contact) = (beat.high_water_mark, beat.contact);
-        let is_same = |it: &&Heard| it.contact == contact && it.mark.lineage == mark.lineage;
+        let is_same =
+            |heard: &&Heard| heard.contact == contact && heard.mark.lineage == mark.lineage;
         let since = self
             .heard
             .get(&node)
             .filter(is_same)
-            .map_or(now, |it| it.since);
+            .map_or(now, |heard| heard.since);
         let statuses = beat.statuses.iter();
         let heard = Heard {
             records: statuses
-                .filter_map(|it| {
-                    it.membership_record
+                .filter_map(|status| {
+                    status
+                        .membership_record
                         .clone()
-                        .map(|record| (it.service.clone(), record))
+                        .map(|record| (status.service.clone(), record))
                 })
                 .collect(),
             at: now,
@@ -110,28 +112,31 @@ impl Census {
     pub fn expire(&mut self, now: Moment, state: &State) {
         let lease = state.automation().slow_lease;
         self.heard
-            .retain(|node, it| now.since(it.at) < lease && state.believes(*node));
+            .retain(|node, heard| now.since(heard.at) < lease && state.believes(*node));
     }
 
     /// Counts the agents. The cost grows with the number of nodes.
     #[must_use]
     pub fn count(&self, state: &State, key: &dyn LeaderKey) -> AgentCounts {
         let nodes = state.nodes().keys().copied();
-        let mut counted = Vec::from_iter(nodes.filter(|it| self.counts(state, *it)));
+        let mut counted = Vec::from_iter(nodes.filter(|node| self.counts(state, *node)));
         let with_instances = counted.len();
         let is_partial =
             counted.is_empty() || (state.awaits_agents() && state.recovery().others_are_gone);
         if counted.is_empty() {
             // A backup can be older than all instances. The nodes of one shared login count as one.
             let mut sponsors = std::collections::BTreeSet::new();
-            counted.extend(self.heard.keys().filter(|it| {
+            counted.extend(self.heard.keys().filter(|node| {
                 state
-                    .sponsor_of(**it)
+                    .sponsor_of(**node)
                     .is_none_or(|user| sponsors.insert(user))
             }));
         }
         let (mut own, mut others, mut proven) = (Vec::new(), Vec::new(), Vec::new());
-        for (node, heard) in counted.iter().filter_map(|it| self.heard.get_key_value(it)) {
+        for (node, heard) in counted
+            .iter()
+            .filter_map(|node| self.heard.get_key_value(node))
+        {
             let is_signed = key.verify(state, &heard.mark.statement(*node), heard.mark.signature);
             if is_signed && heard.mark.lineage == state.recovery().lineage {
                 own.push(heard);
@@ -143,31 +148,31 @@ impl Census {
             }
         }
         let count = |all: &[&Heard], is_so: &dyn Fn(&Heard) -> bool| {
-            all.iter().filter(|it| is_so(it)).count()
+            all.iter().filter(|heard| is_so(heard)).count()
         };
-        let leaderless = count(&others, &|it| it.contact == LeaderContact::Lost);
+        let leaderless = count(&others, &|heard| heard.contact == LeaderContact::Lost);
         AgentCounts {
             all: counted.len(),
             with_instances,
             is_partial,
-            led_ahead: count(&own, &|it| {
-                it.is_led() && it.mark.revision > state.revision()
+            led_ahead: count(&own, &|heard| {
+                heard.is_led() && heard.mark.revision > state.revision()
             }),
             following: own.len(),
-            promised: count(&own, &|it| it.mark.revision.era() == state.era()),
+            promised: count(&own, &|heard| heard.mark.revision.era() == state.era()),
             available: own.len().saturating_add(leaderless),
-            leaderless_here: count(&own, &|it| it.contact == LeaderContact::Lost),
-            with_later_epoch: count(&own, &|it| it.proves_later_epoch(state, key)),
+            leaderless_here: count(&own, &|heard| heard.contact == LeaderContact::Lost),
+            with_later_epoch: count(&own, &|heard| heard.proves_later_epoch(state, key)),
             led_here: count(&own, &Heard::is_led),
             led_elsewhere: count(&proven, &Heard::is_led),
-            promised_elsewhere: count(&proven, &|it| it.mark.revision.era() >= state.era()),
+            promised_elsewhere: count(&proven, &|heard| heard.mark.revision.era() >= state.era()),
         }
     }
 
     fn counts(&self, state: &State, node: NodeId) -> bool {
         let mut instances = state
             .services_on(node)
-            .filter_map(|it| state.instance(it, node));
+            .filter_map(|service| state.instance(service, node));
         // One shared credentials file can make any number of nodes, and must not outvote the others.
         if self.heard.contains_key(&node) {
             return instances.next().is_some() && state.sponsor_of(node).is_none();
@@ -178,10 +183,11 @@ impl Census {
         let is_expected = match state.recovery().stage {
             RecoveryStage::AwaitsAgents if state.recovery().others_are_gone => false,
             // A restore must not wait for the nodes that were already lost at the time of its backup.
-            RecoveryStage::AwaitsAgents => instances
-                .any(|it| it.report.facts.from_agent && it.report.health != Health::Unknown),
+            RecoveryStage::AwaitsAgents => instances.any(|instance| {
+                instance.report.facts.from_agent && instance.report.health != Health::Unknown
+            }),
             RecoveryStage::Complete | RecoveryStage::Unconfirmed => {
-                instances.any(|it| it.report.facts.from_agent)
+                instances.any(|instance| instance.report.facts.from_agent)
             }
         };
         is_expected && state.believes(node)
@@ -193,7 +199,7 @@ impl Heard {
         self.records.iter().any(|(service, record)| {
             state
                 .assignment(service)
-                .is_some_and(|it| it.epoch < record.epoch)
+                .is_some_and(|assignment| assignment.epoch < record.epoch)
                 && key.verify(state, &record.statement(service), record.signature)
         })
     }
@@ -242,7 +248,7 @@ impl AgentCounts {
         let mut admitted = state
             .servers()
             .values()
-            .filter(|it| it.status == crate::ServerStatus::Admitted);
+            .filter(|server| server.status == crate::ServerStatus::Admitted);
         let is_restored_and_alone = state.era() > Era(0) && admitted.nth(1).is_none();
         // This log does not know which keys a later one has revoked, so a minority must not keep it alive.
         let is_outvoted =
@@ -266,7 +272,7 @@ impl State {
     /// Whether a node's word counts. Removing or revoking a node ends the effect of all that it has said.
     pub(crate) fn believes(&self, node: NodeId) -> bool {
         let identity = self.access.identities.get(&Principal::Node(node));
-        self.nodes.get(&node).is_some_and(|it| it.is_present())
-            && identity.is_none_or(|it| !it.revoked)
+        self.nodes.get(&node).is_some_and(|node| node.is_present())
+            && identity.is_none_or(|identity| !identity.revoked)
     }
 }

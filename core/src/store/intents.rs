@@ -116,7 +116,7 @@ impl Intents {
             self.open = Some(intent.clone());
             return Ok(Admitted::Continues);
         }
-        let earlier = self.begun.iter().filter(|it| it.is_same_act(intent));
+        let earlier = self.begun.iter().filter(|begun| begun.is_same_act(intent));
         if earlier.count() >= Intent::TIMES_MAX {
             return Err(Withheld::TriedTooOften(intent.clone()));
         }

@@ -129,7 +129,7 @@ impl<Step: fmt::Display> Planned<Step> {
         if waits_in_maintenance {
             self.check_maintenance(maintenance)?;
         }
-        if let Some(unmet) = self.needs.iter().find(|it| !it.is_met()) {
+        if let Some(unmet) = self.needs.iter().find(|need| !need.is_met()) {
             return Err(Withheld::Unmet {
                 what: self.activity(),
                 precondition: Box::new(unmet.clone()),

@@ -97,7 +97,7 @@ impl Reporter {
         let is_fencing = self
             .pending
             .as_ref()
-            .is_some_and(|it| it.request.is_fence());
+            .is_some_and(|pending| pending.request.is_fence());
         if let Proven::Primary(primary) = &mut self.report.proven
             && !is_fencing
             && has_fallen_back(primary, seen.role)

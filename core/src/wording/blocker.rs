@@ -210,7 +210,7 @@ impl Blocker {
                 "The service has no other instance that could become primary.".to_owned()
             }
             Self::NoCandidate { excluded } => {
-                let each = excluded.iter().map(|it| format!("{} {}", it.node, it.why));
+                let each = excluded.iter().map(|excluded| format!("{} {}", excluded.node, excluded.why));
                 let each: Vec<String> = each.collect();
                 format!("No instance can become primary: {}.", each.join("; "))
             }
@@ -495,7 +495,9 @@ fn after_gap(service: &ServiceName, gap: &ProofGap) -> String {
             .to_owned();
     }
     if let ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing } = gap
-        && let Some(it) = missing.iter().find(|it| it.why == Unusable::NoPosition)
+        && let Some(it) = missing
+            .iter()
+            .find(|missing| missing.why == Unusable::NoPosition)
     {
         return format!(
             "Check the database and its agent on {}, because its position may complete the proof. If it cannot be \
@@ -585,9 +587,9 @@ impl Display for ProofGap {
 
 /// A forecast treats a replica without a link as if it had restarted, so it must not claim a restart.
 fn foreseen(gap: &ProofGap) -> String {
-    let is_absent = |it: &Missing| {
+    let is_absent = |missing: &Missing| {
         matches!(
-            it.why,
+            missing.why,
             Unusable::NoAnswer | Unusable::Restarted | Unusable::NotLinked
         )
     };
@@ -595,7 +597,7 @@ fn foreseen(gap: &ProofGap) -> String {
         && !missing.is_empty()
         && missing.iter().all(is_absent)
     {
-        let nodes: Vec<&NodeName> = missing.iter().map(|it| &it.node).collect();
+        let nodes: Vec<&NodeName> = missing.iter().map(|missing| &missing.node).collect();
         let verb = agreeing(nodes.len(), "is", "are");
         return format!(
             "{} {verb} down or not in sync, so {UNPROVEN}.",
@@ -614,8 +616,8 @@ fn unusable(missing: &[Missing]) -> String {
         }
     }
     let clause = |why: &Unusable| {
-        let affected = missing.iter().filter(|it| it.why == *why);
-        let nodes: Vec<&NodeName> = affected.map(|it| &it.node).collect();
+        let affected = missing.iter().filter(|missing| missing.why == *why);
+        let nodes: Vec<&NodeName> = affected.map(|missing| &missing.node).collect();
         let (singular, plural) = match why {
             Unusable::NoAnswer => ("does not answer", "do not answer"),
             Unusable::Restarted => (

@@ -103,13 +103,13 @@ impl Receipt {
     #[must_use]
     pub fn other_writes(&self) -> Option<String> {
         let account = &self.account;
-        let within = account.evidence.iter().find_map(|it| {
-            let Evidence::Covered { within, .. } = it else {
+        let within = account.evidence.iter().find_map(|evidence| {
+            let Evidence::Covered { within, .. } = evidence else {
                 return None;
             };
             Some(within)
         });
-        let within = within.map(|it| it.rounded_up());
+        let within = within.map(|within| within.rounded_up());
         let what = "Writes that had not reached a replica";
         // Where acknowledged writes may be lost too, the bound covers those as well.
         let lost = if account.completeness.is_lossless() {

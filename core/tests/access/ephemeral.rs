@@ -130,5 +130,12 @@ fn ever_new_names_fill_neither_the_state_nor_the_history() {
     }
     assert_eq!(world.0.state.nodes().len(), nodes + 1);
     let added = HistoryEvent::Added(Subject::Service(service("data")));
-    assert!(world.0.state.history().values().any(|it| it.what == added));
+    assert!(
+        world
+            .0
+            .state
+            .history()
+            .values()
+            .any(|entry| entry.what == added)
+    );
 }

@@ -78,7 +78,7 @@ fn revoke(name: &str) -> Access {
 }
 
 fn denied(result: Result<Done, Reject>) -> Denied {
-    match result.map_err(|it| it.values.detail) {
+    match result.map_err(|reject| reject.values.detail) {
         Err(Some(Detail::Denied(why))) => why,
         other => panic!("not denied: {other:?}"),
     }
@@ -292,12 +292,12 @@ fn a_late_renewal_does_not_replace_a_newer_one() {
     assert_eq!(code(world.lead(renew(2))), RejectCode::Changed);
     world.lead(confirm(1)).unwrap();
     assert_eq!(
-        [1, 2, 3].map(|it| world.counts("node/1", it)),
+        [1, 2, 3].map(|key| world.counts("node/1", key)),
         [true, false, true]
     );
     world.lead(confirm(3)).unwrap();
     assert_eq!(
-        [1, 2, 3].map(|it| world.counts("node/1", it)),
+        [1, 2, 3].map(|key| world.counts("node/1", key)),
         [false, false, true]
     );
     assert_eq!(
@@ -346,7 +346,7 @@ fn the_status_warns_in_time() {
             .state
             .access_findings(now)
             .into_iter()
-            .map(|it| it.what);
+            .map(|finding| finding.what);
         assert_eq!(
             Vec::from_iter(found),
             Vec::from_iter(wanted.map(Problem::Access))

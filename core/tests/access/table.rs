@@ -99,7 +99,7 @@ fn all() -> Vec<(String, Command)> {
     let name = |text: String| text.split([' ', '(']).next().unwrap_or_default().to_owned();
     let copies = copies.map(|what| (name(format!("Copies.{what:?}")), Command::Copies { service: service("git"), what }));
     let access = access.map(|what| (name(format!("Access.{what:?}")), Command::Access(Box::new(what))));
-    commands().into_iter().map(|it| (name(format!("{it:?}")), it)).chain(copies).chain(access).collect()
+    commands().into_iter().map(|command| (name(format!("{command:?}")), command)).chain(copies).chain(access).collect()
 }
 
 const CALLERS: [(&str, &str); 13] = [
@@ -157,7 +157,7 @@ fn every_command_from_every_identity() {
         world
             .clone()
             .send(Some(by), None, command)
-            .is_err_and(|it| it.code == RejectCode::NotAllowed)
+            .is_err_and(|reject| reject.code == RejectCode::NotAllowed)
     };
     let mut table = format!("{LEGEND}\n");
     table.extend(
@@ -191,13 +191,13 @@ fn every_command_from_every_identity() {
 fn every_command_with_a_rule_has_a_row() {
     let names: Vec<String> = all().into_iter().map(|(name, _)| name).collect();
     let words = include_str!("../../src/rules.rs").split([' ', '(', '\n']);
-    for (kind, name) in words.filter_map(|it| it.split_once("Command::")) {
+    for (kind, name) in words.filter_map(|word| word.split_once("Command::")) {
         let name = format!("{kind}.{name}");
         let name = name.trim_start_matches('.');
         assert!(
             names
                 .iter()
-                .any(|it| it == name || it.starts_with(&format!("{name}."))),
+                .any(|listed| listed == name || listed.starts_with(&format!("{name}."))),
             "{name}"
         );
     }

@@ -396,7 +396,7 @@ fn a_drain_or_removal_that_leaves_too_few_is_refused_with_the_items() {
 /// An item `a` without data, on the nodes 1 to 3 of five.
 fn with_a() -> Catalog {
     let mut catalog = Catalog::new(CopiesPolicy::default());
-    (1..=5).for_each(|it| catalog.add_node(NodeId(it), None, 100).unwrap());
+    (1..=5).for_each(|node| catalog.add_node(NodeId(node), None, 100).unwrap());
     catalog.place(&name("a"), 0, &nodes([1, 2, 3])).unwrap();
     catalog
 }
@@ -412,14 +412,14 @@ fn a_write_needs_a_checksum_and_counts_no_disk_that_was_replaced() {
         checksum: None,
         ..write.clone()
     };
-    (1..=3).for_each(|it| catalog.renew(NodeId(it), 7).unwrap());
+    (1..=3).for_each(|node| catalog.renew(NodeId(node), 7).unwrap());
     catalog.renew(NodeId(3), 8).unwrap();
     let answers = catalog.report(&[bare, write]).unwrap();
     assert!(matches!(
         answers[0],
         Err(CopiesRefusal::ChecksumLength { given: 0, .. })
     ));
-    assert_eq!(answers[1].as_ref().map(|it| it.usable), Ok(2));
+    assert_eq!(answers[1].as_ref().map(|answer| answer.usable), Ok(2));
 }
 
 #[test]
@@ -432,7 +432,7 @@ fn placing_again_fills_up_an_item_without_data() {
     let proposed = catalog.propose(&name("a"), 3, &BTreeSet::new());
     catalog.place(&name("a"), 0, &proposed).unwrap();
     let answers = catalog.report(&[wrote("a", 0, &nodes([3, 4, 5]))]).unwrap();
-    assert_eq!(answers[0].as_ref().map(|it| it.missing), Ok(0));
+    assert_eq!(answers[0].as_ref().map(|answer| answer.missing), Ok(0));
 }
 
 #[test]
@@ -458,7 +458,7 @@ fn what_an_operator_finds_on_the_disks_sets_no_item_back() {
     assert_eq!(catalog.accept(&found(7, &nodes([2, 4]))), Ok(()));
     let (stale, fresh) = (Some(CopyState::Stale), Some(CopyState::InSync));
     assert_eq!(
-        [1, 2, 3, 4].map(|it| state(&catalog, "a", it)),
+        [1, 2, 3, 4].map(|node| state(&catalog, "a", node)),
         [stale, fresh, None, fresh]
     );
     // A disk that was away must not bring a removed item back.

@@ -36,7 +36,7 @@ where
 /// A problem as `tenure status` shows it, with a subject that can have this problem.
 fn finding(problem: &Problem) -> String {
     let code = problem.runbook();
-    let is_about = |words: &[&str]| words.iter().any(|it| code.as_str().starts_with(it));
+    let is_about = |words: &[&str]| words.iter().any(|word| code.as_str().starts_with(word));
     let subject = if is_about(&[
         "node-",
         "agent-error",
@@ -61,7 +61,7 @@ fn finding(problem: &Problem) -> String {
         let values = serde_json::json!(problem);
         let named = ["/values/service", "/values/values/service"]
             .iter()
-            .find_map(|it| values.pointer(it)?.as_str());
+            .find_map(|pointer| values.pointer(pointer)?.as_str());
         Subject::from(&ServiceName::new(named.unwrap_or("cache")).expect("a name"))
     };
     format!(
@@ -130,15 +130,19 @@ fn every_reason_keeps_its_json_and_its_bytes() {
     check::<Fact>("fact", sentence);
     check::<CopiesRefusal>("copies-refusal", sentence);
     check::<Problem>("problem", finding);
-    check::<AccessProblem>("access-problem", |it| finding(&Problem::Access(it.clone())));
-    check::<NodeProblem>("node-problem", |it| finding(&Problem::Unheard(it.clone())));
+    check::<AccessProblem>("access-problem", |problem| {
+        finding(&Problem::Access(problem.clone()))
+    });
+    check::<NodeProblem>("node-problem", |problem| {
+        finding(&Problem::Unheard(problem.clone()))
+    });
 }
 
 /// The messages of the examples that have this code, without the code.
 fn messages_of(code: RunbookCode) -> Vec<String> {
     let files = ["problem", "blocker", "access-problem", "node-problem"];
     let examples = files.map(|name| std::fs::read_to_string(path(name)).expect("the examples"));
-    let lines = examples.iter().flat_map(|it| it.lines());
+    let lines = examples.iter().flat_map(|text| text.lines());
     let start = format!("[{code}] ");
     lines
         .filter_map(|line| line.strip_prefix(&start))

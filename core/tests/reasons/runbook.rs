@@ -111,13 +111,14 @@ fn a_missing_or_incomplete_entry_is_found() {
 #[test]
 fn every_entry_belongs_to_a_code() {
     let entries = fs::read_dir(docs().join("runbook")).expect("the runbook");
-    let names = entries.map(|it| {
-        it.expect("an entry")
+    let names = entries.map(|entry| {
+        entry
+            .expect("an entry")
             .file_name()
             .to_string_lossy()
             .into_owned()
     });
-    let pages: BTreeSet<String> = names.filter(|it| it != "README.md").collect();
+    let pages: BTreeSet<String> = names.filter(|name| name != "README.md").collect();
     let codes = RunbookCode::ALL.iter().map(|code| format!("{code}.md"));
     assert_eq!(pages, codes.collect());
 }

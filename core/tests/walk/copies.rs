@@ -29,14 +29,14 @@ impl Generator<'_> {
 
     fn on_items(&mut self, service: &ServiceName) -> CopiesCommand {
         match self.dice.below(30) {
-            0..6 => CopiesCommand::Place(self.each(|it| it.placing(service))),
-            6..15 => CopiesCommand::Report(self.each(|it| it.reported(service))),
-            15..16 => CopiesCommand::Accept(self.each(|it| it.reported(service))),
-            16..18 => CopiesCommand::Verify(self.each(|it| it.checked(service))),
-            18..20 => CopiesCommand::Assign(self.each(|it| it.one_copy(service))),
-            20..22 => CopiesCommand::Drop(self.each(|it| it.one_copy(service))),
-            22..24 => CopiesCommand::Dropped(self.each(|it| it.one_copy(service))),
-            24..25 => CopiesCommand::Remove(self.each(|it| it.removing(service))),
+            0..6 => CopiesCommand::Place(self.each(|generator| generator.placing(service))),
+            6..15 => CopiesCommand::Report(self.each(|generator| generator.reported(service))),
+            15..16 => CopiesCommand::Accept(self.each(|generator| generator.reported(service))),
+            16..18 => CopiesCommand::Verify(self.each(|generator| generator.checked(service))),
+            18..20 => CopiesCommand::Assign(self.each(|generator| generator.one_copy(service))),
+            20..22 => CopiesCommand::Drop(self.each(|generator| generator.one_copy(service))),
+            22..24 => CopiesCommand::Dropped(self.each(|generator| generator.one_copy(service))),
+            24..25 => CopiesCommand::Remove(self.each(|generator| generator.removing(service))),
             25..27 => CopiesCommand::Empty {
                 node: self.storage_node(service),
                 accept_loss: self.dice.percent(60),

@@ -29,8 +29,9 @@ impl Generator<'_> {
         let now = self.state.assignment(&service).cloned();
         let epoch = now.as_ref().map_or(Epoch(0), |now| now.epoch);
         let off = u64::from(self.dice.percent(5));
-        let known = self.state.nodes().get(&node).map(|it| it.incarnation);
-        let incarnation = known.map_or(0, |it| it.0) + u64::from(self.dice.percent(5));
+        let known = self.state.nodes().get(&node).map(|node| node.incarnation);
+        let incarnation =
+            known.map_or(0, |incarnation| incarnation.0) + u64::from(self.dice.percent(5));
         let mut in_sync: BTreeSet<NodeId> = self.some(&service);
         if self.dice.percent(95) {
             in_sync.insert(node);
@@ -57,7 +58,11 @@ impl Generator<'_> {
     }
 
     fn some(&mut self, service: &ServiceName) -> BTreeSet<NodeId> {
-        let all: Vec<NodeId> = self.state.instances(service).map(|it| it.node).collect();
+        let all: Vec<NodeId> = self
+            .state
+            .instances(service)
+            .map(|instance| instance.node)
+            .collect();
         let mut some: BTreeSet<NodeId> =
             all.into_iter().filter(|_| self.dice.percent(50)).collect();
         if self.dice.percent(5) {
@@ -97,7 +102,7 @@ impl Generator<'_> {
             considered: self
                 .state
                 .instances(service)
-                .map(|it| considered(it.node))
+                .map(|instance| considered(instance.node))
                 .collect(),
             timeline: Timeline::new(),
             old_primary: at(100),
@@ -107,7 +112,11 @@ impl Generator<'_> {
     fn completeness(&mut self, service: &ServiceName, node: NodeId) -> Completeness {
         let mut heard = self.some(service);
         heard.insert(node);
-        let all = self.state.instances(service).map(|it| it.node).collect();
+        let all = self
+            .state
+            .instances(service)
+            .map(|instance| instance.node)
+            .collect();
         let each = [
             Completeness::Proven { heard },
             Completeness::Proven { heard: all },
@@ -123,7 +132,10 @@ impl Generator<'_> {
     fn members(&mut self) -> Command {
         let (service, _) = self.placed_with_primary();
         let now = self.state.assignment(&service).cloned();
-        let primary = now.as_ref().and_then(|now| now.primary).map(|it| it.node);
+        let primary = now
+            .as_ref()
+            .and_then(|now| now.primary)
+            .map(|primary| primary.node);
         let mut in_sync = self.some(&service);
         in_sync.extend(primary.filter(|_| self.dice.percent(90)));
         let mut syncing = self.some(&service);
@@ -143,7 +155,11 @@ impl Generator<'_> {
 
     fn of_receipt(&mut self) -> Command {
         let (service, _) = self.placed_with_primary();
-        let epochs: Vec<Epoch> = self.state.receipts(&service).map(|it| it.epoch).collect();
+        let epochs: Vec<Epoch> = self
+            .state
+            .receipts(&service)
+            .map(|receipt| receipt.epoch)
+            .collect();
         let epoch = self.dice.pick(epochs).unwrap_or(Epoch(self.dice.below(3)));
         match self.dice.below(3) {
             0 => Command::CompleteReceipt {

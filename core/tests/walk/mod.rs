@@ -70,14 +70,14 @@ impl Walk {
         assert!(broken.is_empty(), "{label}: {broken:?}");
         claims::check(&before, &self.state, &envelope, &applied, &label);
         // A retry gets the first answer again, and the node may have been unknown then.
-        let is_retry = request.is_some_and(|id| self.made.iter().any(|it| it.0 == id));
+        let is_retry = request.is_some_and(|id| self.made.iter().any(|made| made.0 == id));
         if !is_retry {
             names::check(&self.state, &applied, &label);
         }
         // A state that was restored may list its hidden keys in another order.
-        let sorted = |mut it: tenure_core::Applied| {
-            it.hidden.sort();
-            it
+        let sorted = |mut applied: tenure_core::Applied| {
+            applied.hidden.sort();
+            applied
         };
         assert_eq!(
             sorted(self.mirror.apply(index, &envelope)),

@@ -9,7 +9,7 @@ pub fn check(state: &State, applied: &Applied, label: &str) {
         let mut reject = reject.clone();
         // This detail gives the id on purpose, beside the name in the subject.
         let detail = &mut reject.values.detail;
-        detail.take_if(|it| matches!(it, Detail::NameOf(_)));
+        detail.take_if(|detail| matches!(detail, Detail::NameOf(_)));
         has_no_known_id(state, &reject, label);
     } else if !applied.events.is_empty()
         && let Some(entry) = state.history().get(&state.revision())

@@ -86,7 +86,7 @@ mod tests {
         let files = API
             .iter()
             .chain(&RAFT)
-            .filter(|it| directory.join(it).exists());
+            .filter(|file| directory.join(file).exists());
         let mut compiler = protox::Compiler::new([directory]).expect("a compiler");
         let pool = compiler
             .open_files(files)
@@ -94,10 +94,15 @@ mod tests {
             .descriptor_pool();
         let mut lines = BTreeSet::new();
         for message in pool.all_messages() {
-            lines.extend(message.fields().map(|it| {
-                let (name, number, raw) =
-                    (it.full_name(), it.number(), it.field_descriptor_proto());
-                let oneof = it.containing_oneof().map(|it| it.name().to_owned());
+            lines.extend(message.fields().map(|field| {
+                let (name, number, raw) = (
+                    field.full_name(),
+                    field.number(),
+                    field.field_descriptor_proto(),
+                );
+                let oneof = field
+                    .containing_oneof()
+                    .map(|oneof| oneof.name().to_owned());
                 let (label, kind, named) = (raw.label(), raw.r#type(), raw.type_name());
                 format!("{name} = {number}: {label:?} {kind:?} {named} {oneof:?}")
             }));
@@ -106,13 +111,13 @@ mod tests {
             lines.extend(
                 values
                     .values()
-                    .map(|it| format!("{} = {}", it.full_name(), it.number())),
+                    .map(|value| format!("{} = {}", value.full_name(), value.number())),
             );
         }
         for service in pool.services() {
-            lines.extend(service.methods().map(|it| {
-                let (name, from, to) = (it.full_name(), it.input(), it.output());
-                let streams = (it.is_client_streaming(), it.is_server_streaming());
+            lines.extend(service.methods().map(|method| {
+                let (name, from, to) = (method.full_name(), method.input(), method.output());
+                let streams = (method.is_client_streaming(), method.is_server_streaming());
                 format!(
                     "{name}({}) {} {streams:?}",
                     from.full_name(),
@@ -127,8 +132,8 @@ mod tests {
     fn every_released_field_value_and_call_is_still_there() {
         let now = outline(&in_root("proto/proto"));
         let releases = fs::read_dir(in_root("tests/released")).expect("list");
-        let paths = releases.map(|it| it.expect("entry").path());
-        for release in paths.filter(|it| it.is_dir()) {
+        let paths = releases.map(|entry| entry.expect("entry").path());
+        for release in paths.filter(|path| path.is_dir()) {
             let then = outline(&release.join("proto"));
             let lost = Vec::from_iter(then.difference(&now));
             assert!(

@@ -37,8 +37,8 @@ impl DiskProbe {
         let unstarted = progress.clone();
         let run = move || {
             while !progress.is_closed() {
-                progress.send_modify(|it| it.began = Some(Instant::now()));
-                let error = write().err().map(|it| it.to_string());
+                progress.send_modify(|progress| progress.began = Some(Instant::now()));
+                let error = write().err().map(|error| error.to_string());
                 progress.send_replace(Progress { began: None, error });
                 std::thread::sleep(EVERY);
             }
@@ -47,7 +47,9 @@ impl DiskProbe {
             .name("disk-probe".to_owned())
             .spawn(run)
         {
-            unstarted.send_modify(|it| it.error = Some(format!("its thread cannot start: {why}")));
+            unstarted.send_modify(|progress| {
+                progress.error = Some(format!("its thread cannot start: {why}"))
+            });
         }
         Self(seen)
     }
@@ -56,7 +58,7 @@ impl DiskProbe {
     #[must_use]
     pub fn error(&self) -> Option<String> {
         let progress = self.0.borrow();
-        match progress.began.map(|it| it.elapsed()) {
+        match progress.began.map(|began| began.elapsed()) {
             Some(waited) if waited >= HANGS_AFTER => {
                 Some(format!("it has hung for {} s", waited.as_secs()))
             }

@@ -49,7 +49,9 @@ pub fn rename(file: &File, from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn directory(path: &Path) -> &Path {
-    let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
+    let directory = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
     directory.unwrap_or(Path::new("."))
 }
 

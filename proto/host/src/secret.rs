@@ -67,7 +67,7 @@ pub fn mistake(text: &str, at: Option<usize>, message: &str) -> String {
         !key.is_empty()
             && key
                 .chars()
-                .all(|it| it.is_ascii_lowercase() || "._".contains(it))
+                .all(|character| character.is_ascii_lowercase() || "._".contains(character))
     };
     match key.map(|(key, _)| key.trim()).filter(is_key) {
         Some(key) => format!("line {}, key {key}: {message}", number + 1),
@@ -80,7 +80,7 @@ pub fn mistake(text: &str, at: Option<usize>, message: &str) -> String {
 pub fn without_values(message: &str) -> String {
     let message = message.trim_end().replace('\n', " ");
     let quotes = ["invalid type: ", "invalid value: ", "unknown variant "];
-    let quoting = quotes.iter().find_map(|it| message.find(it));
+    let quoting = quotes.iter().find_map(|quote| message.find(quote));
     let value = quoting.and_then(|from| Some(from + message[from..].find(['"', '`'])?));
     match value.zip(message.rfind(", expected")) {
         Some((from, to)) if from < to => {

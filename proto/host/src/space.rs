@@ -24,7 +24,7 @@ fn bytes_of(disk: &StatVfs) -> (u64, u64) {
     let by_inodes =
         (u128::from(total) * u128::from(disk.f_favail)).checked_div(disk.f_files.into());
     let by_inodes = by_inodes
-        .and_then(|it| it.try_into().ok())
+        .and_then(|bytes| bytes.try_into().ok())
         .unwrap_or(u64::MAX);
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     (bytes(disk.f_bavail.min(by_inodes)), bytes(total))

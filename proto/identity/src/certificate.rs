@@ -41,7 +41,7 @@ impl Presented {
         let (cluster, principal) = uri.strip_prefix("spiffe://")?.split_once('/')?;
         let anchors = cas
             .iter()
-            .filter_map(|it| anchor_from_trusted_cert(it).ok());
+            .filter_map(|ca| anchor_from_trusted_cert(ca).ok());
         let anchors: Vec<_> = anchors.collect();
         let algorithms = [webpki::ring::ECDSA_P256_SHA256];
         let (at, usage) = (UnixTime::since_unix_epoch(ALWAYS), KeyUsage::client_auth());

@@ -51,13 +51,16 @@ impl CredentialsFile {
     pub fn parse(bytes: &[u8]) -> io::Result<Self> {
         let text = str::from_utf8(bytes)
             .ok()
-            .filter(|it| it.starts_with(FIRST_LINE));
+            .filter(|text| text.starts_with(FIRST_LINE));
         let text = text.ok_or_else(|| {
             invalid("this is not a credentials file that this version of Tenure can read. `tenure join` creates one")
         })?;
-        let after = |start: &'static str| text.lines().filter_map(move |it| it.strip_prefix(start));
+        let after = |start: &'static str| {
+            text.lines()
+                .filter_map(move |line| line.strip_prefix(start))
+        };
         let chain = CertificateDer::pem_slice_iter(bytes).map(|der| der.map(|der| der.to_vec()));
-        let cas = after(CA).map(|it| BASE64_STANDARD.decode(it));
+        let cas = after(CA).map(|ca| BASE64_STANDARD.decode(ca));
         let file = Self {
             key: PrivateKey::all_in(bytes)?.remove(0),
             chain: chain.collect::<Result<_, _>>().map_err(invalid)?,
@@ -75,9 +78,13 @@ impl CredentialsFile {
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = FIRST_LINE.to_owned();
-        text.extend(self.servers.iter().map(|it| format!("{SERVER}{it}\n")));
-        let cas = self.cas.iter().map(|it| BASE64_STANDARD.encode(it));
-        text.extend(cas.map(|it| format!("{CA}{it}\n")));
+        text.extend(
+            self.servers
+                .iter()
+                .map(|server| format!("{SERVER}{server}\n")),
+        );
+        let cas = self.cas.iter().map(|ca| BASE64_STANDARD.encode(ca));
+        text.extend(cas.map(|ca| format!("{CA}{ca}\n")));
         text + &pem(&self.chain) + &self.key.pem()
     }
 

@@ -90,7 +90,7 @@ proptest! {
     #[test]
     fn garbage_in_a_certificate_changes_no_vouched_claim(bytes in garbled(Just(LOGIN.chain[0].clone()))) {
         let found = frugally(bytes.len(), || Presented::of(&[bytes], &LOGIN.cas));
-        if let Some(found) = found.filter(|it| it.vouched) {
+        if let Some(found) = found.filter(|found| found.vouched) {
             prop_assert_eq!(found, LOGIN.own().unwrap());
         }
     }

@@ -85,7 +85,9 @@ impl JoinToken {
         let (pin, servers) = rest.split_first_chunk()?;
         let servers = str::from_utf8(servers).ok()?.split(',').map(Endpoint::new);
         let token = Self {
-            role: AccessRole::ALL.into_iter().find(|it| *it as u8 == *role)?,
+            role: AccessRole::ALL
+                .into_iter()
+                .find(|candidate| *candidate as u8 == *role)?,
             named: *named != 0,
             secret: *secret,
             pin: *pin,

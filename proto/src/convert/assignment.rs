@@ -81,7 +81,7 @@ impl From<&Assignment> for v1::Assignment {
             reason: assignment.reason.as_str().to_owned(),
             modified: assignment.modified.0,
             recovering: assignment.recovering.as_deref().map(Into::into),
-            lease_limit_ms: assignment.lease_limit.map(|it| it.0),
+            lease_limit_ms: assignment.lease_limit.map(|limit| limit.0),
         }
     }
 }

@@ -23,7 +23,10 @@ impl v1::Trust {
     /// The identity of `file` with these CAs and servers.
     #[must_use]
     pub fn applied_to(self, file: CredentialsFile) -> CredentialsFile {
-        let servers = self.servers.iter().filter_map(|it| Endpoint::new(it).ok());
+        let servers = self
+            .servers
+            .iter()
+            .filter_map(|server| Endpoint::new(server).ok());
         CredentialsFile {
             servers: servers.collect(),
             cas: self.cas.into_iter().map(Into::into).collect(),

@@ -189,7 +189,7 @@ impl TryFrom<v1::RebuildAnswer> for RebuildAnswer {
     type Error = ParseError;
 
     fn try_from(wire: v1::RebuildAnswer) -> Result<Self, ParseError> {
-        let refusal = wire.refusal.map(|it| field::note("refusal", &it));
+        let refusal = wire.refusal.map(|refusal| field::note("refusal", &refusal));
         Ok(Self {
             order: wire.order,
             refusal: refusal.transpose()?,
@@ -201,7 +201,10 @@ impl From<&RebuildAnswer> for v1::RebuildAnswer {
     fn from(answer: &RebuildAnswer) -> Self {
         Self {
             order: answer.order,
-            refusal: answer.refusal.as_ref().map(|it| it.as_str().to_owned()),
+            refusal: answer
+                .refusal
+                .as_ref()
+                .map(|refusal| refusal.as_str().to_owned()),
         }
     }
 }

@@ -28,20 +28,20 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
                 wire::Unfit::Rights => Some(Unfit::Rights),
                 wire::Unfit::Writes => Some(Unfit::Writes),
             },
-            memory: facts.memory.map(|it| MemoryLimit {
-                bytes: it.bytes,
-                is_reached: it.is_reached,
+            memory: facts.memory.map(|memory| MemoryLimit {
+                bytes: memory.bytes,
+                is_reached: memory.is_reached,
             }),
             logins: note("logins", facts.logins)?,
-            test_write: facts.test_write.map(|it| TestWrite {
-                epoch: Epoch(it.epoch),
-                number: it.number,
+            test_write: facts.test_write.map(|write| TestWrite {
+                epoch: Epoch(write.epoch),
+                number: write.number,
             }),
-            unmanaged: facts.unmanaged.map(|it| Unmanaged {
-                has_data: it.has_data,
-                attached: it.attached,
-                follows: it.follows,
-                recorded_epoch: it.recorded_epoch.map(Epoch),
+            unmanaged: facts.unmanaged.map(|unmanaged| Unmanaged {
+                has_data: unmanaged.has_data,
+                attached: unmanaged.attached,
+                follows: unmanaged.follows,
+                recorded_epoch: unmanaged.recorded_epoch.map(Epoch),
             }),
             warning: note("warning", facts.warning)?,
             destroyed: note("destroyed", facts.destroyed)?,
@@ -56,7 +56,7 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             resigned: facts.resigned,
             from_agent: facts.from_agent,
             has_caught_up: facts.has_caught_up,
-            opt_out: facts.opt_out.map(|it| match it {
+            opt_out: facts.opt_out.map(|opt_out| match opt_out {
                 wire::OptOut::PriorityZero(_) => OptOut::PriorityZero,
                 wire::OptOut::DelayMs(delay) => OptOut::Delayed(Millis(delay)),
             }),
@@ -100,23 +100,23 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
         Self {
             version: text(&facts.version),
             load: facts.load,
-            apply_lag_ms: facts.apply_lag.map(|it| it.0),
+            apply_lag_ms: facts.apply_lag.map(|lag| lag.0),
             never_primary: facts.never_primary,
             unfit: unfit.into(),
-            memory: facts.memory.map(|it| wire::MemoryLimit {
-                bytes: it.bytes,
-                is_reached: it.is_reached,
+            memory: facts.memory.map(|memory| wire::MemoryLimit {
+                bytes: memory.bytes,
+                is_reached: memory.is_reached,
             }),
             logins: text(&facts.logins),
-            test_write: facts.test_write.map(|it| wire::TestWrite {
-                epoch: it.epoch.0,
-                number: it.number,
+            test_write: facts.test_write.map(|write| wire::TestWrite {
+                epoch: write.epoch.0,
+                number: write.number,
             }),
-            unmanaged: facts.unmanaged.map(|it| wire::Unmanaged {
-                has_data: it.has_data,
-                attached: it.attached,
-                follows: it.follows,
-                recorded_epoch: it.recorded_epoch.map(|epoch| epoch.0),
+            unmanaged: facts.unmanaged.map(|unmanaged| wire::Unmanaged {
+                has_data: unmanaged.has_data,
+                attached: unmanaged.attached,
+                follows: unmanaged.follows,
+                recorded_epoch: unmanaged.recorded_epoch.map(|epoch| epoch.0),
             }),
             warning: text(&facts.warning),
             destroyed: text(&facts.destroyed),
@@ -131,7 +131,7 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             resigned: facts.resigned,
             from_agent: facts.from_agent,
             has_caught_up: facts.has_caught_up,
-            opt_out: facts.opt_out.map(|it| match it {
+            opt_out: facts.opt_out.map(|opt_out| match opt_out {
                 OptOut::PriorityZero => wire::OptOut::PriorityZero(true),
                 OptOut::Delayed(delay) => wire::OptOut::DelayMs(delay.0),
             }),
@@ -141,13 +141,13 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
                 Some(AckControl::RefusesWrites) => wire::AckControl::RefusesWrites,
             }),
             lags: facts.lags,
-            keeps_lease: facts.program.map(|it| it == ProgramLease::Kept),
+            keeps_lease: facts.program.map(|lease| lease == ProgramLease::Kept),
             is_gateway: facts.is_gateway,
             wrote_alone: facts.wrote_alone,
-            agent: facts.agent.as_ref().map(|it| wire::Agent {
-                version: it.version.to_string(),
-                feature_level: it.feature_level,
-                pledges: field::optional_endpoint_to_wire(it.pledges.as_ref()),
+            agent: facts.agent.as_ref().map(|agent| wire::Agent {
+                version: agent.version.to_string(),
+                feature_level: agent.feature_level,
+                pledges: field::optional_endpoint_to_wire(agent.pledges.as_ref()),
             }),
         }
     }

@@ -33,9 +33,9 @@ impl TryFrom<v1::position::Ancestor> for Ancestor {
 }
 
 pub(super) fn position_to_wire(position: &Position) -> Option<v1::Position> {
-    let ancestor = |it: &Ancestor| v1::position::Ancestor {
-        history: it.history.to_string(),
-        until: it.until,
+    let ancestor = |ancestor: &Ancestor| v1::position::Ancestor {
+        history: ancestor.history.to_string(),
+        until: ancestor.until,
     };
     match position {
         Position::Unknown => None,

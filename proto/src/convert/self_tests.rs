@@ -67,12 +67,15 @@ impl TryFrom<v1::ProxyStatus> for ProxyStatus {
             },
             listen: field::note("listen", &wire.listen)?,
             confirmed: wire.confirmed_ms.map(Millis),
-            error: wire.error.map(|it| field::note("error", &it)).transpose()?,
+            error: wire
+                .error
+                .map(|error| field::note("error", &error))
+                .transpose()?,
             unreachable: field::list(
                 "unreachable",
                 wire.unreachable,
                 tenure_core::limits::IN_SYNC_MAX,
-                |place, it| field::endpoint(place, &it),
+                |place, address| field::endpoint(place, &address),
             )?,
         })
     }
@@ -84,7 +87,7 @@ impl From<&ProxyStatus> for v1::ProxyStatus {
             service: proxy.service.to_string(),
             role: v1::Role::from(proxy.role).into(),
             listen: proxy.listen.to_string(),
-            confirmed_ms: proxy.confirmed.map(|it| it.0),
+            confirmed_ms: proxy.confirmed.map(|confirmed| confirmed.0),
             error: proxy.error.clone().map(String::from),
             unreachable: proxy.unreachable.iter().map(ToString::to_string).collect(),
         }

@@ -44,7 +44,10 @@ impl Connection {
     pub(super) fn from_tcp(stream: TcpStream) -> Self {
         // Without this, small messages wait for more data. An error only means that the connection is closed.
         let _gone = stream.set_nodelay(true);
-        let address = stream.peer_addr().ok().map(|it| it.ip().to_canonical());
+        let address = stream
+            .peer_addr()
+            .ok()
+            .map(|address| address.ip().to_canonical());
         Self::new(Box::new(stream), address, None)
     }
 
@@ -142,7 +145,7 @@ impl AsyncRead for Connection {
         if let Some(guard) = self
             .guard
             .as_ref()
-            .filter(|it| it.received > ANONYMOUS_CLIENT_BYTES)
+            .filter(|guard| guard.received > ANONYMOUS_CLIENT_BYTES)
         {
             ready!(guard.entry.remote.poll_stays(cx));
         }

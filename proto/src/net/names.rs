@@ -75,8 +75,8 @@ impl Name {
     /// Stores an answer, unless it is empty.
     fn learn(&self, all: Vec<IpAddr>) {
         let mut addresses = self.addresses.lock();
-        let before = addresses.as_ref().map(|it| it.preferred);
-        let kept = before.filter(|it| all.contains(it));
+        let before = addresses.as_ref().map(|addresses| addresses.preferred);
+        let kept = before.filter(|address| all.contains(address));
         if let Some(preferred) = kept.or(all.first().copied()) {
             *addresses = Some(Resolution { all, preferred });
         }

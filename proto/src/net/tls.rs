@@ -182,10 +182,10 @@ impl Security {
                 }
                 let stream = handshake(ready.client.clone(), wire).await?;
                 let other = ready.examine(stream.get_ref().1);
-                let outcome = other.as_ref().map(|it| expect(it));
+                let outcome = other.as_ref().map(|other| expect(other));
                 if let Some(Err(why)) = outcome
                     .as_ref()
-                    .filter(|_| other.is_some_and(|it| !it.vouched))
+                    .filter(|_| other.is_some_and(|other| !other.vouched))
                 {
                     ready.foreign().insert(to, (Instant::now(), why.clone()));
                 }
@@ -196,10 +196,12 @@ impl Security {
                     handshake(client_config(None).map_err(io::Error::other)?, wire).await?;
                 let chain = chain_of(stream.get_ref().1);
                 let mut pinned = chain.clone();
-                pinned.retain(|it| key_of(it).is_some_and(|key| key.0.starts_with(pin)));
+                pinned.retain(|certificate| {
+                    key_of(certificate).is_some_and(|key| key.0.starts_with(pin))
+                });
                 (
                     stream,
-                    Presented::of(&chain, &pinned).map(|it| is_server(&it)),
+                    Presented::of(&chain, &pinned).map(|presented| is_server(&presented)),
                 )
             }
         };

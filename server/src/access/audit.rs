@@ -40,7 +40,7 @@ impl Audit {
         self.count(why);
         let now = Instant::now();
         let mut recent = self.recent.lock();
-        recent.retain(|_, it| now < it.since + COUNTED_FOR);
+        recent.retain(|_, tally| now < tally.since + COUNTED_FOR);
         let room = if *who == Subject::Caller {
             CALLERS_MAX
         } else {
@@ -70,7 +70,7 @@ impl Audit {
         let mut totals = self.totals.lock();
         match totals
             .iter_mut()
-            .find(|it| discriminant(&it.0) == discriminant(why))
+            .find(|total| discriminant(&total.0) == discriminant(why))
         {
             Some((_, count)) => *count += 1,
             None => totals.push((why.clone(), 1)),
@@ -83,14 +83,14 @@ impl Audit {
 
     pub(super) fn findings(&self, own: ServerId) -> Vec<Finding> {
         let mut recent = self.recent.lock();
-        recent.retain(|_, it| it.since.elapsed() < COUNTED_FOR);
+        recent.retain(|_, tally| tally.since.elapsed() < COUNTED_FOR);
         let mut found = Vec::new();
-        for ((from, who), _) in recent.iter().filter(|(_, it)| it.used_replaced_key) {
+        for ((from, who), _) in recent.iter().filter(|(_, tally)| tally.used_replaced_key) {
             let from = from.to_string();
             found.push(AccessProblem::ReplacedKeyUsed { from }.about(who.clone()));
         }
-        let count = recent.values().map(|it| it.count).sum();
-        if let Some(((from, who), _)) = recent.iter().max_by_key(|(_, it)| it.count)
+        let count = recent.values().map(|tally| tally.count).sum();
+        if let Some(((from, who), _)) = recent.iter().max_by_key(|(_, tally)| tally.count)
             && count > USUAL_MAX
         {
             let from = format!("{who} at {from}");

@@ -30,14 +30,14 @@ pub fn new_ca(path: &Path) -> io::Result<()> {
 
 /// The certificates of the trusted CAs, and the API addresses of the admitted servers.
 pub(crate) fn trust(state: &State) -> v1::Trust {
-    let trusted = state.access().cas.iter().filter(|it| it.trusted);
+    let trusted = state.access().cas.iter().filter(|ca| ca.trusted);
     let admitted = state
         .servers()
         .values()
-        .filter(|it| it.status == ServerStatus::Admitted);
+        .filter(|server| server.status == ServerStatus::Admitted);
     v1::Trust {
-        cas: trusted.map(|it| it.certificate.clone().into()).collect(),
-        servers: admitted.map(|it| it.api.to_string()).collect(),
+        cas: trusted.map(|ca| ca.certificate.clone().into()).collect(),
+        servers: admitted.map(|server| server.api.to_string()).collect(),
     }
 }
 
@@ -87,7 +87,7 @@ impl Keyring {
             .filter(|_| is_new && !keys_file.exists());
         let source = given.or(keys_file.exists().then_some(&keys_file));
         let keys = source
-            .map(|it| read_keys(it))
+            .map(|path| read_keys(path))
             .transpose()?
             .unwrap_or_default();
         let host = api
@@ -140,9 +140,9 @@ impl Keyring {
 
     /// The CAs whose keys this server has, oldest first.
     pub(crate) fn signers(&self) -> Vec<Signer> {
-        let signer = |it: &CaKey| Signer {
+        let signer = |ca_key: &CaKey| Signer {
             cluster: self.cluster.clone(),
-            key: it.key.clone(),
+            key: ca_key.key.clone(),
         };
         self.keys.lock().iter().map(signer).collect()
     }
@@ -154,21 +154,23 @@ impl Keyring {
                 self.keys
                     .lock()
                     .iter()
-                    .find(|it| it.fingerprint == ca.key)?
+                    .find(|held| held.fingerprint == ca.key)?
                     .secret,
             )
         };
-        cas.iter().filter(|it| it.trusted).filter_map(secret)
+        cas.iter().filter(|ca| ca.trusted).filter_map(secret)
     }
 
     pub(crate) fn holds(&self, ca: Fingerprint) -> Option<Signer> {
-        self.signers().into_iter().find(|it| it.fingerprint() == ca)
+        self.signers()
+            .into_iter()
+            .find(|signer| signer.fingerprint() == ca)
     }
 
     /// The newest trusted CA whose key this server has.
     pub(crate) fn signer(&self, cas: &[Ca]) -> Option<Signer> {
-        let mut trusted = cas.iter().rev().filter(|it| it.trusted);
-        trusted.find_map(|it| self.holds(it.key))
+        let mut trusted = cas.iter().rev().filter(|ca| ca.trusted);
+        trusted.find_map(|ca| self.holds(ca.key))
     }
 
     /// Adds the key of a CA. It is on disk when this returns.
@@ -176,7 +178,7 @@ impl Keyring {
         let _writing = self.writing.lock();
         let mut keys = self.keys.lock().clone();
         keys.push(CaKey::new(key));
-        let text: String = keys.iter().map(|it| it.key.pem()).collect();
+        let text: String = keys.iter().map(|ca_key| ca_key.key.pem()).collect();
         secret::write(&self.keys_file, text.as_bytes())?;
         *self.keys.lock() = keys;
         Ok(())
@@ -189,7 +191,7 @@ impl Keyring {
             let own = Principal::Server(self.id);
             file.chain = vec![signer.issue(&own, &file.key.public(), Revision(0), &self.hosts)?];
             file.chain
-                .extend(cas.iter().rev().map(|it| it.endorsement.clone()));
+                .extend(cas.iter().rev().map(|ca| ca.endorsement.clone()));
         }
         self.tls_identity.replace(file.clone())?;
         file.write(&self.credentials_file)

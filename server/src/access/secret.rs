@@ -63,11 +63,13 @@ impl LeaderKey for GrantKey {
             Self::Open(secret) => Some(*secret),
             Self::Secure(access) => access.keyring.secrets(&state.access().cas).next(),
         };
-        secret.map(|it| it.sign(statement)).unwrap_or_default()
+        secret
+            .map(|secret| secret.sign(statement))
+            .unwrap_or_default()
     }
 
     fn verify(&self, state: &State, statement: &[u8], signature: Signature) -> bool {
-        let is_signer = |it: ClusterSecret| it.verify(statement, signature);
+        let is_signer = |secret: ClusterSecret| secret.verify(statement, signature);
         match self {
             Self::Open(secret) => is_signer(*secret),
             Self::Secure(access) => access.keyring.secrets(&state.access().cas).any(is_signer),

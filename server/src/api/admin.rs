@@ -141,7 +141,9 @@ impl v1::admin_server::Admin for Service {
             let moved = consensus.move_server(peer).await;
             moved.map_err(refusal::membership)?;
             let servers = self.consensus.group().servers;
-            let voter = servers.iter().any(|it| it.peer.id == id && it.voter);
+            let voter = servers
+                .iter()
+                .any(|server| server.peer.id == id && server.voter);
             return Ok(Response::new(v1::AddServerResponse { voter }));
         }
         let added = consensus.add_server(peer, request.learner).await;
@@ -212,7 +214,8 @@ impl v1::admin_server::Admin for Service {
         request: Request<v1::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
         let failed = |why| Status::internal(format!("the backup failed: {why}"));
-        let passphrase = Some(request.into_inner().passphrase).filter(|it| !it.is_empty());
+        let passphrase =
+            Some(request.into_inner().passphrase).filter(|passphrase| !passphrase.is_empty());
         let chunks =
             self.downloads
                 .begin(self.consensus.clone(), self.reads.clone(), passphrase)?;

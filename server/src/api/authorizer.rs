@@ -61,9 +61,9 @@ impl Authorizer {
         let is_public = self
             .consensus
             .access()
-            .is_some_and(|it| it.anonymous_may_see.contains(&surface));
+            .is_some_and(|access| access.anonymous_may_see.contains(&surface));
         if is_public && caller.presented().is_none() {
-            caller.remote.iter().for_each(|it| it.let_stay());
+            caller.remote.iter().for_each(|remote| remote.let_stay());
             return Ok(Caller {
                 is_anonymous: true,
                 ..caller.clone()
@@ -113,7 +113,7 @@ impl Authorizer {
             && let Some(remote) = caller
                 .remote
                 .as_ref()
-                .filter(|it| it.is_known() || self.has_just_returned(who))
+                .filter(|remote| remote.is_known() || self.has_just_returned(who))
         {
             // The owner has replaced the key since it connected. Its next connection shows the new one.
             remote.cut();
@@ -145,7 +145,7 @@ impl Authorizer {
                 .get_or_init(|| state.subject(&who.principal).to_string());
             Ok::<_, Denied>(ask.map_or(Ok(()), |ask| state.may(&who.principal, ask, now)))
         })?;
-        caller.remote.iter().for_each(|it| it.welcome());
+        caller.remote.iter().for_each(|remote| remote.welcome());
         allowed
     }
 
@@ -158,10 +158,12 @@ impl Authorizer {
             .reader()
             .read(|state| state.identity(&who.principal, clock::wall()).ok().cloned());
         // Two keys can sign each other. Without the order, their owner could fill the log by using them in turn.
-        let Some(identity) = known.filter(|it| who.vouched && it.keys_since() < who.since) else {
+        let Some(identity) =
+            known.filter(|identity| who.vouched && identity.keys_since() < who.since)
+        else {
             return Ok(false);
         };
-        let Some(predecessor) = who.predecessors().find(|it| identity.has_key(it)) else {
+        let Some(predecessor) = who.predecessors().find(|key| identity.has_key(key)) else {
             return Ok(false);
         };
         refusal::unless_leading(&self.consensus)?;
@@ -191,9 +193,9 @@ impl Authorizer {
                 .access()
                 .identities
                 .get(&who.principal)
-                .map(|it| it.key.since.0);
+                .map(|identity| identity.key.since.0);
             who.since.era() < state.era()
-                && since.is_some_and(|it| clock::wall().0.abs_diff(it) < RELOADS_WITHIN_MS)
+                && since.is_some_and(|since| clock::wall().0.abs_diff(since) < RELOADS_WITHIN_MS)
         })
     }
 
@@ -221,7 +223,7 @@ impl Authorizer {
                 .group()
                 .servers
                 .iter()
-                .any(|it| it.peer.id == id)
+                .any(|server| server.peer.id == id)
     }
 }
 

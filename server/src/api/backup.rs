@@ -53,8 +53,8 @@ impl Downloads {
         })?;
         let lacks_keys = consensus
             .access()
-            .is_some_and(|it| it.keyring.signers().is_empty());
-        if lacks_keys || consensus.reader().read(|it| it.servers().is_empty()) {
+            .is_some_and(|access| access.keyring.signers().is_empty());
+        if lacks_keys || consensus.reader().read(|state| state.servers().is_empty()) {
             return Err(refusal::no_quorum(
                 "this server has not loaded the cluster's state yet; ask another server",
             ));
@@ -90,14 +90,14 @@ async fn encode(
 ) -> io::Result<Vec<Bytes>> {
     let signers = consensus
         .access()
-        .map(|it| it.keyring.signers())
+        .map(|access| access.keyring.signers())
         .unwrap_or_default();
     if consensus.is_secure() && signers.is_empty() {
         return Err(io::Error::other(
             "this server has not received the CA's key yet",
         ));
     }
-    let cas = Vec::from_iter(signers.into_iter().map(|it| it.key));
+    let cas = Vec::from_iter(signers.into_iter().map(|signer| signer.key));
     let age = u64::try_from(reads.age().as_millis()).ok();
     let label = Label {
         cluster: consensus.cluster().to_owned(),
@@ -194,11 +194,11 @@ impl Writer {
     /// backup from in between would lack it.
     fn held_cas(&self) -> Vec<Fingerprint> {
         let mut cas: Vec<Fingerprint> = self.consensus.reader().read(|state| {
-            let trusted = state.access().cas.iter().filter(|it| it.trusted);
-            trusted.map(|it| it.key).collect()
+            let trusted = state.access().cas.iter().filter(|ca| ca.trusted);
+            trusted.map(|ca| ca.key).collect()
         });
         let access = self.consensus.access();
-        cas.retain(|ca| access.is_some_and(|it| it.keyring.holds(*ca).is_some()));
+        cas.retain(|ca| access.is_some_and(|access| access.keyring.holds(*ca).is_some()));
         cas
     }
 
@@ -211,14 +211,17 @@ impl Writer {
     ) -> io::Result<()> {
         let (dir, prefix, now) = (self.schedule.dir.clone(), self.prefix(), clock::wall());
         let mut known = work::blocking(move || list(&dir, &prefix)).await??;
-        let named = known.last().map(|it| it.0.0);
+        let named = known.last().map(|backup| backup.0.0);
         if standing.latest.is_none() {
             // Only the age of a backup from before the server's start has to be taken from its name.
-            let age = named.and_then(|it| now.0.checked_sub(it));
+            let age = named.and_then(|named| now.0.checked_sub(named));
             standing.latest =
-                age.and_then(|it| Instant::now().checked_sub(Duration::from_millis(it)));
+                age.and_then(|age| Instant::now().checked_sub(Duration::from_millis(age)));
             // The server may have stopped between a rotation and its next backup.
-            let rotated = self.consensus.reader().read(|it| it.ca_rotated_at(now));
+            let rotated = self
+                .consensus
+                .reader()
+                .read(|state| state.ca_rotated_at(now));
             if named.map(Timestamp) < rotated {
                 saved_cas.clear();
             }
@@ -228,12 +231,12 @@ impl Writer {
             && cas == *saved_cas
             && standing
                 .latest
-                .is_some_and(|it| it.elapsed() < Duration::from(self.schedule.every))
+                .is_some_and(|latest| latest.elapsed() < Duration::from(self.schedule.every))
         {
             return Ok(());
         }
         // The numbers grow even if the clock has gone back. Otherwise the newest backups would be deleted first.
-        let number = now.0.max(named.map_or(0, |it| it.saturating_add(1)));
+        let number = now.0.max(named.map_or(0, |named| named.saturating_add(1)));
         let began = Instant::now();
         self.write(
             self.schedule
@@ -245,7 +248,12 @@ impl Writer {
         *saved_cas = cas;
         self.consensus.own_settings().note_backup(began.elapsed());
         known.truncate(known.len().saturating_sub(self.schedule.keep.get() - 1));
-        work::blocking(move || known.into_iter().try_for_each(|it| fs::remove_file(it.1))).await?
+        work::blocking(move || {
+            known
+                .into_iter()
+                .try_for_each(|backup| fs::remove_file(backup.1))
+        })
+        .await?
     }
 
     async fn write(&self, path: PathBuf) -> io::Result<()> {

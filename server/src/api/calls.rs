@@ -126,13 +126,17 @@ impl Service {
     async fn pass_on(&self, caller: &Caller, call: v1::Call) -> Result<Bytes, Status> {
         let (admin, discovery) = (&self.admin, &self.discovery);
         match call.method.as_str() {
-            "/tenure.v1.Admin/Execute" => self.call(caller, call, |it| admin.execute(it)).await,
+            "/tenure.v1.Admin/Execute" => {
+                self.call(caller, call, |request| admin.execute(request))
+                    .await
+            }
             "/tenure.v1.Discovery/GetInstance" => {
-                self.call(caller, call, |it| discovery.get_instance(it))
+                self.call(caller, call, |request| discovery.get_instance(request))
                     .await
             }
             "/tenure.v1.Discovery/Resolve" => {
-                self.call(caller, call, |it| discovery.resolve(it)).await
+                self.call(caller, call, |request| discovery.resolve(request))
+                    .await
             }
             _ => Err(refusal::invalid(format!(
                 "method: must be one of {}",

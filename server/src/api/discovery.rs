@@ -94,7 +94,9 @@ impl v1::discovery_server::Discovery for Service {
 
     async fn list(&self, request: Request<v1::ListRequest>) -> Reply<Self::ListStream> {
         let account = request.extensions().get::<Arc<Account>>();
-        let lists = account.map_or(&self.lists, |it| &it.lists).clone();
+        let lists = account
+            .map_or(&self.lists, |account| &account.lists)
+            .clone();
         let request = request.into_inner();
         let filter = parse_filter(&request.kinds, &request.services).map_err(refusal::invalid)?;
         let permit = lists.try_acquire_owned();

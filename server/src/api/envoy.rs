@@ -175,7 +175,7 @@ impl Watcher {
         for (name, found) in self.names.clone().into_iter().zip(&found) {
             let entries = found.as_ref().map(|(listing, group)| listing.group(*group));
             let entries = entries.unwrap_or_default();
-            if let Some(named) = entries.iter().find(|it| it.ip().is_none()) {
+            if let Some(named) = entries.iter().find(|entry| entry.ip().is_none()) {
                 self.warn(
                     "Envoy does not accept host names; give this instance an IP address",
                     named.endpoint.as_str(),

@@ -66,7 +66,9 @@ pub(super) fn beside(
     let (own, also) = (consensus.clone(), consensus.clone());
     let status = move || std::future::ready(check(!own.is_shutting_down()));
     let ready = move |headers: HeaderMap| {
-        let challenge = headers.get(LOG_HEADER).and_then(|it| it.to_str().ok());
+        let challenge = headers
+            .get(LOG_HEADER)
+            .and_then(|value| value.to_str().ok());
         let log = standing.borrow().as_neighbour;
         let header = challenge.zip(log).map(|(challenge, log)| {
             let signed = also
@@ -130,7 +132,9 @@ async fn other(
         user_agent: consensus
             .is_secure()
             .then(|| impersonation::user_agent(&caller)),
-        key: caller.presented().map(|it| (it.principal.clone(), it.key)),
+        key: caller
+            .presented()
+            .map(|presented| (presented.principal.clone(), presented.key)),
         name: caller.name().map(str::to_owned),
     };
     let response = web.answer(http_caller, request).await;
@@ -147,5 +151,5 @@ async fn other(
 
 pub(super) fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
     let given = headers.get(header::CONTENT_TYPE);
-    given.is_some_and(|it| it.as_bytes().starts_with(wanted.as_bytes()))
+    given.is_some_and(|given| given.as_bytes().starts_with(wanted.as_bytes()))
 }

@@ -226,7 +226,7 @@ mod tests {
     fn add(all: &Arc<Interests>, kinds: &[RecordKind], services: &[&str]) -> Interest {
         let filter = Filter {
             kinds: kinds.iter().copied().collect(),
-            services: services.iter().map(|it| name(it)).collect(),
+            services: services.iter().map(|service| name(service)).collect(),
         };
         all.add(Arc::new(filter), Revision(10))
     }
@@ -257,7 +257,7 @@ mod tests {
                 add(&all, &[RecordKind::Service], &[]),
             ];
             change(&all, 11, key);
-            assert_eq!(watchers.map(|it| is_woken(&it)), woken);
+            assert_eq!(watchers.map(|watcher| is_woken(&watcher)), woken);
             assert!(all.index.lock().listed.is_empty());
         }
     }

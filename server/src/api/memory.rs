@@ -85,7 +85,7 @@ impl Drop for Account {
         // A new call may have opened the next account already.
         if all
             .get(&self.payer)
-            .is_some_and(|it| it.strong_count() == 0)
+            .is_some_and(|account| account.strong_count() == 0)
         {
             all.remove(&self.payer);
         }
@@ -270,7 +270,10 @@ mod tests {
         for size in 1..=stream.len() {
             let mut framing = Framing::default();
             assert_eq!(
-                stream.chunks(size).map(|it| framing.longest_in(it)).max(),
+                stream
+                    .chunks(size)
+                    .map(|chunk| framing.longest_in(chunk))
+                    .max(),
                 Some(1 << 16)
             );
         }

@@ -86,7 +86,7 @@ impl Scraper {
             state::write(&mut page, &self.consensus, &self.hub).await;
         }
         self.write_own(&mut page, &group, age);
-        let refusals = self.consensus.access().map(|it| it.audit.totals());
+        let refusals = self.consensus.access().map(|access| access.audit.totals());
         for (why, count) in refusals.unwrap_or_default() {
             let why = serde_json::json!(why);
             page.put(
@@ -103,11 +103,15 @@ impl Scraper {
         let own = self.consensus.id();
         // Raft still names a leader after that leader has lost its quorum.
         let leader = group.leader.filter(|_| age < STALE_AFTER);
-        let voters = || group.servers.iter().filter(|it| it.voter);
+        let voters = || group.servers.iter().filter(|server| server.voter);
         page.put(names::BUILD, &[&env!("CARGO_PKG_VERSION")], 1);
         page.put(names::HAS_LEADER, &[], leader.is_some());
         page.put(names::IS_LEADER, &[], leader == Some(own));
-        page.put(names::IS_VOTER, &[], voters().any(|it| it.peer.id == own));
+        page.put(
+            names::IS_VOTER,
+            &[],
+            voters().any(|voter| voter.peer.id == own),
+        );
         page.put(names::VOTERS, &[], voters().count());
         page.put(names::TERM, &[], group.term);
         page.put(names::APPLIED, &[], group.applied);

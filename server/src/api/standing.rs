@@ -159,9 +159,9 @@ impl Lookout {
         let mut admitted = state
             .servers()
             .values()
-            .filter(|it| it.status == ServerStatus::Admitted);
-        followed_at.is_none_or(|it| it.elapsed() > FOLLOWED_WITHIN)
-            && admitted.any(|it| !self.consensus.links().reaches(it.id.0))
+            .filter(|server| server.status == ServerStatus::Admitted);
+        followed_at.is_none_or(|at| at.elapsed() > FOLLOWED_WITHIN)
+            && admitted.any(|server| !self.consensus.links().reaches(server.id.0))
     }
 
     /// Whether this server has a quorum, and yet most agents get their leases from a leader with a longer log. So it is if the
@@ -193,7 +193,7 @@ impl Lookout {
 
     fn is_retired(&self, state: &State) -> bool {
         let own = state.servers().get(&self.consensus.id());
-        own.is_some_and(|it| it.status == ServerStatus::Retired)
+        own.is_some_and(|server| server.status == ServerStatus::Retired)
     }
 
     /// Returns once this server has left the Raft membership. Until then its vote may be needed to remove it.
@@ -204,18 +204,19 @@ impl Lookout {
             let group = consensus.group().servers;
             let (is_retired, lineage) = consensus
                 .reader()
-                .read(|it| (self.is_retired(it), it.recovery().lineage));
+                .read(|state| (self.is_retired(state), state.recovery().lineage));
             // The leader sends a removed server nothing more, so its own log may never show the removal.
             if is_retired || self.reads.age() > ASK_EVERY {
-                let others = group.iter().filter(|it| it.peer.id != id);
-                let questions = Vec::from_iter(
-                    others.map(|it| consensus.links().hello(it.peer.id.0, &it.peer.raft)),
-                );
+                let others = group.iter().filter(|server| server.peer.id != id);
+                let questions =
+                    Vec::from_iter(others.map(|server| {
+                        consensus.links().hello(server.peer.id.0, &server.peer.raft)
+                    }));
                 if join_all(questions)
                     .await
                     .iter()
                     .flatten()
-                    .any(|it| it.removed_from == Some(lineage))
+                    .any(|answer| answer.removed_from == Some(lineage))
                 {
                     return;
                 }
@@ -229,9 +230,9 @@ impl Lookout {
         loop {
             sleep(ASK_EVERY).await;
             let standing = self.standing.borrow().as_neighbour;
-            if standing
-                .is_some_and(|it| it.is_followed || self.started.elapsed() < CONNECTED_WITHIN)
-            {
+            if standing.is_some_and(|standing| {
+                standing.is_followed || self.started.elapsed() < CONNECTED_WITHIN
+            }) {
                 continue;
             }
             let (addresses, securities) = self.with_counts(|state, counts| {
@@ -243,7 +244,7 @@ impl Lookout {
             for ready in neighbours::with_quorum(&addresses, &securities).await {
                 let yields = |state: &State, counts: AgentCounts| {
                     let other = ready.log(state, &self.consensus.grant_key());
-                    other.is_some_and(|it| counts.yields_to(state, it))
+                    other.is_some_and(|other| counts.yields_to(state, other))
                 };
                 if self.with_counts(yields) {
                     return ready.api;
@@ -258,7 +259,7 @@ impl Lookout {
         for server in state
             .servers()
             .values()
-            .filter(|it| it.id != self.consensus.id())
+            .filter(|server| server.id != self.consensus.id())
         {
             let may_be_another = match server.status {
                 ServerStatus::Admitted => !self.consensus.links().is_up(server.id.0),

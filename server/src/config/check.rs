@@ -44,7 +44,11 @@ pub(super) fn check(
     let checker = Checker { path };
     checker.identity(&file)?;
     checker.servers(&file)?;
-    if let Some(host) = file.ui_hosts.iter().find(|it| it.contains([':', '/', '*'])) {
+    if let Some(host) = file
+        .ui_hosts
+        .iter()
+        .find(|host| host.contains([':', '/', '*']))
+    {
         let why = "use a full host name, without a scheme, port or wildcard";
         return checker.wrong("ui_hosts", format!("{host:?}"), why);
     }
@@ -58,7 +62,7 @@ pub(super) fn check(
             "raft.listen is the same address. Use two different ports",
         );
     }
-    if let Some((key, value, why)) = file.backup.as_ref().and_then(|it| it.mistake()) {
+    if let Some((key, value, why)) = file.backup.as_ref().and_then(|backup| backup.mistake()) {
         return checker.wrong(key, value, why);
     }
     let timing = checker.timing(&file.timing)?;
@@ -212,7 +216,7 @@ impl Checker<'_> {
         let sentinel = config
             .sentinel
             .as_ref()
-            .and_then(|it| it.mistake(config.is_secure()));
+            .and_then(|sentinel| sentinel.mistake(config.is_secure()));
         let mistake = sentinel.or_else(|| config.dns.as_ref()?.mistake(config.is_secure()));
         mistake.map_or(Ok(config), |(key, value, why)| self.wrong(key, value, why))
     }

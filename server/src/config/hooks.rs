@@ -110,7 +110,7 @@ pub(super) fn check(
     let mut hooks: Vec<Hook> = Vec::new();
     for (at, table) in tables.into_iter().enumerate() {
         let hook = within(&format!("hooks[{at}]"), table)?;
-        if hook.sends_traces() || hooks.iter().any(|it| it.name == hook.name) {
+        if hook.sends_traces() || hooks.iter().any(|other| other.name == hook.name) {
             let why = "this name is used by another hook, or is reserved for the export of traces. Choose \
              another name";
             return wrong(&format!("hooks[{at}].name"), &hook.name.as_str(), why);
@@ -181,7 +181,7 @@ fn url(text: &str) -> Result<Uri, Wrong> {
         !host.is_empty()
             && url
                 .authority()
-                .is_some_and(|it| it.as_str() == format!("{host}{port}"))
+                .is_some_and(|host_port| host_port.as_str() == format!("{host}{port}"))
     };
     match text.parse::<Uri>() {
         Ok(url) if matches!(url.scheme_str(), Some("http" | "https")) && is_plain(&url) => Ok(url),

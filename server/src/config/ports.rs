@@ -56,12 +56,12 @@ impl Sentinel {
     /// Finds the first mistake in `[sentinel]`. `secure` says that the cluster checks identities.
     pub(super) fn mistake(&self, secure: bool) -> Option<Mistake> {
         let is_word =
-            |name: &&String| !name.is_empty() && name.bytes().all(|it| it.is_ascii_graphic());
+            |name: &&String| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic());
         if let Some(name) = self
             .names
             .iter()
             .flat_map(BTreeMap::keys)
-            .find(|it| !is_word(it))
+            .find(|name| !is_word(name))
         {
             return Some((
                 "sentinel.names",
@@ -69,7 +69,7 @@ impl Sentinel {
                 "use printable ASCII without spaces",
             ));
         }
-        if let Some(id) = self.addresses.keys().find(|it| it.parse::<u64>().is_err()) {
+        if let Some(id) = self.addresses.keys().find(|id| id.parse::<u64>().is_err()) {
             return Some((
                 "sentinel.addresses",
                 format!("{id:?}"),
@@ -83,7 +83,8 @@ impl Sentinel {
                 "set sentinel.password_file too",
             ));
         }
-        if self.password_file.is_some() || self.tls.as_ref().is_some_and(|it| it.ca_file.is_some())
+        if self.password_file.is_some()
+            || self.tls.as_ref().is_some_and(|tls| tls.ca_file.is_some())
         {
             return None;
         }
@@ -116,7 +117,8 @@ impl Dns {
     /// Finds the first mistake in `[dns]`. `secure` says that the cluster checks identities.
     pub(super) fn mistake(&self, secure: bool) -> Option<Mistake> {
         let domain = self.domain();
-        if domain.len() > DOMAIN_BYTES_MAX || domain.split('.').any(|it| NodeName::new(it).is_err())
+        if domain.len() > DOMAIN_BYTES_MAX
+            || domain.split('.').any(|label| NodeName::new(label).is_err())
         {
             let why = "use at most 100 characters from a-z, 0-9, '-' and '.', such as \"tenure.example.com\"";
             return Some(("dns.domain", format!("{domain:?}"), why));
@@ -178,7 +180,11 @@ mod tests {
             ),
         ] {
             let table: Sentinel = toml::from_str(&format!("listen = '{ip}:1'\n{more}")).unwrap();
-            assert_eq!(table.mistake(secure).map(|it| it.0), refused, "{ip} {more}");
+            assert_eq!(
+                table.mistake(secure).map(|mistake| mistake.0),
+                refused,
+                "{ip} {more}"
+            );
         }
         for (more, refused) in [
             ("", Some("dns.listen")),
@@ -186,7 +192,11 @@ mod tests {
             ("domain = 'a..b'", Some("dns.domain")),
         ] {
             let table: Dns = toml::from_str(&format!("listen = '10.0.0.1:53'\n{more}")).unwrap();
-            assert_eq!(table.mistake(true).map(|it| it.0), refused, "{more}");
+            assert_eq!(
+                table.mistake(true).map(|mistake| mistake.0),
+                refused,
+                "{more}"
+            );
         }
     }
 }

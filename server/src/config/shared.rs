@@ -57,7 +57,7 @@ impl ServerConfig {
     /// Whether this server takes the table of this name from the cluster.
     pub(crate) fn inherits(&self, name: &str) -> bool {
         let OwnTables { texts, without } = &self.tables;
-        !self.is_isolated && !texts.contains_key(name) && without.iter().all(|it| it != name)
+        !self.is_isolated && !texts.contains_key(name) && without.iter().all(|other| other != name)
     }
 
     /// Adds a table from another server's file. Returns the files that it needs on this machine, apart from those
@@ -70,10 +70,10 @@ impl ServerConfig {
         let source = state.servers().get(&table.source);
         let is_secure = !state.access().cas.is_empty();
         let of_source = source
-            .and_then(|it| it.api.as_str().parse::<SocketAddr>().ok())
-            .map(|it| it.ip());
-        let runs =
-            !table.is_restored && source.is_some_and(|it| it.status == ServerStatus::Admitted);
+            .and_then(|server| server.api.as_str().parse::<SocketAddr>().ok())
+            .map(|address| address.ip());
+        let runs = !table.is_restored
+            && source.is_some_and(|server| server.status == ServerStatus::Admitted);
         match parse(table)? {
             Table::Hooks(tables) => return self.inherit_hooks(table, tables, None),
             Table::Traces(traces) => return self.inherit_hooks(table, Vec::new(), Some(traces)),
@@ -109,7 +109,7 @@ impl ServerConfig {
         let hooks = hooks::check(hooks, traces).map_err(|(key, _, why)| format!("{key}: {why}"))?;
         let (allowed, refused): (Vec<_>, Vec<_>) = hooks
             .into_iter()
-            .partition(|it| table.is_restored || reach(it).is_none());
+            .partition(|hook| table.is_restored || reach(hook).is_none());
         let files = allowed.iter().flat_map(files_of).collect();
         self.hooks.extend(allowed);
         match refused.first() {

@@ -46,16 +46,19 @@ impl Ends {
         let after = |start: Instant, length: u64| start.checked_add(Duration::from_millis(length));
         let first_revision = *self.first_revision.get_or_insert(state.revision());
         let mut seen = Vec::new();
-        let pins = state.pins().values().map(|it| (it.modified, it.until));
-        let pauses = state.pauses().values().map(|it| (it.modified, it.until));
+        let pins = state.pins().values().map(|pin| (pin.modified, pin.until));
+        let pauses = state
+            .pauses()
+            .values()
+            .map(|pause| (pause.modified, pause.until));
         for (set, until) in pins
             .chain(pauses)
             .filter_map(|(set, until)| Some((set, until?)))
         {
             // A jump forward since the previous look must not allow the failover that the operator has forbidden.
             let by_wall = after(at, until.0.saturating_sub(then.0));
-            let began = state.history().get(&set).map(|it| it.stamp);
-            let by_length = began.and_then(|it| after(now, until.0.saturating_sub(it.0)));
+            let began = state.history().get(&set).map(|entry| entry.stamp);
+            let by_length = began.and_then(|began| after(now, until.0.saturating_sub(began.0)));
             seen.push((Limited::Restraint(set, until), by_length.or(by_wall)));
             if set <= first_revision {
                 seen.push((Limited::RestOfRestraint(set, until), by_wall));
@@ -91,16 +94,16 @@ impl Ends {
     /// The commands that end what has had its time.
     pub(super) fn due(&self, state: &State, wall: Timestamp) -> Vec<Command> {
         let is_over = |set, until: Option<Timestamp>| {
-            until.is_some_and(|it| {
-                self.is_over(&Limited::Restraint(set, it))
-                    || (it <= wall && self.is_over(&Limited::RestOfRestraint(set, it)))
+            until.is_some_and(|until| {
+                self.is_over(&Limited::Restraint(set, until))
+                    || (until <= wall && self.is_over(&Limited::RestOfRestraint(set, until)))
             })
         };
         let mut due = Vec::new();
         for pin in state
             .pins()
             .values()
-            .filter(|it| is_over(it.modified, it.until))
+            .filter(|pin| is_over(pin.modified, pin.until))
         {
             due.push(Command::RemovePin {
                 node: NodeRef::Id(pin.node),
@@ -110,21 +113,21 @@ impl Ends {
         for pause in state
             .pauses()
             .values()
-            .filter(|it| is_over(it.modified, it.until))
+            .filter(|pause| is_over(pause.modified, pause.until))
         {
             due.push(Command::RemovePause {
                 scope: pause.scope.clone(),
                 expected: pause.modified,
             });
         }
-        for what in self.known.keys().filter(|it| self.is_over(it)) {
+        for what in self.known.keys().filter(|limited| self.is_over(limited)) {
             let command = match what {
                 Limited::JoinToken(id)
                     if state
                         .access()
                         .invites
                         .get(id)
-                        .is_some_and(|it| wall < it.until) =>
+                        .is_some_and(|invite| wall < invite.until) =>
                 {
                     AccessCommand::Withdraw(*id)
                 }
@@ -242,7 +245,13 @@ mod tests {
             }
             assert!(state.pauses().is_empty());
             assert!(state.identity(&ann, later).is_err());
-            assert!(state.access().invites.values().all(|it| it.until <= later));
+            assert!(
+                state
+                    .access()
+                    .invites
+                    .values()
+                    .all(|invite| invite.until <= later)
+            );
         }
     }
 }

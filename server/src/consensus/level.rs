@@ -9,9 +9,13 @@ impl Consensus {
     /// come back with another version.
     pub(crate) fn common_level(&self, state: &State) -> Option<u32> {
         let records = state.servers().values();
-        let admitted = records.filter(|it| it.status == ServerStatus::Admitted);
-        let members = self.group().servers.into_iter().map(|it| it.peer.id);
-        let all = admitted.map(|it| it.id).chain(members);
+        let admitted = records.filter(|server| server.status == ServerStatus::Admitted);
+        let members = self
+            .group()
+            .servers
+            .into_iter()
+            .map(|server| server.peer.id);
+        let all = admitted.map(|server| server.id).chain(members);
         state.common_level(all.map(|id| self.links().level(id.0)))
     }
 

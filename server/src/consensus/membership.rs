@@ -202,18 +202,22 @@ async fn check_quorum_without(
     servers: &[group::PeerStatus],
     id: ServerId,
 ) -> Result<(), MembershipError> {
-    let stay = servers.iter().filter(|it| it.voter && it.peer.id != id);
+    let stay = servers
+        .iter()
+        .filter(|server| server.voter && server.peer.id != id);
     // An open connection proves nothing, because a frozen server keeps it. So ask each server now.
     let is_silent = async |peer: &Peer| {
         let asked = timeout(
             ANSWER_WITHIN,
             consensus.links().hello(peer.id.0, &peer.raft),
         );
-        let answers =
-            peer.id == consensus.id() || asked.await.is_ok_and(|it| it.is_ok_and(|it| it.formed));
+        let answers = peer.id == consensus.id()
+            || asked
+                .await
+                .is_ok_and(|answer| answer.is_ok_and(|hello| hello.formed));
         (!answers).then(|| peer.id.to_string())
     };
-    let asked = join_all(stay.map(|it| is_silent(&it.peer))).await;
+    let asked = join_all(stay.map(|server| is_silent(&server.peer))).await;
     let (voters, silent) = (asked.len(), Vec::from_iter(asked.into_iter().flatten()));
     if (voters - silent.len()) * 2 > voters {
         return Ok(());

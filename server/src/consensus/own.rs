@@ -20,7 +20,9 @@ pub(super) fn payload(
     by: Option<Principal>,
     command: Command,
 ) -> Result<Payload, String> {
-    consensus.admit(&command).map_err(|it| it.to_string())?;
+    consensus
+        .admit(&command)
+        .map_err(|error| error.to_string())?;
     let actor = Note::new(actor).map_err(|error| error.to_string())?;
     let entry = encode_command(&Envelope {
         by,
@@ -41,7 +43,9 @@ pub(super) fn payload(
 /// Commits a command.
 pub(super) async fn commit(consensus: &Consensus, command: Command) -> Result<(), MembershipError> {
     let author = consensus.1.as_deref();
-    let (actor, by) = author.map_or((LEADER, None), |it| (it.actor.as_str(), it.by.clone()));
+    let (actor, by) = author.map_or((LEADER, None), |author| {
+        (author.actor.as_str(), author.by.clone())
+    });
     let payload = payload(consensus, actor, by, command).map_err(MembershipError::Invalid)?;
     match consensus.propose(payload).await? {
         Outcome::Done(_) | Outcome::Answered { .. } => Ok(()),

@@ -51,7 +51,7 @@ async fn is_replaced(raft: &Raft, leader: u64) {
     while metrics
         .borrow_and_update()
         .current_leader
-        .is_none_or(|it| it == leader)
+        .is_none_or(|current| current == leader)
     {
         if metrics.changed().await.is_err() {
             return;

@@ -62,11 +62,11 @@ impl OwnSettings {
         let OwnTables { texts, without } = self.tables.lock().clone()?;
         let disk = *self.disk.lock();
         Some(pb::ServerSettings {
-            free_bytes: disk.map_or(0, |it| it.free),
-            total_bytes: disk.map_or(0, |it| it.total),
+            free_bytes: disk.map_or(0, |disk| disk.free),
+            total_bytes: disk.map_or(0, |disk| disk.total),
             tables: texts,
             without,
-            backup_age_ms: self.backed_up.lock().map(|it| Millis::from(it.elapsed()).0),
+            backup_age_ms: self.backed_up.lock().map(|at| Millis::from(at.elapsed()).0),
         })
     }
 }
@@ -85,13 +85,19 @@ pub(crate) async fn run(consensus: Consensus) {
             consensus.note_disks(&BTreeMap::new());
             continue;
         }
-        let ids = Vec::from_iter(consensus.group().servers.iter().map(|it| it.peer.id));
+        let ids = Vec::from_iter(
+            consensus
+                .group()
+                .servers
+                .iter()
+                .map(|server| server.peer.id),
+        );
         let ask = async |id: ServerId| {
             // The age counts back from the question, because a slow answer would make the backup look newer than a rotation.
             let asked = clock::wall();
             let answer = consensus.links().settings(id.0).await?;
             let age = answer.backup_age_ms;
-            let backed_up = age.map(|it| Timestamp(asked.0.saturating_sub(it)));
+            let backed_up = age.map(|age| Timestamp(asked.0.saturating_sub(age)));
             Some(((id, answer), backed_up))
         };
         let answered = join_all(ids.into_iter().map(ask)).await;
@@ -111,13 +117,17 @@ pub(crate) async fn run(consensus: Consensus) {
 }
 
 fn known_disks(answers: &Answers) -> BTreeMap<ServerId, DiskUsage> {
-    let disk = |it: &pb::ServerSettings| DiskUsage {
-        free: it.free_bytes,
-        total: it.total_bytes,
+    let disk = |settings: &pb::ServerSettings| DiskUsage {
+        free: settings.free_bytes,
+        total: settings.total_bytes,
         sync: Millis(0),
     };
-    let known = answers.iter().filter(|(_, it)| it.total_bytes > 0);
-    known.map(|(server, it)| (*server, disk(it))).collect()
+    let known = answers
+        .iter()
+        .filter(|(_, settings)| settings.total_bytes > 0);
+    known
+        .map(|(server, settings)| (*server, disk(settings)))
+        .collect()
 }
 
 fn share(state: &State, answers: &Answers) -> Option<Command> {
@@ -157,19 +167,19 @@ fn choose(
         .servers()
         .get(&recorded.source)
         .filter(|_| !recorded.is_restored);
-    if source.is_some_and(|it| it.status == ServerStatus::Admitted) {
+    if source.is_some_and(|server| server.status == ServerStatus::Admitted) {
         return match answers.contains_key(&recorded.source) {
             true => of(&recorded.source).or_else(of_any),
             false => Some(recorded.clone()),
         };
     }
     // The same table in a file changes nothing, and the other servers go on using it.
-    if recorded.is_restored && of_any().is_some_and(|it| it.text == recorded.text) {
+    if recorded.is_restored && of_any().is_some_and(|table| table.text == recorded.text) {
         return Some(recorded.clone());
     }
     let is_wanted = answers
         .values()
-        .any(|it| it.without.iter().all(|other| other != name));
+        .any(|settings| settings.without.iter().all(|other| other != name));
     of_any().or_else(|| (is_wanted || answers.len() < admitted(state)).then(|| recorded.clone()))
 }
 
@@ -177,18 +187,18 @@ fn admitted(state: &State) -> usize {
     state
         .servers()
         .values()
-        .filter(|it| it.status == ServerStatus::Admitted)
+        .filter(|server| server.status == ServerStatus::Admitted)
         .count()
 }
 
 fn note_backup(state: &State, at: Timestamp) -> Option<Command> {
     let (now, slack) = (clock::wall().0, BACKUP_NOTED_WITHIN.0);
     // The first backup after a rotation ends a warning, so it must be noted at once.
-    let rotated = state.ca_rotated_at(at).map_or(0, |it| it.0);
+    let rotated = state.ca_rotated_at(at).map_or(0, |rotated| rotated.0);
     let plausible = at.0.saturating_sub(slack).max(rotated)..now.saturating_add(slack);
     let is_noted = state
         .settings()
         .backed_up
-        .is_some_and(|it| plausible.contains(&it.0));
+        .is_some_and(|backed_up| plausible.contains(&backed_up.0));
     (!is_noted).then_some(Command::NoteBackup { at })
 }

@@ -82,7 +82,7 @@ impl Consensus {
             .measured
             .lock()
             .as_ref()
-            .is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
         let problem = match self.disk() {
             Ok(disk) if disk.is_full() => Problem::DiskFull {
                 free: disk.free,
@@ -102,10 +102,15 @@ impl Consensus {
 
     /// Takes note of the disks of the servers that answer this leader. A silent voter does not count as having room.
     pub(super) fn note_disks(&self, disks: &BTreeMap<ServerId, DiskUsage>) {
-        let voters = Vec::from_iter(self.group().servers.into_iter().filter(|it| it.voter));
+        let voters = Vec::from_iter(
+            self.group()
+                .servers
+                .into_iter()
+                .filter(|server| server.voter),
+        );
         let heard = voters
             .iter()
-            .filter_map(|it| disks.get_key_value(&it.peer.id));
+            .filter_map(|voter| disks.get_key_value(&voter.peer.id));
         let (full, with_room): (Vec<_>, Vec<_>) = heard.partition(|(_, disk)| disk.is_full());
         let needed = full.first().filter(|_| with_room.len() <= voters.len() / 2);
         *self.0.space.quorum_shortage.lock() =
@@ -128,7 +133,7 @@ impl Consensus {
             return Err("the disk of the data directory does not answer".to_owned());
         };
         *self.0.space.measured.lock() = measured;
-        let shortage = self.disk_shortage().map(|it| it.to_string());
+        let shortage = self.disk_shortage().map(|shortage| shortage.to_string());
         shortage.or_else(|| self.disk_error()).map_or(Ok(()), Err)
     }
 
@@ -170,7 +175,7 @@ pub(crate) async fn keep(consensus: Consensus) {
         }
         // Entries that nobody can refuse would use up the reserve. But a checkpoint needs space too, and one that fails ends
         // the server. So only a log that goes on growing is compacted early.
-        least_when_full = match disk.is_some_and(|it| it.is_full()) {
+        least_when_full = match disk.is_some_and(|disk| disk.is_full()) {
             true => least_when_full.min(bytes),
             false => u64::MAX,
         };
@@ -189,7 +194,10 @@ pub(crate) async fn keep(consensus: Consensus) {
 /// A leader with a full or missing disk refuses most changes. So it hands over to a voter that has room, if there is one.
 async fn make_way(consensus: &Consensus) {
     let servers = consensus.group().servers;
-    for other in servers.iter().filter(|it| it.voter && !it.leader) {
+    for other in servers
+        .iter()
+        .filter(|server| server.voter && !server.leader)
+    {
         let asked = timeout(
             EVERY,
             consensus

@@ -343,7 +343,8 @@ impl ControlDriver {
         let span = match notice {
             Notice::Failed { service, .. } | Notice::Blocked { service, .. } => {
                 let reader = self.consensus.reader();
-                let epoch = reader.read(|state| state.assignment(service).map(|it| it.epoch));
+                let epoch = reader
+                    .read(|state| state.assignment(service).map(|assignment| assignment.epoch));
                 spans::service(service, epoch.unwrap_or_default())
             }
             Notice::UnorderedCopy { .. } | Notice::OrderFailed { .. } => Span::none(),
@@ -362,9 +363,9 @@ impl ControlDriver {
         {
             let (reader, meters) = (self.consensus.reader(), self.consensus.meters());
             let receipt = reader.read(|state| state.receipt(service, *epoch).cloned());
-            if let Some(receipt) = receipt.filter(|it| it.from.is_some()) {
+            if let Some(receipt) = receipt.filter(|receipt| receipt.from.is_some()) {
                 meters.change(&receipt, timeline);
-                let ms = timeline.get(&Phase::Confirmed).map(|it| it.0);
+                let ms = timeline.get(&Phase::Confirmed).map(|confirmed| confirmed.0);
                 spans::service(service, *epoch)
                     .in_scope(|| tracing::info!(after_ms = ms, "the new primary takes writes"));
             }

@@ -29,8 +29,12 @@ impl<'a> Event<'a> {
 
     pub(super) fn is_wanted_by(&self, hook: &Hook) -> bool {
         let kinds = ["*", self.kind(), &self.code];
-        let is_listed = self.service().is_some_and(|it| hook.services.contains(it));
-        hook.events.iter().any(|it| kinds.contains(&it.as_str()))
+        let is_listed = self
+            .service()
+            .is_some_and(|service| hook.services.contains(service));
+        hook.events
+            .iter()
+            .any(|event| kinds.contains(&event.as_str()))
             && (hook.services.is_empty() || is_listed)
     }
 
@@ -90,14 +94,16 @@ impl<'a> Event<'a> {
     /// An event sent before that would make a proxy send writes to a replica.
     pub(super) fn is_settled(&self, state: &State) -> bool {
         self.receipt(state).is_none_or(|receipt| {
-            let epoch = state.assignment(&receipt.service).map(|it| it.epoch);
+            let epoch = state
+                .assignment(&receipt.service)
+                .map(|assignment| assignment.epoch);
             epoch != Some(receipt.epoch) || receipt.account.timeline.contains_key(&Phase::Confirmed)
         })
     }
 
     pub(super) fn message(&self, state: &State, hook: &HookName) -> Value {
         let (cluster, entry, receipt) = (self.cluster, self.entry, self.receipt(state));
-        let loss = match receipt.filter(|it| it.from.is_some()) {
+        let loss = match receipt.filter(|receipt| receipt.from.is_some()) {
             Some(it) if it.account.completeness.is_lossless() => "; no acknowledged write was lost",
             Some(_) => "; acknowledged writes may be lost",
             None => "",
@@ -109,15 +115,15 @@ impl<'a> Event<'a> {
             "text": format!("{cluster}: {entry}{loss}"),
             "service": self.service(),
             "entry": entry,
-            "change": receipt.map(|it| change(state, cluster, it)),
-            "primary": self.service().and_then(|it| primary(state, it)),
-            "dropped": state.delivery(hook).map_or(0, |it| it.dropped),
+            "change": receipt.map(|receipt| change(state, cluster, receipt)),
+            "primary": self.service().and_then(|service| primary(state, service)),
+            "dropped": state.delivery(hook).map_or(0, |delivery| delivery.dropped),
         })
     }
 }
 
 fn change(state: &State, cluster: &str, receipt: &Receipt) -> Value {
-    let name = |member: Member| state.nodes().get(&member.node).map(|it| &it.name);
+    let name = |member: Member| state.nodes().get(&member.node).map(|node| &node.name);
     json!({
         "epoch": receipt.epoch,
         "from": receipt.from.and_then(name),

@@ -58,9 +58,15 @@ async fn exchange(target: Post, host: &str, body: String) -> Result<(), Failure>
 
 fn request(target: &Post, body: String) -> Result<Request<String>, Failure> {
     let url = &target.url;
-    let query = url.query().map(|it| format!("?{it}")).unwrap_or_default();
+    let query = url
+        .query()
+        .map(|query| format!("?{query}"))
+        .unwrap_or_default();
     let mut request = Request::post(format!("{}{query}", url.path()))
-        .header(header::HOST, url.authority().map_or("", |it| it.as_str()))
+        .header(
+            header::HOST,
+            url.authority().map_or("", |host| host.as_str()),
+        )
         .header(header::CONTENT_TYPE, "application/json")
         .header(
             header::USER_AGENT,
@@ -77,7 +83,7 @@ fn request(target: &Post, body: String) -> Result<Request<String>, Failure> {
     let text = tenure_host::secret::read(path).map_err(|why| unreadable(path, &why))?;
     for line in String::from_utf8_lossy(&text)
         .lines()
-        .filter(|it| !it.trim().is_empty())
+        .filter(|line| !line.trim().is_empty())
     {
         let wrong = || format!("each line of {} must be `Name: value`", path.display());
         let (name, value) = parse(line).ok_or_else(wrong)?;
@@ -90,7 +96,7 @@ fn connector(target: &Post) -> Result<TlsConnector, Failure> {
     let system = SYSTEM_AUTHORITIES
         .iter()
         .map(Path::new)
-        .find(|it| it.exists());
+        .find(|path| path.exists());
     let path = target.ca_file.as_deref().or(system);
     let path = path.ok_or("this system has no bundle of CA certificates; set ca_file")?;
     let text = std::fs::read(path).map_err(|why| unreadable(path, &why))?;

@@ -23,8 +23,12 @@ pub(super) async fn run(
     message: &Value,
 ) -> Result<(), String> {
     let variables = VARIABLES.map(|(name, pointer)| {
-        let value = message.pointer(pointer).filter(|it| !it.is_null());
-        let text = value.map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned));
+        let value = message.pointer(pointer).filter(|value| !value.is_null());
+        let text = value.map(|value| {
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned)
+        });
         // No program can start with a zero byte in its environment. One such note would block the queue.
         (name, text.unwrap_or_default().replace('\0', ""))
     });

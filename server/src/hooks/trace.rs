@@ -79,7 +79,7 @@ fn summary(state: &State, receipt: &Receipt) -> Vec<Value> {
     all.extend(
         receipt
             .from
-            .map(|it| text("tenure.from", &name(state, it.node))),
+            .map(|member| text("tenure.from", &name(state, member.node))),
     );
     all
 }
@@ -88,9 +88,9 @@ fn summary(state: &State, receipt: &Receipt) -> Vec<Value> {
 fn details(state: &State, receipt: &Receipt, phase: Phase) -> Vec<Value> {
     use tenure_core::wording::join;
     let account = &receipt.account;
-    let passed_over = account.considered.iter().filter_map(|it| {
-        let why = it.passed_over.as_ref()?;
-        Some(format!("{}: {why}", name(state, it.node)))
+    let passed_over = account.considered.iter().filter_map(|candidate| {
+        let why = candidate.passed_over.as_ref()?;
+        Some(format!("{}: {why}", name(state, candidate.node)))
     });
     match phase {
         Phase::Detected => vec![text("tenure.evidence", &join(&account.evidence, "; "))],
@@ -107,7 +107,10 @@ fn details(state: &State, receipt: &Receipt, phase: Phase) -> Vec<Value> {
 }
 
 fn name(state: &State, node: NodeId) -> &str {
-    state.nodes().get(&node).map_or("", |it| it.name.as_str())
+    state
+        .nodes()
+        .get(&node)
+        .map_or("", |node| node.name.as_str())
 }
 
 fn text(key: &str, value: &dyn std::fmt::Display) -> Value {

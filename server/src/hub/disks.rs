@@ -70,7 +70,7 @@ impl DiskReports {
         all.retain(|_, reports| {
             reports
                 .values()
-                .any(|it| it.at.elapsed() <= REPORTED_WITHIN)
+                .any(|report| report.at.elapsed() <= REPORTED_WITHIN)
         });
         all.iter()
             .filter_map(|(node, reports)| Some((*node, *reports.get(service)?)))

@@ -172,7 +172,7 @@ impl Sessions {
             .0
             .lock()
             .get(&member)
-            .filter(|it| it.session == session)
+            .filter(|handle| handle.session == session)
         {
             handle.passed_on.store(sequence, Ordering::Release);
         }
@@ -180,8 +180,9 @@ impl Sessions {
 
     /// Whether this heartbeat, or a later one of its session, went to this server's controller.
     pub(crate) fn has_passed_on(&self, member: Member, session: u64, sequence: u64) -> bool {
-        self.0.lock().get(&member).is_some_and(|it| {
-            it.session == session && (1..=it.passed_on.load(Ordering::Acquire)).contains(&sequence)
+        self.0.lock().get(&member).is_some_and(|handle| {
+            handle.session == session
+                && (1..=handle.passed_on.load(Ordering::Acquire)).contains(&sequence)
         })
     }
 

@@ -93,7 +93,12 @@ async fn greet_others(port: Arc<Port>) {
     while !consensus.is_shutting_down() {
         sleep(GREET_EVERY).await;
         let mut down = BTreeMap::new();
-        for peer in consensus.group().servers.into_iter().map(|it| it.peer) {
+        for peer in consensus
+            .group()
+            .servers
+            .into_iter()
+            .map(|server| server.peer)
+        {
             if peer.id != consensus.id()
                 && consensus
                     .links()
@@ -124,18 +129,18 @@ impl Port {
             let listing = listings
                 .services
                 .get(service)
-                .filter(|it| it.primary.is_some())?;
+                .filter(|listing| listing.primary.is_some())?;
             Some((name.to_owned(), listing.clone()))
         };
         match &self.config.names {
             Some(names) => names
                 .iter()
-                .filter_map(|(name, it)| listed(name, it))
+                .filter_map(|(name, service)| listed(name, service))
                 .collect(),
             None => listings
                 .services
                 .keys()
-                .filter_map(|it| listed(it.as_str(), it))
+                .filter_map(|service| listed(service.as_str(), service))
                 .collect(),
         }
     }

@@ -58,7 +58,7 @@ pub(super) async fn assemble(
     let known = Arc::new(RollbackGuard::new(directory_id, store.log.reader(), past));
     let listed = config.servers.iter();
     let access = super::secure::access(&config, &own.api, &store.reader).await?;
-    let acceptor = access.as_ref().map(|it| it.raft_acceptor());
+    let acceptor = access.as_ref().map(|access| access.raft_acceptor());
     let peers = Peers::new(
         config.cluster.clone(),
         id,
@@ -66,7 +66,9 @@ pub(super) async fn assemble(
         store.reader.clone(),
         config.timing.election_max,
         known,
-        listed.map(|it| (it.id.0, it.raft.clone())).collect(),
+        listed
+            .map(|server| (server.id.0, server.raft.clone()))
+            .collect(),
     );
     let links = Links::new(peers.secured(access, config.is_exposed()));
     let peers = links.peers.clone();

@@ -36,10 +36,10 @@ pub(super) async fn stop_when_out(
     end: watch::Sender<Ended>,
 ) {
     let out = standing
-        .wait_for(|it| it.out.is_some())
+        .wait_for(|standing| standing.out.is_some())
         .await
         .ok()
-        .and_then(|it| it.out.clone());
+        .and_then(|standing| standing.out.clone());
     let Some(out) = out else { return };
     consensus.close();
     consensus.links().peers.closing.cancel();

@@ -48,9 +48,9 @@ impl Merged {
             .iter()
             .flatten()
             .filter(|_| !state.awaits_agents());
-        for (name, table) in tables
-            .filter(|(name, it)| own.inherits(name) && (it.is_restored || it.source != own.server))
-        {
+        for (name, table) in tables.filter(|(name, table)| {
+            own.inherits(name) && (table.is_restored || table.source != own.server)
+        }) {
             inherited.insert(name.clone(), config.inherit(table, state));
         }
         Self { config, inherited }
@@ -107,7 +107,7 @@ fn unusable(inherited: BTreeMap<String, Result<Vec<PathBuf>, String>>) -> Vec<(S
     let reason = |files: Result<Vec<PathBuf>, String>| match files {
         Ok(files) => Some(format!(
             "{} is missing",
-            files.iter().find(|it| !it.exists())?.display()
+            files.iter().find(|file| !file.exists())?.display()
         )),
         Err(why) => Some(why),
     };
@@ -211,8 +211,16 @@ impl InEffect {
         ];
         (old.hooks, old.backup, old.tables) = (hooks, backup, tables);
         self.apply(clock::wall());
-        let live = live.into_iter().filter(|it| it.1).map(|it| (it.0, true));
-        live.chain(fixed.into_iter().filter(|it| it.1).map(|it| (it.0, false)))
-            .collect()
+        let live = live
+            .into_iter()
+            .filter(|setting| setting.1)
+            .map(|setting| (setting.0, true));
+        live.chain(
+            fixed
+                .into_iter()
+                .filter(|setting| setting.1)
+                .map(|setting| (setting.0, false)),
+        )
+        .collect()
     }
 }

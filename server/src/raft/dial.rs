@@ -32,7 +32,7 @@ async fn connect(peers: &Peers, target: u64, address: &str) -> Result<Channel, L
     let security = peers
         .access
         .as_ref()
-        .map(|it| it.to_server(ServerId(target)));
+        .map(|access| access.to_server(ServerId(target)));
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| {
             LinkError::Unreachable(format!("{address} is not a valid address ({error})"))

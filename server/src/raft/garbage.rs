@@ -89,12 +89,12 @@ fn messages() -> BoxedStrategy<Vec<u8>> {
 proptest! {
     #[test]
     fn messages_between_servers(bytes in messages()) {
-        understood(&bytes, |it| wire::append(it).ok(), |it| wire::append_to_wire(it.clone()));
-        understood(&bytes, |it| wire::vote_request(it).ok(), wire::vote_request_to_wire);
-        understood(&bytes, |it| wire::vote_response(it).ok(), wire::vote_response_to_wire);
-        understood(&bytes, |it| wire::transfer(it).ok(), wire::transfer_to_wire);
-        understood(&bytes, |it| wire::append_result(it).ok(), wire::append_result_to_wire);
-        understood(&bytes, |it| wire::membership(it).ok(), wire::membership_to_wire);
+        understood(&bytes, |message| wire::append(message).ok(), |request| wire::append_to_wire(request.clone()));
+        understood(&bytes, |message| wire::vote_request(message).ok(), wire::vote_request_to_wire);
+        understood(&bytes, |message| wire::vote_response(message).ok(), wire::vote_response_to_wire);
+        understood(&bytes, |message| wire::transfer(message).ok(), wire::transfer_to_wire);
+        understood(&bytes, |message| wire::append_result(message).ok(), wire::append_result_to_wire);
+        understood(&bytes, |message| wire::membership(message).ok(), wire::membership_to_wire);
         let start = frugally(bytes.len(), || pb::snapshot_chunk::Start::decode(&bytes[..]));
         if let Ok(start) = start {
             drop(frugally(bytes.len(), || wire::snapshot_meta(&start)));
@@ -115,7 +115,7 @@ proptest! {
         let mut previous = whole.prev_log_id;
         for part in &parts {
             prop_assert_eq!(part.prev_log_id, previous);
-            previous = part.entries.last().map(|it| it.log_id).or(previous);
+            previous = part.entries.last().map(|entry| entry.log_id).or(previous);
         }
         let together: Vec<Entry> = parts.into_iter().flat_map(|part| part.entries).collect();
         prop_assert_eq!(together, entries);

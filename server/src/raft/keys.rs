@@ -31,15 +31,17 @@ pub(super) fn answer(
         return Err(Status::permission_denied(why.to_string()));
     }
     let signers = access.keyring.signers();
-    let given = signers.iter().find(|it| it.fingerprint().0 == wanted);
-    if let Some(ca) = given.map(|it| it.fingerprint()) {
+    let given = signers
+        .iter()
+        .find(|signer| signer.fingerprint().0 == wanted);
+    if let Some(ca) = given.map(|signer| signer.fingerprint()) {
         tracing::info!(target: "audit", %from, "{} gets the key of CA {ca}", who.principal);
     }
     Ok(pb::KeysResponse {
-        key: given.map(|it| it.key.pem()).unwrap_or_default(),
+        key: given.map(|signer| signer.key.pem()).unwrap_or_default(),
         cas: signers
             .iter()
-            .map(|it| it.fingerprint().0.to_vec().into())
+            .map(|signer| signer.fingerprint().0.to_vec().into())
             .collect(),
         wall_ms: clock::wall().0,
     })

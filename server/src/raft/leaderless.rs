@@ -54,7 +54,9 @@ impl Leaderless {
     /// Notes that this server leads in a term. Returns when its voters last heard an earlier leader, if they could tell.
     pub(crate) fn leads(&mut self, term: u64) -> Option<Instant> {
         self.led_in = self.led_in.max(term);
-        self.election.filter(|it| it.term == term)?.since
+        self.election
+            .filter(|election| election.term == term)?
+            .since
     }
 }
 

@@ -101,7 +101,9 @@ impl Links {
         of: &Peer,
         wanted: Option<Fingerprint>,
     ) -> Result<KeysResponse, LinkError> {
-        let wanted = wanted.map(|it| it.0.to_vec().into()).unwrap_or_default();
+        let wanted = wanted
+            .map(|fingerprint| fingerprint.0.to_vec().into())
+            .unwrap_or_default();
         dial::keys(&self.peers, of.id.0, &of.raft, KeysRequest { wanted }).await
     }
 

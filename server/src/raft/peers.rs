@@ -228,7 +228,8 @@ impl Peers {
         let known_directory_id = known.as_ref().and_then(|record| record.directory_id);
         let has_left = self.check_known(asker, None) == Err(PeerRefusal::Retired(asker));
         pb::HelloResponse {
-            removed_from: has_left.then(|| self.reader.read_aside(|it| it.recovery().lineage.0)),
+            removed_from: has_left
+                .then(|| self.reader.read_aside(|state| state.recovery().lineage.0)),
             cluster: self.cluster.clone(),
             server: self.id,
             directory_id: directory_id_to_wire(self.directory_id),

@@ -109,7 +109,10 @@ fn is_copy(hub: &HeartbeatHub, heartbeat: &pb::RelayedHeartbeat) -> bool {
         incarnation: Incarnation(heartbeat.incarnation),
     };
     let numbers = Numbers::decode(&heartbeat.heartbeat[..]);
-    numbers.is_ok_and(|it| hub.sessions.has_passed_on(member, it.session, it.sequence))
+    numbers.is_ok_and(|numbers| {
+        hub.sessions
+            .has_passed_on(member, numbers.session, numbers.sequence)
+    })
 }
 
 fn heard(heartbeat: pb::RelayedHeartbeat) -> Result<(Member, Heartbeat), String> {

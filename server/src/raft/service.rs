@@ -73,7 +73,7 @@ impl Service {
         self.peers
             .check_caller(identity)
             .map_err(|refusal| self.refuse(from, &refusal))?;
-        caller.remote.iter().for_each(|it| it.welcome());
+        caller.remote.iter().for_each(|remote| remote.welcome());
         if !caller.permit.is_some_and(|permit| permit.keep()) {
             self.peers.log_error(
                 from,

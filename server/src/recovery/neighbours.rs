@@ -82,7 +82,7 @@ pub(crate) async fn with_quorum<'a>(
     let answers = join_all(questions).await;
     answers
         .into_iter()
-        .filter_map(|it| it.ok()?.ok()?)
+        .filter_map(|answer| answer.ok()?.ok()?)
         .collect()
 }
 
@@ -102,7 +102,7 @@ async fn ask(api: &str, security: &Security) -> io::Result<Option<Ready>> {
     Ok((answer.status == StatusCode::OK).then(|| Ready {
         api: api.to_owned(),
         challenge,
-        log: header.and_then(|it| serde_json::from_slice(it.as_bytes()).ok()),
+        log: header.and_then(|header| serde_json::from_slice(header.as_bytes()).ok()),
     }))
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn seal(
     label.encode_backup(state, |label, digest| {
         label.signatures = secrets
             .iter()
-            .map(|it| it.sign(&statement(digest)).0)
+            .map(|secret| secret.sign(&statement(digest)).0)
             .collect();
         if let Some(passphrase) = passphrase {
             let pem: String = cas.iter().map(PrivateKey::pem).collect();
@@ -74,7 +74,7 @@ pub(super) fn is_signed(backup: &Backup, cas: &[PrivateKey]) -> bool {
         .label
         .signatures
         .iter()
-        .any(|it| secret.verify(&statement, Signature(*it)))
+        .any(|signature| secret.verify(&statement, Signature(*signature)))
 }
 
 /// Decrypts the cluster's tables of `server.toml` into the state. Those that the keys do not open stay without a text.

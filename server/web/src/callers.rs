@@ -76,10 +76,10 @@ impl Callers {
 
     /// `sender` is None for the person who runs `tenure ui`.
     pub(crate) fn of(self: &Arc<Self>, sender: Option<HttpCaller>) -> Caller {
-        let name = sender.as_ref().and_then(|it| it.user_agent.clone());
+        let name = sender.as_ref().and_then(|sender| sender.user_agent.clone());
         let mut clients = self.clients.lock();
         if clients.len() >= CALLERS_KEPT && !clients.contains_key(&name) {
-            clients.retain(|_, it| Arc::strong_count(it) > 1);
+            clients.retain(|_, client| Arc::strong_count(client) > 1);
         }
         let client = clients.entry(name).or_default().clone();
         Caller {
@@ -148,7 +148,10 @@ impl Caller {
     /// The feed that all streams of this caller's identity share.
     pub(crate) async fn feed(&self, content: Content) -> Result<Feed, OpsError> {
         let client = self.client().await?;
-        let key = (self.sender.as_ref().and_then(|it| it.key.clone()), content);
+        let key = (
+            self.sender.as_ref().and_then(|sender| sender.key.clone()),
+            content,
+        );
         let mut feeds = self.all.feeds.lock();
         feeds.retain(|_, feed| feed.runs());
         if feeds.len() >= FEEDS_MAX && !feeds.contains_key(&key) {
@@ -165,7 +168,7 @@ impl Caller {
             Some(sender) => sender.name.clone(),
             None => client
                 .credentials()
-                .map(|it| it.principal().to_string().replace('/', " ")),
+                .map(|credentials| credentials.principal().to_string().replace('/', " ")),
         };
         let may_act = match name {
             // The web UI must also open while no leader answers.

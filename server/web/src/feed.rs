@@ -119,7 +119,7 @@ impl Feed {
                     });
                     if keys
                         .iter()
-                        .any(|it| matches!(it, Key::Service(_) | Key::Pause(_)))
+                        .any(|key| matches!(key, Key::Service(_) | Key::Pause(_)))
                     {
                         self.refresh();
                     }
@@ -145,7 +145,10 @@ impl Feed {
         after: Option<u64>,
     ) -> Result<Response, OpsError> {
         let mut rows = self.rows.subscribe();
-        let begun = timeout(SNAPSHOT_WITHIN, rows.wait_for(|it| it.revision.is_some()));
+        let begun = timeout(
+            SNAPSHOT_WITHIN,
+            rows.wait_for(|rows| rows.revision.is_some()),
+        );
         if begun.await.is_err() {
             return Err(OpsError::new(
                 OpsErrorKind::Unreachable,
@@ -154,7 +157,13 @@ impl Feed {
         }
         // The caller's previous server may be ahead of this one, so wait for the caller's revision. After a timeout,
         // the stream starts with `reset`.
-        drop(timeout(REVISION_WITHIN, rows.wait_for(|it| it.revision >= after)).await);
+        drop(
+            timeout(
+                REVISION_WITHIN,
+                rows.wait_for(|rows| rows.revision >= after),
+            )
+            .await,
+        );
         if let Some(why) = &rows.borrow().ended {
             return Err(why.clone());
         }
@@ -211,13 +220,13 @@ fn apply(state: &mut State, events: Vec<Event>) -> BTreeSet<Key> {
             others.extend(
                 state
                     .services_on(*node)
-                    .map(|it| Key::Instance(it.clone(), *node)),
+                    .map(|service| Key::Instance(service.clone(), *node)),
             );
         } else if let Key::Assignment(name) = &key {
             others.extend(
                 state
                     .instances(name)
-                    .map(|it| Key::Instance(name.clone(), it.node)),
+                    .map(|instance| Key::Instance(name.clone(), instance.node)),
             );
             others.insert(Key::Service(name.clone()));
         } else if let Some(name) = key.service().filter(|_| before != endpoint(state, &key)) {

@@ -38,7 +38,9 @@ const VIEWS: [&str; 7] = [
 
 /// Whether a path is the address of a view.
 pub(super) fn is_view(path: &str) -> bool {
-    path.split('/').nth(1).is_some_and(|it| VIEWS.contains(&it))
+    path.split('/')
+        .nth(1)
+        .is_some_and(|segment| VIEWS.contains(&segment))
 }
 
 /// The file at a path. The path of every view returns `index.html`.

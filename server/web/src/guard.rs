@@ -34,7 +34,11 @@ impl Guard {
 
     /// Says why a request is refused. The files of the web UI hold no data, so any site may link to them.
     pub(super) fn check(&self, head: &Parts, is_file: bool) -> Result<(), String> {
-        let header = |name: &str| head.headers.get(name).map(|it| it.to_str().unwrap_or("?"));
+        let header = |name: &str| {
+            head.headers
+                .get(name)
+                .map(|value| value.to_str().unwrap_or("?"))
+        };
         let host = head.uri.authority().map(Authority::as_str);
         let host = host.or_else(|| header("host")).unwrap_or_default();
         if !self.is_own(host) {
@@ -45,7 +49,7 @@ impl Guard {
         if is_file {
             return Ok(());
         }
-        let is_foreign = |origin: &str| origin.split_once("://").map(|it| it.1) != Some(host);
+        let is_foreign = |origin: &str| origin.split_once("://").map(|parts| parts.1) != Some(host);
         let is_embedded = matches!(header("sec-fetch-site"), Some("cross-site" | "same-site"))
             && header("sec-fetch-dest") != Some("document");
         if is_embedded || header("origin").is_some_and(is_foreign) {
@@ -55,11 +59,11 @@ impl Guard {
             );
         }
         // A form of another site cannot send this type.
-        let kind = header("content-type").and_then(|it| it.split(';').next());
+        let kind = header("content-type").and_then(|value| value.split(';').next());
         if head.method == Method::POST && kind != Some("application/json") {
             return Err("a POST needs the header `Content-Type: application/json`".to_owned());
         }
-        let given = header("authorization").and_then(|it| it.strip_prefix("Bearer "));
+        let given = header("authorization").and_then(|value| value.strip_prefix("Bearer "));
         match &self.key {
             Some(key) if !is_equal(key, given.unwrap_or_default()) => Err(
                 "the access key is missing or out of date. Open the full address that `tenure ui` printed".to_owned(),
@@ -76,7 +80,7 @@ impl Guard {
         };
         let name = authority.host().trim_matches(['[', ']']);
         let mut known = self.hosts.iter().map(String::as_str).chain(["localhost"]);
-        name.parse::<IpAddr>().is_ok() || known.any(|it| it.eq_ignore_ascii_case(name))
+        name.parse::<IpAddr>().is_ok() || known.any(|host| host.eq_ignore_ascii_case(name))
     }
 }
 

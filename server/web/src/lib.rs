@@ -123,7 +123,7 @@ impl HttpHandler {
     fn place(&self, sender: Option<&HttpCaller>) -> Option<[OwnedSemaphorePermit; 2]> {
         let mut shares = self.0.shares.lock();
         shares.retain(|_, share| Arc::strong_count(share) > 1);
-        let share = shares.entry(sender.and_then(|it| it.name.clone()));
+        let share = shares.entry(sender.and_then(|sender| sender.name.clone()));
         let share = share.or_insert_with(|| Arc::new(Semaphore::new(WAITING_MAX / 2)));
         let take = |places: &Arc<Semaphore>| places.clone().try_acquire_owned().ok();
         Some([take(share)?, take(&self.0.waiting)?])

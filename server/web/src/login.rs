@@ -18,10 +18,10 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; img-src dat
 /// Whether a browser opens a view. Some HTTP libraries accept HTML by default, so `/v1` never gets this page.
 pub(super) fn is_wanted(request: &Request) -> bool {
     let accepted = request.headers().get(header::ACCEPT);
-    let accepted = accepted.and_then(|it| it.to_str().ok());
+    let accepted = accepted.and_then(|accepted| accepted.to_str().ok());
     request.method() == Method::GET
         && files::is_view(request.uri().path())
-        && accepted.is_some_and(|it| it.contains("text/html"))
+        && accepted.is_some_and(|accepted| accepted.contains("text/html"))
 }
 
 /// Replaces the JSON of a refusal with the page. The status stays.

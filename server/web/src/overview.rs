@@ -57,7 +57,7 @@ pub(super) async fn keep(ops: &Ops, rows: &watch::Sender<Rows>, news: &watch::Se
             overview.tell(
                 "failed",
                 "overview",
-                &json!(failed.map(|it| OpsError::from(it).message)),
+                &json!(failed.map(|error| OpsError::from(error).message)),
             );
         }
     };
@@ -103,12 +103,16 @@ impl Overview<'_> {
         let (_, recent) = admin.receipts(None, RECENT).await?;
         let recent: Vec<_> = recent
             .into_iter()
-            .map(|it| ReceiptView::new(&state, it))
+            .map(|receipt| ReceiptView::new(&state, receipt))
             .collect();
         self.tell("deployment", "recent", &json!(recent));
-        let instances = state.services().keys().flat_map(|it| state.instances(it));
-        let failing = instances.filter(|it| state.health(it) == Health::Failing);
-        let failing = failing.map(|it| json!([node_name(&state, it.node), it.service]));
+        let instances = state
+            .services()
+            .keys()
+            .flat_map(|service| state.instances(service));
+        let failing = instances.filter(|instance| state.health(instance) == Health::Failing);
+        let failing =
+            failing.map(|instance| json!([node_name(&state, instance.node), instance.service]));
         self.tell("deployment", "failing", &failing.collect());
         for (gone, _) in began.extract_if(.., |name, _| !state.services().contains_key(name)) {
             self.tell("overview", gone.as_str(), &Value::Null);
@@ -142,7 +146,9 @@ impl Overview<'_> {
 
     async fn summary(&self, state: &State, service: &Service) -> Result<Value, Error> {
         let (name, now) = (&service.name, state.assignment(&service.name));
-        let healthy = state.instances(name).filter(|it| state.health(it).serves());
+        let healthy = state
+            .instances(name)
+            .filter(|instance| state.health(instance).serves());
         let began = now.and_then(|now| state.receipt(name, now.epoch));
         let mut summary = json!({
             "instances": state.instances(name).count(),
@@ -150,7 +156,7 @@ impl Overview<'_> {
             "epoch": now.map(|now| now.epoch),
             "confirmed": now.map(|_| state.has_confirmed_primary(name)),
             "has_agents": state.is_kept_by_agents(name),
-            "since_ms": began.map(|it| it.stamp),
+            "since_ms": began.map(|receipt| receipt.stamp),
         });
         if service.kind() == ServiceKind::Copies {
             let items = self.ops.copies(name).await?.summary;
@@ -165,13 +171,13 @@ impl Overview<'_> {
         let automatic = state
             .services()
             .keys()
-            .filter(|it| state.is_kept_by_agents(it));
+            .filter(|service| state.is_kept_by_agents(service));
         let primary_of = |name: &ServiceName| Some(state.assignment(name)?.primary?.node);
         let primaries = automatic.filter_map(primary_of);
         let (admin, mut all) = (self.ops.client().admin(), BTreeMap::new());
         for node in primaries.collect::<BTreeSet<_>>() {
             // The node may also be a replica of other services, whose forecasts are about another loss.
-            let is_its_own = |it: &Forecast| primary_of(&it.service) == Some(node);
+            let is_its_own = |forecast: &Forecast| primary_of(&forecast.service) == Some(node);
             let (_, forecasts) = admin.what_if_lost(&NodeRef::Id(node)).await?;
             for forecast in forecasts.into_iter().filter(is_its_own) {
                 all.insert(forecast.service.clone(), forecast);

@@ -137,15 +137,15 @@ fn limit(given: Option<NonZeroU32>, default: u32) -> u32 {
 fn operations(api: &mut Api) {
     use Lane::{Change, Read};
     api.add(Read, "status", "The health of the cluster, with each primary, the servers and every problem", |ops, Nothing {}| async move { ops.status().await });
-    api.add(Read, "primary/{service}", "The primary of a service", |ops, it: OfService| async move { ops.primary(&it.service).await });
-    api.add(Read, "explain/{service}", "What Tenure is doing about a service, or why it is not failing over", |ops, it: OfService| async move { ops.explain(&it.service).await });
-    api.add(Read, "what-if/node/lost/{node}", "What the leader would decide if a node were lost now", |ops, it: OfNode| async move { ops.what_if_lost(&it.node.0).await });
-    api.add(Read, "receipts", "The latest changes of primary, newest first", |ops, it: Receipts| async move { ops.receipts(it.service.as_deref(), limit(it.limit, 10).min(1_000)).await });
-    api.add(Read, "history", "The latest changes, newest first", |ops, it: History| async move { ops.history(limit(it.limit, 50)).await });
+    api.add(Read, "primary/{service}", "The primary of a service", |ops, request: OfService| async move { ops.primary(&request.service).await });
+    api.add(Read, "explain/{service}", "What Tenure is doing about a service, or why it is not failing over", |ops, request: OfService| async move { ops.explain(&request.service).await });
+    api.add(Read, "what-if/node/lost/{node}", "What the leader would decide if a node were lost now", |ops, request: OfNode| async move { ops.what_if_lost(&request.node.0).await });
+    api.add(Read, "receipts", "The latest changes of primary, newest first", |ops, request: Receipts| async move { ops.receipts(request.service.as_deref(), limit(request.limit, 10).min(1_000)).await });
+    api.add(Read, "history", "The latest changes, newest first", |ops, request: History| async move { ops.history(limit(request.limit, 50)).await });
     api.add(Read, "services", "All services", |ops, Nothing {}| async move { ops.services().await });
-    api.add(Read, "services/{service}", "One service with its instances", |ops, it: OfService| async move { ops.service(&it.service).await });
+    api.add(Read, "services/{service}", "One service with its instances", |ops, request: OfService| async move { ops.service(&request.service).await });
     api.add(Read, "nodes", "All nodes", nodes);
-    api.add(Read, "nodes/{node}", "One node with its instances", |ops, it: OfNode| async move { ops.node(&it.node.0).await });
+    api.add(Read, "nodes/{node}", "One node with its instances", |ops, request: OfNode| async move { ops.node(&request.node.0).await });
     api.add(Read, "cluster", "The settings of the cluster, and all pauses", |ops, Nothing {}| async move { ops.cluster().await });
     api.add(Read, "balance", "How many primaries each node has, and the switchovers that would balance them",
         |ops, Nothing {}| async move { ops.balance().await });
@@ -153,21 +153,21 @@ fn operations(api: &mut Api) {
         |ops, Nothing {}| async move { ops.versions().await });
     api.add(Read, "access/who", "Servers, nodes, users and open join tokens", |ops, Nothing {}| async move { ops.who().await });
     api.add(Read, "raft/digest", "The digest of each server's state", |ops, Nothing {}| async move { ops.digests().await });
-    api.add(Read, "copies/status", "How many items lack copies, and the progress of the repair", |ops, it: OfAnyService| async move { ops.copies_status(it.service.as_deref()).await });
+    api.add(Read, "copies/status", "How many items lack copies, and the progress of the repair", |ops, request: OfAnyService| async move { ops.copies_status(request.service.as_deref()).await });
     api.add(Read, "copies/list", "Items with the state of each copy", items);
-    api.add(Read, "copies/locate", "The addresses to read an item from, and to write it to", |ops, it: Locate| async move { ops.locate(it.service.as_deref(), it.item.0, it.zone.as_deref()).await });
-    api.add(Read, "copies/obstacles/{node}", "The items that prevent the drain or the removal of a node", |ops, it: Obstacles| async move { ops.obstacles(&it.node.0, limit(it.limit, 20)).await });
-    api.add(Read, "copies/rebalance", "What a rebalance would move", |ops, it: OfAnyService| async move { ops.rebalance_dry_run(it.service.as_deref()).await });
+    api.add(Read, "copies/locate", "The addresses to read an item from, and to write it to", |ops, request: Locate| async move { ops.locate(request.service.as_deref(), request.item.0, request.zone.as_deref()).await });
+    api.add(Read, "copies/obstacles/{node}", "The items that prevent the drain or the removal of a node", |ops, request: Obstacles| async move { ops.obstacles(&request.node.0, limit(request.limit, 20)).await });
+    api.add(Read, "copies/rebalance", "What a rebalance would move", |ops, request: OfAnyService| async move { ops.rebalance_dry_run(request.service.as_deref()).await });
     api.add(Lane::Plan, "plan", "The steps that bring the cluster to a topology; this changes nothing", plan);
-    api.add(Change, "switchover/{service}", "Move a working primary, without losing a write", |ops, it: Switchover| async move { ops.switchover(&it.service, it.to.map(|to| to.0), it.reason.unwrap_or_default()).await });
+    api.add(Change, "switchover/{service}", "Move a working primary, without losing a write", |ops, request: Switchover| async move { ops.switchover(&request.service, request.to.map(|to| to.0), request.reason.unwrap_or_default()).await });
     api.add(Change, "rehearse/{service}", "Move a primary on purpose while all is well, and measure the outage", rehearse);
     api.add(Change, "balance/step", "Carry out the next switchover that spreads the primaries; null if none is left",
         |ops, Nothing {}| async move { ops.balance_step().await });
     api.add(Change, "finalize", "Finalize an upgrade, after which it cannot be rolled back; null if there is nothing to finalize",
         |ops, Nothing {}| async move { ops.finalize().await });
-    api.add(Change, "ack/{service}", "Acknowledge a failover, which allows the next automatic one", |ops, it: Ack| async move { ops.acknowledge(&it.service, it.epoch).await });
+    api.add(Change, "ack/{service}", "Acknowledge a failover, which allows the next automatic one", |ops, request: Ack| async move { ops.acknowledge(&request.service, request.epoch).await });
     api.add(Change, "pause", "Pause automatic failover and repair for a service, a node or the cluster", pause);
-    api.add(Change, "resume", "End a pause", |ops, it: Resume| async move { ops.resume(&scope(it.service, it.node, it.cluster)?, it.expected).await });
+    api.add(Change, "resume", "End a pause", |ops, request: Resume| async move { ops.resume(&scope(request.service, request.node, request.cluster)?, request.expected).await });
 }
 
 async fn nodes(ops: Ops, it: Nodes) -> Result<Vec<NodeView>, Error> {
@@ -194,7 +194,7 @@ async fn items(ops: Ops, it: Items) -> Result<tenure_client::ops::ItemsView, Err
         (Some(item), false, None) => Selection::Named(vec![item.0]),
         (None, true, None) => Selection::UnderReplicated { limit },
         (None, false, after) => Selection::All {
-            after: after.map(|it| it.0),
+            after: after.map(|after| after.0),
             limit,
         },
         _ => {
@@ -221,7 +221,10 @@ async fn plan(ops: Ops, it: Plan) -> Result<tenure_client::ops::PlanView, Error>
 }
 
 async fn pause(ops: Ops, it: Pause) -> Result<tenure_client::ops::DoneView, Error> {
-    let end = End::of(it.r#for.map(|it| it.0), it.until.map(|it| it.0))?;
+    let end = End::of(
+        it.r#for.map(|duration| duration.0),
+        it.until.map(|until| until.0),
+    )?;
     ops.pause(
         &scope(it.service, it.node, it.cluster)?,
         end,
@@ -236,7 +239,7 @@ fn scope(
     node: Option<Text<NodeRef>>,
     cluster: bool,
 ) -> Result<Scoped, Error> {
-    Scoped::of(service, node.map(|it| it.0), cluster)
+    Scoped::of(service, node.map(|node| node.0), cluster)
 }
 
 pub(crate) fn router() -> Router {
@@ -276,14 +279,16 @@ pub(crate) fn router() -> Router {
 
 async fn watch(caller: Caller, uri: Uri, headers: HeaderMap) -> Result<Response, OpsError> {
     let Query(mut given) = Query::<Vec<(String, String)>>::try_from_uri(&uri).map_err(invalid)?;
-    if let Some(id) = headers.get("last-event-id").filter(|it| !it.is_empty()) {
+    if let Some(id) = headers.get("last-event-id").filter(|id| !id.is_empty()) {
         given.push(("after".to_owned(), id.to_str().unwrap_or("?").to_owned()));
     }
     let (mut services, mut after) = (BTreeSet::new(), None);
     for (name, value) in given {
         let wrong = |why: &dyn Display| invalid(format!("{name}={value}: {why}"));
         match name.as_str() {
-            "service" => drop(services.insert(ServiceName::new(&value).map_err(|it| wrong(&it))?)),
+            "service" => {
+                drop(services.insert(ServiceName::new(&value).map_err(|error| wrong(&error))?))
+            }
             "after" => {
                 after = Some(
                     value

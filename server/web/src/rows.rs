@@ -108,7 +108,8 @@ pub(super) struct Reader {
 impl Reader {
     /// Resumes after a revision if the rows allow it. Otherwise the reader starts with `reset`.
     pub(super) fn new(rows: &Rows, services: BTreeSet<ServiceName>, after: Option<u64>) -> Self {
-        let after = after.filter(|it| rows.floor.revision <= *it && Some(*it) <= rows.revision);
+        let after =
+            after.filter(|after| rows.floor.revision <= *after && Some(*after) <= rows.revision);
         let read = after.map_or(0, |after| {
             let seen = rows.rows.iter().rfind(|(_, (at, _))| *at <= after);
             seen.map_or(0, |(number, _)| *number).max(rows.floor.number)
@@ -179,7 +180,7 @@ mod tests {
     use super::*;
 
     fn change(rows: &mut Rows, key: usize, is_removed: bool) {
-        rows.revision = rows.revision.map(|it| it + 1);
+        rows.revision = rows.revision.map(|revision| revision + 1);
         rows.put(Row {
             key: key.to_string(),
             audience: Audience::All,
@@ -206,7 +207,7 @@ mod tests {
         }
         let count = |revision| {
             let text = after(&rows, revision).portion(&rows);
-            ["reset", "present", "changed", "removed"].map(|it| text.matches(it).count())
+            ["reset", "present", "changed", "removed"].map(|event| text.matches(event).count())
         };
         assert_eq!(count(9), [1, 1, 0, 0]);
         assert_eq!(count(10), [0, 0, 1, 1]);

@@ -85,7 +85,7 @@ impl Shared {
             failed: OnceLock::new(),
             batches: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
-            syncs: Histogram::new(buckets::fast().map(|it| it.as_secs_f64())),
+            syncs: Histogram::new(buckets::fast().map(|bound| bound.as_secs_f64())),
             latest_syncs: (0..256).map(|_| AtomicU64::new(0)).collect(),
             durable: AtomicU64::new(durable),
         }
@@ -166,7 +166,7 @@ impl Shared {
         let all = self
             .latest_syncs
             .iter()
-            .map(|it| it.load(Ordering::Relaxed));
+            .map(|sync| sync.load(Ordering::Relaxed));
         let mut all: Vec<u64> = all.filter(|micros| *micros > 0).collect();
         all.sort_unstable();
         all.get(all.len() * 99 / 100)

@@ -116,7 +116,7 @@ pub fn report() -> impl Strategy<Value = Report> {
 }
 
 pub fn position() -> impl Strategy<Value = Position> {
-    let history = || "[0-9a-f]{0,64}".prop_map(|it| HistoryId::new(&it).expect("a short name"));
+    let history = || "[0-9a-f]{0,64}".prop_map(|name| HistoryId::new(&name).expect("a short name"));
     let ancestor =
         (history(), any::<u64>()).prop_map(|(history, until)| Ancestor { history, until });
     let known = (

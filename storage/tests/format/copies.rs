@@ -200,7 +200,7 @@ fn any_reported() -> impl Strategy<Value = Reported> {
             version,
             checksum,
             size,
-            directories: storage_nodes.iter().skip(1).map(|it| !it.0).collect(),
+            directories: storage_nodes.iter().skip(1).map(|node| !node.0).collect(),
             storage_nodes,
         },
     )

@@ -24,7 +24,7 @@ fn commands() -> impl Strategy<Value = Vec<u8>> + Clone {
 }
 
 fn records() -> BoxedStrategy<Record> {
-    let receipts = any_failover::receipt().prop_map(|it| Record::Receipt(Arc::new(it)));
+    let receipts = any_failover::receipt().prop_map(|receipt| Record::Receipt(Arc::new(receipt)));
     prop_oneof![
         4 => prop::sample::select(samples::records()),
         1 => receipts,
@@ -47,8 +47,8 @@ proptest! {
 
     #[test]
     fn rows_match_their_key_or_are_refused(
-        key in records().prop_map(|it| it.key()),
-        bytes in garbled(records().prop_map(|it| encode_record(&it)).boxed()),
+        key in records().prop_map(|record| record.key()),
+        bytes in garbled(records().prop_map(|record| encode_record(&record)).boxed()),
     ) {
         match frugally(bytes.len(), || decode_record(&key, &bytes)) {
             Ok(record) => {
@@ -63,9 +63,9 @@ proptest! {
 
     #[test]
     fn a_row_that_was_garbled_is_read_under_its_own_key_or_refused(
-        (key, bytes) in records().prop_flat_map(|it| {
-            let right = Just(encode_record(&it)).boxed();
-            (Just(it.key()), garbled(right))
+        (key, bytes) in records().prop_flat_map(|record| {
+            let right = Just(encode_record(&record)).boxed();
+            (Just(record.key()), garbled(right))
         }),
     ) {
         if let Ok(record) = frugally(bytes.len(), || decode_record(&key, &bytes)) {
@@ -74,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn keys_have_one_encoding(bytes in garbled(any::key().prop_map(|it| encode_key(&it)).boxed())) {
+    fn keys_have_one_encoding(bytes in garbled(any::key().prop_map(|key| encode_key(&key)).boxed())) {
         if let Ok((key, rest)) = frugally(bytes.len(), || decode_key(&bytes)) {
             let read = bytes.len() - rest.len();
             prop_assert_eq!(encode_key(&key), &bytes[..read]);

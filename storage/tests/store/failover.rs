@@ -166,7 +166,7 @@ async fn failover_records_survive_a_restart() {
     let receipt = state.receipt(&redis(), Epoch(1)).expect("a receipt");
     assert!(receipt.acknowledged);
     assert_eq!(
-        receipt.returned.as_ref().map(|it| it.rejoin),
+        receipt.returned.as_ref().map(|returned| returned.rejoin),
         Some(Rejoin::Identical)
     );
     assert_eq!(receipt.account.timeline.len(), 2);

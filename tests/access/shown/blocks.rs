@@ -31,7 +31,7 @@ impl Shown {
 
     /// Whether the block shows these outputs of its commands.
     pub fn matches(&self, outputs: &[String]) -> bool {
-        let printed = outputs.iter().flat_map(|it| without_progress(it));
+        let printed = outputs.iter().flat_map(|output| without_progress(output));
         let mut printed = words(&Vec::from_iter(printed).join("\n"));
         let lines = self
             .text
@@ -83,17 +83,17 @@ fn words(text: &str) -> Vec<String> {
         }
         .to_owned()
     };
-    let words = text.split_whitespace().map(|it| {
-        if it.starts_with("tenure1-") {
+    let words = text.split_whitespace().map(|word| {
+        if word.starts_with("tenure1-") {
             "TOKEN"
         } else {
-            it
+            word
         }
     });
     let words = words.flat_map(|word| word.split([',', ';', '(', ')', '`', '"', '[', ']']));
     let words = words
         .map(|word| word.trim_end_matches(['.', ':']))
-        .filter(|it| !it.is_empty());
+        .filter(|word| !word.is_empty());
     words.map(masked).collect()
 }
 
@@ -109,7 +109,7 @@ fn wrapped(line: &str) -> String {
     // The text of a row continues below its last column.
     let indent = line
         .get(..70)
-        .and_then(|it| it.rfind("  "))
+        .and_then(|start| start.rfind("  "))
         .map_or(4, |at| at + 2);
     let mut lines = String::new();
     let mut rest = line.trim_end().to_owned();
@@ -136,14 +136,14 @@ impl Book {
     pub fn read() -> Self {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut paths =
-            Vec::from(["README.md", "client/README.md", "docs"].map(|it| root.join(it)));
+            Vec::from(["README.md", "client/README.md", "docs"].map(|path| root.join(path)));
         let mut open = Vec::new();
         while let Some(page) = paths.pop() {
             if page.is_dir() {
                 let entries = fs::read_dir(&page).expect("a directory");
-                paths.extend(entries.map(|it| it.expect("an entry").path()));
+                paths.extend(entries.map(|entry| entry.expect("an entry").path()));
                 paths.sort();
-            } else if page.extension().is_some_and(|it| it == "md") {
+            } else if page.extension().is_some_and(|extension| extension == "md") {
                 let text = fs::read_to_string(&page).expect("a page");
                 for marked in text.split(&format!("\n{MARK}")).skip(1) {
                     let (situation, rest) = marked.split_once(" -->\n```console\n").expect(marked);
@@ -165,7 +165,7 @@ impl Book {
     /// Takes the blocks that show a situation.
     pub fn of(&mut self, situation: &str) -> Vec<Shown> {
         self.open
-            .extract_if(.., |it| it.situation == situation)
+            .extract_if(.., |block| block.situation == situation)
             .collect()
     }
 

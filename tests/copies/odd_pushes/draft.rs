@@ -59,7 +59,7 @@ impl Draft {
     }
 
     pub fn commit_of(&mut self, tree: Id, parents: &[Id]) -> Id {
-        let parents = String::from_iter(parents.iter().map(|it| format!("parent {it}\n")));
+        let parents = String::from_iter(parents.iter().map(|parent| format!("parent {parent}\n")));
         let message = self.text();
         let text =
             format!("tree {tree}\n{parents}author {PERSON}\ncommitter {PERSON}\n\n{message}\n");
@@ -90,7 +90,7 @@ impl Draft {
 
     /// Adds a command. Each `%` in the name becomes the case's own word.
     pub fn update(&mut self, name: impl AsRef<[u8]>, old: Id, new: Id) {
-        let parts = Vec::from_iter(name.as_ref().split(|it| *it == b'%'));
+        let parts = Vec::from_iter(name.as_ref().split(|byte| *byte == b'%'));
         let mut command = format!("{old} {new} ").into_bytes();
         command.extend(parts.join(self.word.as_bytes()));
         self.next.commands.push(command);
@@ -144,7 +144,7 @@ impl Draft {
             }
         }
         shuffle(&mut self.chance, &mut self.entries);
-        let deletes = |it: &Vec<u8>| it[41..].starts_with(ZERO.to_string().as_bytes());
+        let deletes = |command: &Vec<u8>| command[41..].starts_with(ZERO.to_string().as_bytes());
         if !self.next.commands.iter().all(deletes) {
             self.next.pack = wire::pack(&std::mem::take(&mut self.entries));
         }

@@ -42,44 +42,45 @@ pub fn all() -> Vec<Kind> {
     let recipes = [OBJECTS, PACKS, REFS].concat().into_iter();
     let mut all = Vec::from_iter(recipes.map(|(name, build)| kind(name.to_owned(), build)));
     for &name in REF_NAMES {
-        all.push(kind(format!("ref {}", name.escape_ascii()), move |it| {
-            it.create(name);
+        all.push(kind(format!("ref {}", name.escape_ascii()), move |draft| {
+            draft.create(name);
         }));
     }
     for &labels in TREES {
-        all.push(kind(format!("tree {}", labels.escape_ascii()), move |it| {
-            odd_tree(it, labels)
-        }));
+        all.push(kind(
+            format!("tree {}", labels.escape_ascii()),
+            move |draft| odd_tree(draft, labels),
+        ));
     }
     for &text in COMMITS {
-        all.push(kind(format!("commit {text:?}"), move |it| {
-            let commit = it.filled_in("commit", text);
-            it.branch(commit);
+        all.push(kind(format!("commit {text:?}"), move |draft| {
+            let commit = draft.filled_in("commit", text);
+            draft.branch(commit);
         }));
     }
     for &text in TAGS {
-        all.push(kind(format!("tag {text:?}"), move |it| {
-            let tag = it.filled_in("tag", text);
-            it.update("refs/tags/%", ZERO, tag);
+        all.push(kind(format!("tag {text:?}"), move |draft| {
+            let tag = draft.filled_in("tag", text);
+            draft.update("refs/tags/%", ZERO, tag);
         }));
     }
     for &(of, text) in UNREACHABLE {
-        all.push(kind(format!("unreachable {of} {text:?}"), move |it| {
-            it.filled_in(of, text);
-            it.create(BRANCH);
+        all.push(kind(format!("unreachable {of} {text:?}"), move |draft| {
+            draft.filled_in(of, text);
+            draft.create(BRANCH);
         }));
     }
     for &(file, text) in FILES {
         let long = move || text.replace("$long", &"a".repeat(3000));
-        all.push(kind(format!("file {file} {text:?}"), move |it| {
-            let blob = it.filled_in("blob", &long());
-            it.branch_with_file(file, blob);
+        all.push(kind(format!("file {file} {text:?}"), move |draft| {
+            let blob = draft.filled_in("blob", &long());
+            draft.branch_with_file(file, blob);
         }));
-        all.push(kind(format!("renamed to {file} {text:?}"), move |it| {
-            let blob = it.filled_in("blob", &long());
-            it.branch_with_file("harmless", blob);
-            it.send();
-            it.branch_with_file(file, blob);
+        all.push(kind(format!("renamed to {file} {text:?}"), move |draft| {
+            let blob = draft.filled_in("blob", &long());
+            draft.branch_with_file("harmless", blob);
+            draft.send();
+            draft.branch_with_file(file, blob);
         }));
     }
     all
@@ -87,7 +88,7 @@ pub fn all() -> Vec<Kind> {
 
 fn odd_tree(draft: &mut Draft, labels: &[u8]) {
     let mut entries = Vec::new();
-    for label in labels.split(|it| *it == b',') {
+    for label in labels.split(|byte| *byte == b',') {
         let id = match label {
             [b'4', ..] | [b'0', b'4', ..] => draft.tree(),
             [b'1', b'6', ..] => MISSING,
@@ -196,244 +197,251 @@ const FILES: &[(&str, &str)] = &[
 type Recipe = (&'static str, fn(&mut Draft));
 
 const OBJECTS: &[Recipe] = &[
-    ("missing tip", |it| it.branch(MISSING)),
-    ("missing blob", |it| it.branch_with_file("file", MISSING)),
-    ("file with a zero id", |it| {
-        it.branch_with_file("file", ZERO)
+    ("missing tip", |draft| draft.branch(MISSING)),
+    ("missing blob", |draft| {
+        draft.branch_with_file("file", MISSING)
     }),
-    ("file that is a commit", |it| {
-        it.branch_with_file("file", it.main)
+    ("file with a zero id", |draft| {
+        draft.branch_with_file("file", ZERO)
     }),
-    ("long file name", |it| {
-        let blob = it.blob();
-        it.branch_with_file(&"n".repeat(5000), blob);
+    ("file that is a commit", |draft| {
+        draft.branch_with_file("file", draft.main)
     }),
-    ("deep tree", |it| {
-        let tree = (0..300).fold(it.tree(), |tree, _| it.tree_of("40000 d", tree));
-        it.branch_with_tree(tree);
+    ("long file name", |draft| {
+        let blob = draft.blob();
+        draft.branch_with_file(&"n".repeat(5000), blob);
     }),
-    ("tree beyond git's limit of depth", |it| {
-        let tree = (0..2100).fold(it.tree(), |tree, _| it.tree_of("40000 d", tree));
-        it.branch_with_tree(tree);
+    ("deep tree", |draft| {
+        let tree = (0..300).fold(draft.tree(), |tree, _| draft.tree_of("40000 d", tree));
+        draft.branch_with_tree(tree);
     }),
-    ("tree with a billion paths", |it| {
+    ("tree beyond git's limit of depth", |draft| {
+        let tree = (0..2100).fold(draft.tree(), |tree, _| draft.tree_of("40000 d", tree));
+        draft.branch_with_tree(tree);
+    }),
+    ("tree with a billion paths", |draft| {
         let twice = |tree| [tree_entry("40000 a", tree), tree_entry("40000 b", tree)].concat();
-        let tree = (0..30).fold(it.tree(), |tree, _| it.object("tree", twice(tree)));
-        it.branch_with_tree(tree);
+        let tree = (0..30).fold(draft.tree(), |tree, _| draft.object("tree", twice(tree)));
+        draft.branch_with_tree(tree);
     }),
-    ("many parents", |it| {
-        let parents = Vec::from_iter((0..40).map(|_| it.commit()));
-        let merge = it.child_of(&parents);
-        it.branch(merge);
+    ("many parents", |draft| {
+        let parents = Vec::from_iter((0..40).map(|_| draft.commit()));
+        let merge = draft.child_of(&parents);
+        draft.branch(merge);
     }),
-    ("nested tags", |it| {
-        let mut tag = it.filled_in("tag", TAGS[0]);
-        for _ in 0..=it.chance.below(20) {
-            tag = it.filled_in(
+    ("nested tags", |draft| {
+        let mut tag = draft.filled_in("tag", TAGS[0]);
+        for _ in 0..=draft.chance.below(20) {
+            tag = draft.filled_in(
                 "tag",
                 &format!("object {tag}\ntype tag\ntag t\ntagger $person\n\n"),
             );
         }
-        it.update("refs/tags/%", ZERO, tag);
+        draft.update("refs/tags/%", ZERO, tag);
     }),
-    ("objects of a push that was refused for its ref", |it| {
-        let commit = it.existing("refs/heads/main/%");
-        it.branch(commit);
+    ("objects of a push that was refused for its ref", |draft| {
+        let commit = draft.existing("refs/heads/main/%");
+        draft.branch(commit);
     }),
-    ("objects of a push that was refused for its pack", |it| {
-        let commit = it.create(BRANCH);
-        it.send().pop();
-        it.branch(commit);
-    }),
-    ("objects that were unreachable in an earlier push", |it| {
-        let commit = it.commit();
-        it.existing(BRANCH);
-        it.branch(commit);
+    ("objects of a push that was refused for its pack", |draft| {
+        let commit = draft.create(BRANCH);
+        draft.send().pop();
+        draft.branch(commit);
     }),
     (
-        "incomplete commit that was unreachable in an earlier push",
-        |it| {
-            let commit = it.child_of(&[MISSING]);
-            it.existing(BRANCH);
-            it.branch(commit);
+        "objects that were unreachable in an earlier push",
+        |draft| {
+            let commit = draft.commit();
+            draft.existing(BRANCH);
+            draft.branch(commit);
         },
     ),
-    ("objects of a deleted branch", |it| {
-        let commit = it.existing(BRANCH);
-        it.update(BRANCH, commit, ZERO);
-        it.send();
-        it.branch(commit);
+    (
+        "incomplete commit that was unreachable in an earlier push",
+        |draft| {
+            let commit = draft.child_of(&[MISSING]);
+            draft.existing(BRANCH);
+            draft.branch(commit);
+        },
+    ),
+    ("objects of a deleted branch", |draft| {
+        let commit = draft.existing(BRANCH);
+        draft.update(BRANCH, commit, ZERO);
+        draft.send();
+        draft.branch(commit);
     }),
-    ("shallow at a known commit", |it| {
-        it.next.shallow = Some(it.main);
-        it.create(BRANCH);
+    ("shallow at a known commit", |draft| {
+        draft.next.shallow = Some(draft.main);
+        draft.create(BRANCH);
     }),
-    ("shallow at a missing commit", |it| {
-        it.next.shallow = Some(MISSING);
-        it.create(BRANCH);
+    ("shallow at a missing commit", |draft| {
+        draft.next.shallow = Some(MISSING);
+        draft.create(BRANCH);
     }),
-    ("shallow without the history", |it| {
-        let commit = it.child_of(&[MISSING]);
-        it.next.shallow = Some(commit);
-        it.branch(commit);
+    ("shallow without the history", |draft| {
+        let commit = draft.child_of(&[MISSING]);
+        draft.next.shallow = Some(commit);
+        draft.branch(commit);
     }),
-    ("shallow at an unreachable commit", |it| {
-        it.next.shallow = Some(it.child_of(&[MISSING]));
-        it.create(BRANCH);
+    ("shallow at an unreachable commit", |draft| {
+        draft.next.shallow = Some(draft.child_of(&[MISSING]));
+        draft.create(BRANCH);
     }),
 ];
 
 const PACKS: &[Recipe] = &[
-    ("empty pack", |it| it.branch(it.main)),
-    ("no pack", |it| {
-        it.branch(it.main);
-        it.send().clear();
+    ("empty pack", |draft| draft.branch(draft.main)),
+    ("no pack", |draft| {
+        draft.branch(draft.main);
+        draft.send().clear();
     }),
-    ("truncated pack", |it| {
-        let (pack, at) = ordinary_pack(it);
+    ("truncated pack", |draft| {
+        let (pack, at) = ordinary_pack(draft);
         pack.truncate(at);
     }),
-    ("flipped bit", |it| {
-        let (pack, at) = ordinary_pack(it);
+    ("flipped bit", |draft| {
+        let (pack, at) = ordinary_pack(draft);
         pack[at] ^= 1;
     }),
-    ("too many objects announced", |it| {
-        ordinary_pack(it).0[9] = 1
+    ("too many objects announced", |draft| {
+        ordinary_pack(draft).0[9] = 1
     }),
-    ("trailing garbage", |it| {
-        ordinary_pack(it).0.extend(b"garbage")
+    ("trailing garbage", |draft| {
+        ordinary_pack(draft).0.extend(b"garbage")
     }),
-    ("duplicate objects", |it| {
-        it.create(BRANCH);
-        it.entries.extend_from_within(..);
+    ("duplicate objects", |draft| {
+        draft.create(BRANCH);
+        draft.entries.extend_from_within(..);
     }),
-    ("wrong size", |it| {
-        it.create(BRANCH);
-        it.entries.push(pack_entry("blob", 1 << 40, None, b"small"));
+    ("wrong size", |draft| {
+        draft.create(BRANCH);
+        draft
+            .entries
+            .push(pack_entry("blob", 1 << 40, None, b"small"));
     }),
-    ("thin pack", |it| {
-        let base = it.object("blob", it.word.clone());
-        it.branch_with_file("file", base);
-        it.send();
-        deltas(it, it.word.clone(), 1);
+    ("thin pack", |draft| {
+        let base = draft.object("blob", draft.word.clone());
+        draft.branch_with_file("file", base);
+        draft.send();
+        deltas(draft, draft.word.clone(), 1);
     }),
-    ("thin pack without its base", |it| {
-        deltas(it, it.word.clone(), 1)
+    ("thin pack without its base", |draft| {
+        deltas(draft, draft.word.clone(), 1)
     }),
-    ("long chain of deltas", |it| {
-        it.object("blob", it.word.clone());
-        deltas(it, it.word.clone(), 200);
+    ("long chain of deltas", |draft| {
+        draft.object("blob", draft.word.clone());
+        deltas(draft, draft.word.clone(), 200);
     }),
-    ("delta beyond its base", |it| {
-        let base = it.blob();
-        it.entries.push(delta(base, 5000));
-        it.create(BRANCH);
+    ("delta beyond its base", |draft| {
+        let base = draft.blob();
+        draft.entries.push(delta(base, 5000));
+        draft.create(BRANCH);
     }),
 ];
 
 const REFS: &[Recipe] = &[
-    ("branch at a tree", |it| {
-        let tree = it.tree();
-        it.branch(tree);
+    ("branch at a tree", |draft| {
+        let tree = draft.tree();
+        draft.branch(tree);
     }),
-    ("branch at a tag", |it| {
-        let tag = it.filled_in(
+    ("branch at a tag", |draft| {
+        let tag = draft.filled_in(
             "tag",
             "object $main\ntype commit\ntag $word\ntagger $person\n\n",
         );
-        it.branch(tag);
+        draft.branch(tag);
     }),
-    ("notes at a blob", |it| {
-        let blob = it.blob();
-        it.update("refs/notes/%", ZERO, blob);
+    ("notes at a blob", |draft| {
+        let blob = draft.blob();
+        draft.update("refs/notes/%", ZERO, blob);
     }),
-    ("commit replaced by its child", |it| {
-        let commit = it.create(BRANCH);
-        let child = it.child_of(&[commit]);
-        it.update(format!("refs/replace/{commit}"), ZERO, child);
+    ("commit replaced by its child", |draft| {
+        let commit = draft.create(BRANCH);
+        let child = draft.child_of(&[commit]);
+        draft.update(format!("refs/replace/{commit}"), ZERO, child);
     }),
-    ("commit replaced by itself", |it| {
-        let commit = it.existing(BRANCH);
-        it.update(format!("refs/replace/{commit}"), ZERO, commit);
+    ("commit replaced by itself", |draft| {
+        let commit = draft.existing(BRANCH);
+        draft.update(format!("refs/replace/{commit}"), ZERO, commit);
     }),
-    ("commit replaced by a blob", |it| {
-        let (commit, blob) = (it.existing(BRANCH), it.blob());
-        it.update(format!("refs/replace/{commit}"), ZERO, blob);
+    ("commit replaced by a blob", |draft| {
+        let (commit, blob) = (draft.existing(BRANCH), draft.blob());
+        draft.update(format!("refs/replace/{commit}"), ZERO, blob);
     }),
-    ("missing parent behind a replacement", |it| {
-        let absent = Id::of("commit", it.word.as_bytes());
-        it.existing(&format!("refs/replace/{absent}"));
-        let child = it.child_of(&[absent]);
-        it.branch(child);
+    ("missing parent behind a replacement", |draft| {
+        let absent = Id::of("commit", draft.word.as_bytes());
+        draft.existing(&format!("refs/replace/{absent}"));
+        let child = draft.child_of(&[absent]);
+        draft.branch(child);
     }),
-    ("branch named like an id", |it| {
-        let commit = it.create(BRANCH);
-        it.create(format!("refs/heads/{commit}"));
+    ("branch named like an id", |draft| {
+        let commit = draft.create(BRANCH);
+        draft.create(format!("refs/heads/{commit}"));
     }),
-    ("ref and directory at once", |it| {
-        it.create(BRANCH);
-        it.create("refs/heads/%-x");
-        it.create("refs/heads/%/x");
+    ("ref and directory at once", |draft| {
+        draft.create(BRANCH);
+        draft.create("refs/heads/%-x");
+        draft.create("refs/heads/%/x");
     }),
-    ("ref over a directory", |it| {
-        it.existing("refs/heads/%/x");
-        it.create(BRANCH);
+    ("ref over a directory", |draft| {
+        draft.existing("refs/heads/%/x");
+        draft.create(BRANCH);
     }),
-    ("ref swapped for a directory", |it| {
-        let old = it.existing(BRANCH);
-        it.update(BRANCH, old, ZERO);
-        it.create("refs/heads/%/x");
+    ("ref swapped for a directory", |draft| {
+        let old = draft.existing(BRANCH);
+        draft.update(BRANCH, old, ZERO);
+        draft.create("refs/heads/%/x");
     }),
-    ("long name", |it| {
-        it.create(format!("{BRANCH}{}", "/123456789".repeat(150)));
+    ("long name", |draft| {
+        draft.create(format!("{BRANCH}{}", "/123456789".repeat(150)));
     }),
-    ("name too long for a file", |it| {
-        it.create(format!("{BRANCH}{}", "n".repeat(300)));
+    ("name too long for a file", |draft| {
+        draft.create(format!("{BRANCH}{}", "n".repeat(300)));
     }),
-    ("name too long for a path", |it| {
-        it.create(format!("{BRANCH}{}", "/123456789".repeat(600)));
+    ("name too long for a path", |draft| {
+        draft.create(format!("{BRANCH}{}", "/123456789".repeat(600)));
     }),
-    ("same ref twice", |it| {
-        it.create(BRANCH);
-        it.create(BRANCH);
+    ("same ref twice", |draft| {
+        draft.create(BRANCH);
+        draft.create(BRANCH);
     }),
-    ("same ref created and updated", |it| {
-        let old = it.create(BRANCH);
-        it.update(BRANCH, old, it.main);
+    ("same ref created and updated", |draft| {
+        let old = draft.create(BRANCH);
+        draft.update(BRANCH, old, draft.main);
     }),
-    ("creation of an existing ref", |it| {
-        it.create("refs/heads/main");
+    ("creation of an existing ref", |draft| {
+        draft.create("refs/heads/main");
     }),
-    ("wrong old id", |it| {
-        let (old, new) = (it.commit(), it.commit());
-        it.update("refs/heads/main", old, new);
+    ("wrong old id", |draft| {
+        let (old, new) = (draft.commit(), draft.commit());
+        draft.update("refs/heads/main", old, new);
     }),
-    ("update of a missing ref", |it| {
-        it.update(BRANCH, it.main, it.main)
+    ("update of a missing ref", |draft| {
+        draft.update(BRANCH, draft.main, draft.main)
     }),
-    ("update that changes nothing", |it| {
-        it.update("refs/heads/main", it.main, it.main)
+    ("update that changes nothing", |draft| {
+        draft.update("refs/heads/main", draft.main, draft.main)
     }),
-    ("forced update", |it| {
-        let (old, new) = (it.existing(BRANCH), it.child_of(&[]));
-        it.update(BRANCH, old, new);
+    ("forced update", |draft| {
+        let (old, new) = (draft.existing(BRANCH), draft.child_of(&[]));
+        draft.update(BRANCH, old, new);
     }),
-    ("deletion of the default branch", |it| {
-        it.update("refs/heads/main", it.main, ZERO)
+    ("deletion of the default branch", |draft| {
+        draft.update("refs/heads/main", draft.main, ZERO)
     }),
-    ("deletion of a missing ref", |it| {
-        it.update(BRANCH, ZERO, ZERO)
+    ("deletion of a missing ref", |draft| {
+        draft.update(BRANCH, ZERO, ZERO)
     }),
-    ("deletion with a wrong old id", |it| {
-        it.existing(BRANCH);
-        it.update(BRANCH, it.main, ZERO);
+    ("deletion with a wrong old id", |draft| {
+        draft.existing(BRANCH);
+        draft.update(BRANCH, draft.main, ZERO);
     }),
-    ("deletion with an unknown old id", |it| {
-        it.existing(BRANCH);
-        it.update(BRANCH, MISSING, ZERO);
+    ("deletion with an unknown old id", |draft| {
+        draft.existing(BRANCH);
+        draft.update(BRANCH, MISSING, ZERO);
     }),
     // Their commands do not fit into a pipe's buffer.
-    ("many refs", |it| {
-        (0..700).for_each(|n| it.update(format!("refs/tags/%/{n}"), ZERO, it.main))
+    ("many refs", |draft| {
+        (0..700).for_each(|n| draft.update(format!("refs/tags/%/{n}"), ZERO, draft.main))
     }),
 ];

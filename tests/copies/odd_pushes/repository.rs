@@ -136,7 +136,7 @@ impl<'a> Repository<'a> {
         let (_, fresh) = oracle::fresh(self.deployment, GIT, &self.name).await;
         let status = status(self.deployment).await;
         let repairs = repairs(&status) - self.repairs_before;
-        let verified = status.verify.map_or(0, |it| it.compared);
+        let verified = status.verify.map_or(0, |verify| verify.compared);
         if (fresh.len(), verified, repairs) != (3, 3, 0) {
             return Err(format!(
                 "{} copies are up to date and {verified} verified, after {repairs} repairs",

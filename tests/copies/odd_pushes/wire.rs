@@ -46,7 +46,7 @@ pub fn pack_entry(kind: &str, size: usize, base: Option<Id>, data: &[u8]) -> Vec
         other => panic!("a pack has no {other}"),
     };
     let mut head = varint(((size >> 4) << 7) | (code << 4) | (size & 15));
-    head.extend(base.iter().flat_map(|it| it.0));
+    head.extend(base.iter().flat_map(|id| id.0));
     let mut entry = ZlibEncoder::new(head, Compression::fast());
     entry.write_all(data).expect("it writes to memory");
     entry.finish().expect("it writes to memory")
@@ -114,11 +114,12 @@ fn lines(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// The number of refs that the response to a push reports as changed.
 pub fn accepted(response: &[u8]) -> usize {
-    let report = Vec::from_iter(lines(response).filter_map(|it| it.strip_prefix(b"\x01"))).concat();
+    let report =
+        Vec::from_iter(lines(response).filter_map(|line| line.strip_prefix(b"\x01"))).concat();
     // A server that offers no side band sends the report as it is.
     lines(&report)
         .chain(lines(response))
-        .filter(|it| it.starts_with(b"ok "))
+        .filter(|line| line.starts_with(b"ok "))
         .count()
 }
 
@@ -128,8 +129,8 @@ pub type Refs = BTreeSet<String>;
 /// The refs that `git upload-pack` advertises.
 pub fn refs(advertisement: &[u8]) -> Refs {
     lines(advertisement)
-        .filter(|it| it.first().is_some_and(u8::is_ascii_hexdigit))
-        .filter_map(|it| it.split(|byte| b"\0\n".contains(byte)).next())
-        .map(|it| it.escape_ascii().to_string())
+        .filter(|line| line.first().is_some_and(u8::is_ascii_hexdigit))
+        .filter_map(|line| line.split(|byte| b"\0\n".contains(byte)).next())
+        .map(|line| line.escape_ascii().to_string())
         .collect()
 }

@@ -76,7 +76,7 @@ pub enum Edit {
 
 /// Numbers that decoders are most likely to mishandle.
 fn number() -> impl Strategy<Value = u64> {
-    let near = |at: u64| (at.saturating_sub(2)..=at.saturating_add(2)).prop_map(|it| it);
+    let near = |at: u64| (at.saturating_sub(2)..=at.saturating_add(2)).prop_map(|number| number);
     prop_oneof![
         3 => near(0),
         2 => near(u64::from(u16::MAX)),

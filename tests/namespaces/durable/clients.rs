@@ -94,7 +94,11 @@ impl Clients {
     pub fn stop(mut self) -> BTreeMap<u64, Vec<Call>> {
         self.0.is_over.store(true, SeqCst);
         let mut history = BTreeMap::<_, Vec<_>>::new();
-        for (round, call) in self.1.drain(..).flat_map(|it| it.join().expect("a client")) {
+        for (round, call) in self
+            .1
+            .drain(..)
+            .flat_map(|thread| thread.join().expect("a client"))
+        {
             history.entry(round).or_default().push(call);
         }
         history
@@ -122,7 +126,7 @@ pub fn end_of(store: &mut Connection, round: u64) -> End {
 /// An empty answer is a zero.
 fn ask(store: &mut Connection, round: u64, request: Request) -> Option<[u64; 2]> {
     let [register, counter, queue, lock] =
-        ["register", "counter", "queue", "lock"].map(|it| format!("{it}-{round}"));
+        ["register", "counter", "queue", "lock"].map(|name| format!("{name}-{round}"));
     let script = |text, key| redis::cmd("EVAL").arg(text).arg(1).arg(key).clone();
     let number: Option<u64> = match request {
         Request::Read => return script(READ, register).query(store).ok(),
@@ -160,7 +164,7 @@ impl Client {
             );
             let holds = self
                 .call(round, Request::Lock(value))
-                .is_none_or(|it| it[0] == 1);
+                .is_none_or(|answer| answer[0] == 1);
             if let Some([expected, _]) = self.call(round, Request::Read) {
                 self.call(round, Request::Swap { expected, value });
             }

@@ -65,7 +65,7 @@ pub fn check(calls: &[Call], end: &End) -> Vec<Finding> {
     ];
     let counted = counts
         .into_iter()
-        .filter(|it| it.1 > 0)
+        .filter(|count| count.1 > 0)
         .map(|(finding, count)| finding(count));
     counted
         .chain((!is_register(calls, end)).then_some(Finding::Register))
@@ -74,8 +74,8 @@ pub fn check(calls: &[Call], end: &End) -> Vec<Finding> {
 
 /// The answered calls of one request, each with the first number of its answer.
 fn answered(calls: &[Call], request: Request) -> impl Iterator<Item = (&Call, u64)> {
-    let calls = calls.iter().filter(move |it| it.request == request);
-    calls.filter_map(|it| Some((it, it.answer?[0])))
+    let calls = calls.iter().filter(move |call| call.request == request);
+    calls.filter_map(|call| Some((call, call.answer?[0])))
 }
 
 fn is_register(calls: &[Call], end: &End) -> bool {
@@ -110,28 +110,31 @@ fn is_register(calls: &[Call], end: &End) -> bool {
 
 /// The answered pushes, by value.
 fn pushes(calls: &[Call]) -> BTreeMap<u64, &Call> {
-    let pushed = |it: &Call| {
-        let Request::Push(value) = it.request else {
+    let pushed = |call: &Call| {
+        let Request::Push(value) = call.request else {
             return None;
         };
-        it.answer.map(|_| value)
+        call.answer.map(|_| value)
     };
     calls
         .iter()
-        .filter_map(|it| Some((pushed(it)?, it)))
+        .filter_map(|call| Some((pushed(call)?, call)))
         .collect()
 }
 
 fn lost(calls: &[Call], end: &End) -> usize {
-    let counts = Vec::from_iter(answered(calls, Request::Increment).map(|it| it.1));
-    let kept = BTreeSet::from_iter(counts.iter().filter(|it| **it <= end.counter));
-    let popped = answered(calls, Request::Pop).map(|it| it.1);
+    let counts = Vec::from_iter(answered(calls, Request::Increment).map(|increment| increment.1));
+    let kept = BTreeSet::from_iter(counts.iter().filter(|count| **count <= end.counter));
+    let popped = answered(calls, Request::Pop).map(|pop| pop.1);
     let seen = BTreeSet::from_iter(popped.chain(end.queue.iter().copied()));
-    let gone = pushes(calls).keys().filter(|it| !seen.contains(it)).count();
+    let gone = pushes(calls)
+        .keys()
+        .filter(|value| !seen.contains(value))
+        .count();
     // Each pop without an answer may have taken one value.
     let unanswered = calls
         .iter()
-        .filter(|it| it.request == Request::Pop && it.answer.is_none());
+        .filter(|call| call.request == Request::Pop && call.answer.is_none());
     counts.len() - kept.len() + gone.saturating_sub(unanswered.count())
 }
 
@@ -147,10 +150,11 @@ fn stale(calls: &[Call]) -> usize {
 }
 
 fn out_of_order(calls: &[Call], end: &End) -> usize {
-    let pops = answered(calls, Request::Pop).filter(|it| it.1 > 0);
+    let pops = answered(calls, Request::Pop).filter(|pop| pop.1 > 0);
     let pops = pops.map(|(call, value)| (value, call.invoked, call.returned));
-    let pops = Vec::from_iter(pops.chain(end.queue.iter().map(|it| (*it, u64::MAX, u64::MAX))));
-    let twice = pops.len() - BTreeSet::from_iter(pops.iter().map(|it| it.0)).len();
+    let pops =
+        Vec::from_iter(pops.chain(end.queue.iter().map(|value| (*value, u64::MAX, u64::MAX))));
+    let twice = pops.len() - BTreeSet::from_iter(pops.iter().map(|pop| pop.0)).len();
     let pushes = pushes(calls);
     let both = Vec::from_iter(
         pops.iter()
@@ -170,13 +174,19 @@ fn two_holders(calls: &[Call]) -> usize {
         };
         let unlocks = calls
             .iter()
-            .filter(|it| it.request == Request::Unlock(token));
+            .filter(|unlock| unlock.request == Request::Unlock(token));
         Some((
             call.returned,
-            unlocks.map(|it| it.invoked).min().unwrap_or(u64::MAX),
+            unlocks
+                .map(|unlock| unlock.invoked)
+                .min()
+                .unwrap_or(u64::MAX),
         ))
     };
     let mut spans = Vec::from_iter(calls.iter().filter_map(held));
     spans.sort_unstable();
-    spans.windows(2).filter(|it| it[1].0 < it[0].1).count()
+    spans
+        .windows(2)
+        .filter(|pair| pair[1].0 < pair[0].1)
+        .count()
 }

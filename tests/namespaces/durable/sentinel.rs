@@ -52,7 +52,7 @@ pub async fn primary_by(trial: &Trial, node: usize) -> Option<usize> {
     let words = ["SENTINEL", "MASTER", NAME];
     let fields = link::ask::<BTreeMap<String, String>>(address(trial, node), &words);
     let fields = fields.await.ok()?;
-    let counts = ["num-other-sentinels", "num-slaves"].map(|it| fields[it].as_str());
+    let counts = ["num-other-sentinels", "num-slaves"].map(|name| fields[name].as_str());
     (fields["flags"] == "master" && counts == ["2", "2"]).then_some(())?;
     let is_named = |at: &usize| address(trial, *at).ip().to_string() == fields["ip"];
     (0..NODES).find(is_named)

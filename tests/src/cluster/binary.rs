@@ -42,7 +42,7 @@ pub fn example(name: &str) -> Result<PathBuf, ClusterError> {
 pub fn recorder() -> std::io::Result<PathBuf> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     // `cargo test` has built all other libraries in the usual profile, and `--package` would compile libc again.
-    let is_usual = profile_directory().is_ok_and(|it| it.ends_with("debug"));
+    let is_usual = profile_directory().is_ok_and(|directory| directory.ends_with("debug"));
     let target = if is_usual {
         "--lib"
     } else {

@@ -76,7 +76,7 @@ impl AgentFile {
     pub fn parse(&self, services: &str) -> tenure_agent::AgentConfig {
         let text = self.text(services);
         let config = tenure_agent::AgentConfig::parse(Path::new("agent.toml"), &text)
-            .and_then(|it| it.with_stores(&STORES));
+            .and_then(|config| config.with_stores(&STORES));
         config.unwrap_or_else(|error| panic!("{error}\n{text}"))
     }
 }

@@ -140,20 +140,29 @@ async fn report(client: &Client, real: Option<&str>) -> Result<(), String> {
     let (state, mut commands) = (state(client).await?, Vec::new());
     let services = state.services().keys();
     for service in services.filter(|name| Some(name.as_str()) != real) {
-        commands.extend(state.instances(service).map(|it| Command::ReportInstance {
-            service: service.clone(),
-            member: state.nodes()[&it.node].member(),
-            expected: None,
-            report: Report {
-                health: Health::Healthy,
-                ..Report::default()
-            },
-        }));
-        commands.extend(state.assignment(service).map(|now| Command::SetInSync {
-            service: service.clone(),
-            epoch: now.epoch,
-            expected: now.modified,
-            in_sync: state.instances(service).map(|it| it.node).collect(),
+        commands.extend(
+            state
+                .instances(service)
+                .map(|instance| Command::ReportInstance {
+                    service: service.clone(),
+                    member: state.nodes()[&instance.node].member(),
+                    expected: None,
+                    report: Report {
+                        health: Health::Healthy,
+                        ..Report::default()
+                    },
+                }),
+        );
+        commands.extend(state.assignment(service).map(|now| {
+            Command::SetInSync {
+                service: service.clone(),
+                epoch: now.epoch,
+                expected: now.modified,
+                in_sync: state
+                    .instances(service)
+                    .map(|instance| instance.node)
+                    .collect(),
+            }
         }));
     }
     execute(client, commands).await

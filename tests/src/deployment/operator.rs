@@ -57,7 +57,7 @@ pub async fn choose_first_primary(
         };
         // An earlier attempt with an unknown outcome may have chosen it.
         let resolved = resolve(client, service).await.ok();
-        let primary = resolved.and_then(|it| it.assignment?.primary);
+        let primary = resolved.and_then(|resolved| resolved.assignment?.primary);
         primary.map(drop).ok_or_else(|| error.to_string())
     };
     wait.until("the first primary", choose).await
@@ -73,7 +73,7 @@ pub async fn receipt(
     let find = async || {
         let receipts = client.admin().receipts(Some(service), 32).await;
         let (_, receipts) = receipts.map_err(|error| error.to_string())?;
-        let found = receipts.into_iter().find(|it| it.epoch == epoch);
+        let found = receipts.into_iter().find(|receipt| receipt.epoch == epoch);
         found.ok_or_else(|| format!("none for epoch {epoch}"))
     };
     wait.until("a receipt", find).await

@@ -108,7 +108,7 @@ impl<S: Store> Deployment<S> {
     /// The address of a node's instance of a service.
     #[must_use]
     pub fn address(&self, node: usize, service: &ServiceName) -> SocketAddr {
-        let at = self.services.iter().position(|it| it == service);
+        let at = self.services.iter().position(|name| name == service);
         self.nodes[node].stores[at.expect("a service of this deployment")].address()
     }
 
@@ -119,7 +119,11 @@ impl<S: Store> Deployment<S> {
         let primary = resolved.primary().ok_or("no primary")?;
         let confirmed = primary.report.role == Some((InstanceRole::Primary, assignment.epoch));
         if !confirmed || assignment.in_sync.len() != NODES {
-            let reports: Vec<_> = resolved.instances.iter().map(|it| &it.report).collect();
+            let reports: Vec<_> = resolved
+                .instances
+                .iter()
+                .map(|instance| &instance.report)
+                .collect();
             return Err(format!("{assignment:?}; {reports:?}"));
         }
         let endpoint = primary.endpoint.as_str();

@@ -81,10 +81,10 @@ impl Store {
             .into_iter()
             .flatten()
             .flatten();
-        let files = parts.map(|it| it.path().join(item.replace('/', "%2F")));
+        let files = parts.map(|entry| entry.path().join(item.replace('/', "%2F")));
         files
             .chain([top.join(format!("{item}.git"))])
-            .find(|it| it.exists())
+            .find(|path| path.exists())
     }
 
     /// Replaces the disk of a stopped node by an empty one.
@@ -104,9 +104,9 @@ impl Store {
     pub fn rot(&self, service: &str, item: &str) -> usize {
         let directory = self
             .directory_of(service, item)
-            .map(|it| it.join(if service == GIT { "objects/pack" } else { "" }));
+            .map(|directory| directory.join(if service == GIT { "objects/pack" } else { "" }));
         let files = directory
-            .and_then(|it| std::fs::read_dir(it).ok())
+            .and_then(|directory| std::fs::read_dir(directory).ok())
             .into_iter()
             .flatten()
             .flatten();
@@ -122,9 +122,9 @@ impl Store {
             file.write_all_at(&[byte[0].wrapping_add(1)], at)
         };
         let files = files
-            .map(|it| it.path())
-            .filter(|it| service != GIT || it.extension() == Some("pack".as_ref()));
-        files.filter(|it| rot(it).is_ok()).count()
+            .map(|entry| entry.path())
+            .filter(|path| service != GIT || path.extension() == Some("pack".as_ref()));
+        files.filter(|path| rot(path).is_ok()).count()
     }
 }
 
@@ -235,11 +235,14 @@ impl Deployment {
                     self.status(service).await?.storage_nodes,
                     operator::resolve(&self.client, &name(service)).await?,
                 );
-                let is_there = |node| storage_nodes.iter().any(|it| it.node == node && !it.lost);
-                let ready = now
-                    .instances
-                    .iter()
-                    .filter(|it| it.report.health == Health::Healthy && is_there(it.node));
+                let is_there = |node| {
+                    storage_nodes
+                        .iter()
+                        .any(|storage_node| storage_node.node == node && !storage_node.lost)
+                };
+                let ready = now.instances.iter().filter(|instance| {
+                    instance.report.health == Health::Healthy && is_there(instance.node)
+                });
                 (ready.count() == nodes)
                     .then_some(())
                     .ok_or_else(|| format!("{:?}", now.instances))
@@ -251,8 +254,11 @@ impl Deployment {
     /// The addresses of a service's storage nodes whose agents run.
     #[must_use]
     pub fn ports(&self, service: &str) -> Vec<SocketAddr> {
-        let running = self.stores.iter().filter(|it| it.process.pid().is_some());
-        running.map(|it| it.port(service)).collect()
+        let running = self
+            .stores
+            .iter()
+            .filter(|store| store.process.pid().is_some());
+        running.map(|store| store.port(service)).collect()
     }
 
     async fn status(&self, service: &str) -> Result<CopiesStatus, String> {
@@ -266,7 +272,7 @@ impl Deployment {
     pub async fn whole(&self, service: &str) -> CopiesStatus {
         self.wait("all repairs are done", async || {
             let status = self.status(service).await?;
-            let running = status.repair.as_ref().map_or(1, |it| it.running);
+            let running = status.repair.as_ref().map_or(1, |repair| repair.running);
             let is_done = status.summary.under_replicated + status.summary.spare == 0
                 && running == 0
                 && status.rebalance.is_none();
@@ -291,7 +297,7 @@ impl Deployment {
     pub fn story(&self) -> String {
         self.stores
             .iter()
-            .map(|it| format!("--- {}:\n{}\n", it.name, it.process.log_tail()))
+            .map(|store| format!("--- {}:\n{}\n", store.name, store.process.log_tail()))
             .collect()
     }
 
@@ -416,7 +422,7 @@ impl Deployment {
             .application
             .0
             .as_ref()
-            .map(|it| format!("--credentials {}", it.path().display()))
+            .map(|credentials| format!("--credentials {}", credentials.path().display()))
             .unwrap_or_default();
         let forced = format!(
             "ForceCommand {} --server {} {credentials} copies git-shell --service git\n",
@@ -453,12 +459,12 @@ impl Deployment {
         let all = self
             .stores
             .iter_mut()
-            .map(|it| &mut it.process)
+            .map(|store| &mut store.process)
             .chain(self.cluster.processes());
-        let mut running = Vec::from_iter(all.filter(|it| it.pid().is_some()));
+        let mut running = Vec::from_iter(all.filter(|process| process.pid().is_some()));
         running
             .iter_mut()
-            .for_each(|it| it.check().expect("no process exits by itself"));
+            .for_each(|process| process.check().expect("no process exits by itself"));
         process::stop_all(running).await.expect("they stop");
     }
 }
@@ -495,8 +501,10 @@ impl Application {
         command
             .current_dir(dir)
             .env_clear()
-            .envs(std::env::var_os("PATH").map(|it| ("PATH", it)));
-        command.envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|it| (it, "test")));
+            .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.envs(
+            ["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|variable| (variable, "test")),
+        );
         if let Some(credentials) = &self.0 {
             command.envs(["GIT_SSL_CERT", "GIT_SSL_KEY"].map(|key| (key, credentials.path())));
             // A node's certificate has no host name.
@@ -547,16 +555,16 @@ impl Application {
             .map_err(|why| why.to_string())?;
         let end = answer
             .windows(4)
-            .position(|it| it == b"\r\n\r\n")
+            .position(|window| window == b"\r\n\r\n")
             .ok_or("the head is cut short")?;
         let (body, head) = (answer.split_off(end + 4), String::from_utf8_lossy(&answer));
         let length = head
             .lines()
-            .find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
-        let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
+            .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
         status
-            .filter(|_| length.is_none_or(|it: usize| it == body.len()))
-            .map(|it| (it, body))
+            .filter(|_| length.is_none_or(|length: usize| length == body.len()))
+            .map(|status| (status, body))
             .ok_or_else(|| "the body is cut short".to_owned())
     }
 }

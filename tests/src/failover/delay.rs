@@ -58,7 +58,7 @@ pub(super) fn forward(
             let pause = waiting
                 .front()
                 .map(|(due, _)| due.saturating_duration_since(Instant::now()));
-            let pause = pause.and_then(|it| Timespec::try_from(it).ok());
+            let pause = pause.and_then(|pause| Timespec::try_from(pause).ok());
             if retry_on_intr(|| poll(&mut [PollFd::new(&from, PollFlags::IN)], pause.as_ref()))? > 0
             {
                 let mut frame = vec![0; FRAME_MAX];

@@ -58,7 +58,11 @@ impl Links {
 
     /// The index of the store that has opened a connection from this port. None for agents and applications.
     fn owner_of(&self, port: u16) -> Option<usize> {
-        let pid_files: Vec<PathBuf> = self.lock().iter().map(|it| it.pid_file.clone()).collect();
+        let pid_files: Vec<PathBuf> = self
+            .lock()
+            .iter()
+            .map(|link| link.pid_file.clone())
+            .collect();
         pid_files
             .iter()
             .position(|file| has_socket_at(file, port) == Some(true))
@@ -81,7 +85,11 @@ fn has_socket_at(pid_file: &Path, port: u16) -> Option<bool> {
         Some(std::net::TcpStream::from(socket).local_addr().ok()?.port())
     };
     let open = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
-    Some(open.flatten().filter_map(local_port).any(|it| it == port))
+    Some(
+        open.flatten()
+            .filter_map(local_port)
+            .any(|other| other == port),
+    )
 }
 
 /// A running relay. Dropping it closes all its connections.

@@ -196,7 +196,9 @@ impl Writers {
     #[must_use]
     pub fn seen(&self) -> Vec<(String, Trace)> {
         let traces = self.traces.iter();
-        traces.map(|(name, it)| (name.clone(), it.seen())).collect()
+        traces
+            .map(|(name, trace)| (name.clone(), trace.seen()))
+            .collect()
     }
 
     /// Ends the writers once each write that was sent has its answer, or has reached the protocol's time limit.

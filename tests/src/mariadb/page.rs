@@ -47,11 +47,13 @@ mod tests {
             assert_eq!(all.get(..2), Some(&begins[..]), "{dialect:?}");
             let mut grants = all[2..].iter();
             assert!(grants.len() >= 2, "{all:?}");
-            let is_grant =
-                |it: &String| it.starts_with("GRANT ") && it.contains(" TO 'tenure'@'%'");
+            let is_grant = |statement: &String| {
+                statement.starts_with("GRANT ") && statement.contains(" TO 'tenure'@'%'")
+            };
             assert!(grants.all(is_grant), "{all:?}");
-            let has_all =
-                |it: &String| it.contains("ALL PRIVILEGES ON *.*") || it.contains("SUPER");
+            let has_all = |statement: &String| {
+                statement.contains("ALL PRIVILEGES ON *.*") || statement.contains("SUPER")
+            };
             assert!(!all.iter().any(has_all), "{all:?}");
         }
     }

@@ -92,7 +92,10 @@ impl App {
         let log = launcher.dir.join(format!("{library}.log"));
         let output = File::create(&log).map_err(Error::file("create", &log))?;
         let file = tools::in_repository(file).display().to_string();
-        let ports: Vec<String> = sentinels.iter().map(|it| it.port().to_string()).collect();
+        let ports: Vec<String> = sentinels
+            .iter()
+            .map(|sentinel| sentinel.port().to_string())
+            .collect();
         let mut arguments = vec![file.as_str(), NAME, library];
         arguments.extend(ports.iter().map(String::as_str));
         let (mut process, mut task) = (
@@ -167,7 +170,9 @@ impl App {
             .map(|pair| pair[1].0.saturating_sub(pair[0].0));
         let gap_ms = gaps.max().unwrap_or(0);
         let lost = wait.until("reading back", async || {
-            self.lost(primary, 0).await.map_err(|it| it.to_string())
+            self.lost(primary, 0)
+                .await
+                .map_err(|error| error.to_string())
         });
         let (lost, acknowledged) = (lost.await?, self.acks.len() - 1);
         // The next gap begins with the last write.
@@ -191,7 +196,10 @@ impl App {
 }
 
 async fn redis_rs(sentinels: Vec<SocketAddr>, mut output: File) -> Option<()> {
-    let sentinels: Vec<String> = sentinels.iter().map(|it| format!("redis://{it}")).collect();
+    let sentinels: Vec<String> = sentinels
+        .iter()
+        .map(|address| format!("redis://{address}"))
+        .collect();
     let name = NAME.to_owned();
     let mut client =
         SentinelClient::build(sentinels, name, None, SentinelServerType::Master).ok()?;

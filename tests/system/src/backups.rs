@@ -34,7 +34,7 @@ impl Backups {
     /// Any of the files that can be restored on this server.
     pub fn any_for(&self, server: usize, chance: &mut Chance) -> Option<PathBuf> {
         let id = ServerId(server as u64 + 1);
-        let usable = Vec::from_iter(self.files.iter().filter(|it| !it.retired.contains(&id)));
+        let usable = Vec::from_iter(self.files.iter().filter(|file| !file.retired.contains(&id)));
         let last = usable.len().checked_sub(1)?;
         Some(usable[chance.up_to(last)].path.clone())
     }
@@ -58,8 +58,8 @@ pub async fn fetch(backups: Rc<RefCell<Backups>>, directory: PathBuf) -> turmoil
         fs::write(&path, bytes)?;
         let state = Backup::read(&path)?.state;
         let servers = state.servers().values();
-        let retired = servers.filter(|it| it.status == ServerStatus::Retired);
-        let retired = retired.map(|it| it.id).collect();
+        let retired = servers.filter(|server| server.status == ServerStatus::Retired);
+        let retired = retired.map(|server| server.id).collect();
         if state.revision() >= backups.set_up {
             backups.files.push(BackupFile { path, retired });
         }

@@ -187,7 +187,7 @@ impl Deployment {
 
     /// Whether the agents have seen all other stores catch up. Until then, a restarted store is no use for a proof.
     pub fn are_others_seen_complete(&self, node: usize) -> bool {
-        (0..NODES).all(|it| it == node || self.stores[it].is_provably_complete())
+        (0..NODES).all(|other| other == node || self.stores[other].is_provably_complete())
     }
 
     /// The number of a store's present process.
@@ -234,7 +234,7 @@ impl Deployment {
     /// Lets a late change take effect, if it is due.
     pub fn catch_up(&mut self, node: usize) {
         let runs = self.stores[node].process == Process::Running;
-        if let Some(late) = self.abandoned[node].take_if(|it| runs && now() >= it.due) {
+        if let Some(late) = self.abandoned[node].take_if(|late| runs && now() >= late.due) {
             let _unanswered = self.apply(node, &late.change);
         }
     }

@@ -94,8 +94,8 @@ fn wall_at_begin() -> Duration {
     let years = WALL_CLOCKS.with(|clocks| {
         let own = clocks
             .iter()
-            .find(|it| it.runtime.get() == Some(runtime.id()));
-        own.map_or(0, |it| it.years_wrong.get())
+            .find(|clock| clock.runtime.get() == Some(runtime.id()));
+        own.map_or(0, |clock| clock.years_wrong.get())
     });
     Duration::from_secs(WALL.as_secs().saturating_add_signed(years * YEAR_SECONDS))
 }

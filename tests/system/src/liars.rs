@@ -118,7 +118,8 @@ async fn join(name: &str, probes: &[Probe]) -> Member {
     let calls = load::calls();
     loop {
         if let Some(leader) = servers::leader(probes) {
-            let known = probes[leader].read(|state| state.find_node(&node).map(|it| it.member()));
+            let known =
+                probes[leader].read(|state| state.find_node(&node).map(|record| record.member()));
             let command = match known.flatten() {
                 Some(member) if member.has_joined() => return member,
                 Some(member) => Command::JoinNode {
@@ -192,7 +193,7 @@ impl Liar<'_> {
         v1::Heartbeat {
             session: self.session,
             sequence: self.sequence.get(),
-            ..grant.map(|it| self.lie.about(it)).unwrap_or_default()
+            ..grant.map(|grant| self.lie.about(grant)).unwrap_or_default()
         }
     }
 }

@@ -29,13 +29,20 @@ pub async fn compare(stores: Stores, message: Arc<Message>) -> turmoil::Result {
         let status = status
             .ok()
             .and_then(Result::ok)
-            .filter(|it| !it.primaries.is_empty());
+            .filter(|status| !status.primaries.is_empty());
         let is_wrong = status.as_ref().is_some_and(|status| match works {
             true => {
-                Severity::worst(status.findings.iter().filter(|it| it.subject == subject))
-                    == Severity::Critical
+                Severity::worst(
+                    status
+                        .findings
+                        .iter()
+                        .filter(|finding| finding.subject == subject),
+                ) == Severity::Critical
             }
-            false => status.primaries.iter().any(|it| it.writes == "confirmed"),
+            false => status
+                .primaries
+                .iter()
+                .any(|primary| primary.writes == "confirmed"),
         });
         if !is_wrong {
             agreed = Instant::now();

@@ -280,7 +280,7 @@ impl<'a> Run<'a> {
             if run
                 .probes
                 .iter()
-                .any(|it| it.read(in_sync).flatten() != Some(NODES))
+                .any(|probe| probe.read(in_sync).flatten() != Some(NODES))
             {
                 return Err("a server does not know that all replicas are in sync".to_owned());
             }

@@ -255,7 +255,7 @@ pub fn are_one_cluster(probes: &[Probe]) -> Result<(), String> {
             Life::Running(consensus) => consensus.group(),
             Life::Out(_) => continue,
         };
-        let members = Vec::from_iter(group.servers.iter().map(|it| it.peer.id));
+        let members = Vec::from_iter(group.servers.iter().map(|server| server.peer.id));
         let cluster = clusters.entry((Log::of(server, probe), members));
         cluster.or_default().push(host(server));
     }

@@ -184,7 +184,7 @@ impl Model for OneStep {
             }
             (Goal::Replica { primary, .. }, _) => {
                 let rejoin = world.follow(at, primary);
-                self.rejoins.extend(rejoin.map(|it| (at.node, it)));
+                self.rejoins.extend(rejoin.map(|rejoin| (at.node, rejoin)));
             }
             (Goal::Idle, _) => world.detach_store(at),
         }

@@ -257,8 +257,9 @@ impl Store {
                 Position::descended(name(self.history), offset, self.parent.map(ancestor))
             }
             Flavor::Sql => {
-                let written =
-                    &self.spans[..self.spans.partition_point(|it| it.from < self.log.len())];
+                let written = &self.spans[..self
+                    .spans
+                    .partition_point(|span| span.from < self.log.len())];
                 let Some(latest) = written.last() else {
                     return if self.follows.is_some() {
                         Position::Empty
@@ -269,7 +270,7 @@ impl Store {
                 let forks = written
                     .windows(2)
                     .rev()
-                    .map(|it| (it[0].history, it[1].from));
+                    .map(|pair| (pair[0].history, pair[1].from));
                 Position::descended(name(latest.history), offset, forks.map(ancestor))
             }
         }
@@ -293,7 +294,7 @@ impl Store {
 
     /// The latest test write in the data. Only Redis reports it.
     pub fn test_write(&self) -> Option<TestWrite> {
-        let span = self.spans.iter().rfind(|it| it.from < self.log.len())?;
+        let span = self.spans.iter().rfind(|span| span.from < self.log.len())?;
         // The numbers keep growing when a primary resumes in its epoch.
         let number = (self.log.len() / TEST_WRITE_EVERY) as u64;
         (self.flavor == Flavor::Redis).then_some(TestWrite {
@@ -446,7 +447,7 @@ impl Store {
 
     /// Whether the store has attached to the primary of this epoch.
     pub fn follows_history_of(&self, epoch: Epoch) -> bool {
-        self.spans.iter().any(|it| it.epoch == epoch)
+        self.spans.iter().any(|span| span.epoch == epoch)
     }
 
     /// Whether an agent could see that this process has every write that the store has ever acknowledged.
@@ -472,11 +473,11 @@ impl Store {
         (self.abandoned, self.unseen) = (None, None);
         self.log.truncate(self.log.len().saturating_sub(lost));
         let kept = self.log.len();
-        self.spans.retain(|it| it.from <= kept);
+        self.spans.retain(|span| span.from <= kept);
         // The file names the history that the store had when it was written.
         if self.flavor == Flavor::Plain || self.parent.take().is_some_and(|(_, until)| kept < until)
         {
-            self.history = self.spans.last().map_or(0, |it| it.history);
+            self.history = self.spans.last().map_or(0, |span| span.history);
         }
         if kept < self.base || (kept == 0 && self.flavor != Flavor::Plain) {
             self.wipe();
@@ -493,7 +494,9 @@ impl Store {
     pub fn forget_history(&mut self, history: u64) {
         if self.flavor == Flavor::Redis && !self.log.is_empty() {
             (self.history, self.base) = (history, self.log.len());
-            self.spans.iter_mut().for_each(|it| it.history = history);
+            self.spans
+                .iter_mut()
+                .for_each(|span| span.history = history);
         }
     }
 
@@ -670,7 +673,7 @@ impl Store {
     /// Continues the log under the new name `next`, for the primary of `epoch`.
     pub fn branch(&mut self, epoch: Epoch, next: u64) {
         let from = self.log.len();
-        self.spans.retain(|it| it.from < from);
+        self.spans.retain(|span| span.from < from);
         self.spans.push(Span {
             history: next,
             epoch,
@@ -696,8 +699,8 @@ impl Store {
             Flavor::Sql => self
                 .spans
                 .iter()
-                .rfind(|it| it.from < self.log.len())
-                .is_none_or(|it| it.epoch != epoch),
+                .rfind(|span| span.from < self.log.len())
+                .is_none_or(|span| span.epoch != epoch),
         };
         if is_new {
             self.branch(epoch, next);

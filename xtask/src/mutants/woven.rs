@@ -72,8 +72,8 @@ fn patched<'a>(lines: &[&'a str], diff: &'a str) -> Option<Vec<&'a str>> {
         let first: usize = hunk.split(',').next()?.parse().ok()?;
         changed.extend(lines.get(done..first - 1)?);
         let hunk = hunk.lines().skip(1);
-        done = first - 1 + hunk.clone().filter(|it| !it.starts_with('+')).count();
-        changed.extend(hunk.filter_map(|it| it.strip_prefix([' ', '+'])));
+        done = first - 1 + hunk.clone().filter(|line| !line.starts_with('+')).count();
+        changed.extend(hunk.filter_map(|line| line.strip_prefix([' ', '+'])));
     }
     changed.extend(lines.get(done..)?);
     Some(changed)
@@ -82,7 +82,10 @@ fn patched<'a>(lines: &[&'a str], diff: &'a str) -> Option<Vec<&'a str>> {
 fn weave(file: &str, text: &str, mutants: &[Mutant]) -> String {
     let mut lines: Vec<String> = text.split_inclusive('\n').map(str::to_owned).collect();
     let file = format!("core/{file}:");
-    for mutant in mutants.iter().filter(|it| it.name.starts_with(&file)) {
+    for mutant in mutants
+        .iter()
+        .filter(|mutant| mutant.name.starts_with(&file))
+    {
         let (number, body) = (mutant.number, mutant.body.join("\n"));
         let tail = if mutant.iterates {
             ".collect::<Vec<_>>().into_iter()"
@@ -110,7 +113,10 @@ pub fn build(directory: &Path, mutants: &mut Vec<Mutant>) -> Result<Checks, Stri
         let Err(said) = cargo(directory, &["build", "--profile=test"]) else {
             return Checks::build(directory);
         };
-        let blamed: Vec<usize> = said.lines().filter_map(|it| blame(directory, it)).collect();
+        let blamed: Vec<usize> = said
+            .lines()
+            .filter_map(|line| blame(directory, line))
+            .collect();
         if blamed.is_empty() {
             return Err(said);
         }

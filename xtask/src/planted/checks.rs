@@ -92,7 +92,9 @@ impl Checks {
         };
         let integration = program("tests/main.rs")?;
         let (_, listed) = output(Command::new(&integration).arg("--list"), false)?;
-        let names = listed.lines().filter_map(|it| it.strip_suffix(": test"));
+        let names = listed
+            .lines()
+            .filter_map(|line| line.strip_suffix(": test"));
         Ok(Self {
             directory: directory.to_owned(),
             unit: program("src/lib.rs")?,
@@ -129,7 +131,7 @@ impl Checks {
             command.envs(
                 search
                     .seeds
-                    .map(|it| ("TENURE_FAULTS_SEEDS", it.to_string())),
+                    .map(|seeds| ("TENURE_FAULTS_SEEDS", seeds.to_string())),
             );
             let began = Instant::now();
             // The test of random faults prints its seed last. So never stop that test at its first failure.
@@ -178,7 +180,7 @@ impl Checks {
         if of == "unit" {
             return Ok(self.limited(&self.unit, limits));
         }
-        let names: Vec<_> = self.names.iter().filter(|it| kind(it) == of).collect();
+        let names: Vec<_> = self.names.iter().filter(|name| kind(name) == of).collect();
         if names.is_empty() {
             return Err(format!("no test is of the kind {of}; update {}", file!()));
         }

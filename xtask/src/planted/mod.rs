@@ -112,7 +112,9 @@ fn row(bug: &Bug, found: &Found) -> String {
         .map(|(kind, count)| format!("{kind} {count}"))
         .collect();
     let took = found.took.as_secs_f64();
-    let faults = found.faults.map_or("-".to_owned(), |it| it.to_string());
+    let faults = found
+        .faults
+        .map_or("-".to_owned(), |faults| faults.to_string());
     format!(
         "{:32} {seeds:>6} {faults:>7} {took:>7.2}  {}: {}",
         bug.name,

@@ -105,7 +105,10 @@ impl Drop for DeleteOnDrop {
 /// Removes a file. Freeing the blocks of a large one takes seconds on some disks, so another thread waits for that.
 pub(crate) fn remove_without_waiting(path: &Path) -> Result<(), Error> {
     const LARGE: u64 = 8 << 20;
-    let is_large = |file: &File| file.metadata().is_ok_and(|it| it.len() >= LARGE);
+    let is_large = |file: &File| {
+        file.metadata()
+            .is_ok_and(|metadata| metadata.len() >= LARGE)
+    };
     let kept_open = File::open(path).ok().filter(is_large);
     fs::remove_file(path).map_err(at(path))?;
     if let Some(file) = kept_open {

@@ -205,7 +205,7 @@ impl StorageNodeStore {
                     .handle
                     .started
                     .get()
-                    .and_then(|it| it.as_ref().ok()?.server.warning.lock().clone()),
+                    .and_then(|started| started.as_ref().ok()?.server.warning.lock().clone()),
                 ..InstanceFacts::default()
             },
             ..Observation::nothing()

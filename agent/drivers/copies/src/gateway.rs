@@ -211,7 +211,9 @@ impl Gateway {
         let nodes_with = |kind: ItemKind| {
             let instances = resolved.instances.iter();
             instances
-                .filter(|it| it.report.attributes.get(ItemKind::ATTRIBUTE) == Some(kind.word()))
+                .filter(|instance| {
+                    instance.report.attributes.get(ItemKind::ATTRIBUTE) == Some(kind.word())
+                })
                 .count()
         };
         let mut node_list = self.node_list.lock();
@@ -224,8 +226,8 @@ impl Gateway {
         let serving = resolved
             .instances
             .iter()
-            .filter(|it| it.report.health.serves());
-        node_list.serving = serving.map(|it| it.node).collect();
+            .filter(|instance| instance.report.health.serves());
+        node_list.serving = serving.map(|instance| instance.node).collect();
         node_list.peers = resolved.instances.iter().filter_map(peer).collect();
         Ok(())
     }
@@ -253,8 +255,10 @@ impl Gateway {
         let others = list
             .peers
             .iter()
-            .filter(|it| it.node != own && list.serving.contains(&it.node));
-        others.min_by_key(|it| (it.node < own, it.node)).cloned()
+            .filter(|peer| peer.node != own && list.serving.contains(&peer.node));
+        others
+            .min_by_key(|peer| (peer.node < own, peer.node))
+            .cloned()
     }
 
     /// Who runs this command line, for the log of a repository.
@@ -296,7 +300,7 @@ impl Gateway {
 
     /// The catalog's version of an item. None if the item does not exist, or has no data.
     pub(crate) async fn current_id(&self, name: &ItemName) -> Result<Option<VersionId>, Error> {
-        Ok(self.locate(name).await?.and_then(|it| it.id))
+        Ok(self.locate(name).await?.and_then(|placement| placement.id))
     }
 
     /// Locates an item, and creates it if it has no data.
@@ -375,7 +379,7 @@ pub(crate) async fn gather<T: 'static>(
         }
         let raced = errors
             .iter()
-            .filter(|it| it.kind == ErrorKind::Raced)
+            .filter(|error| error.kind == ErrorKind::Raced)
             .count();
         if replies.len() + raced >= needed {
             let extra_time = began.elapsed().max(STRAGGLERS_WITHIN);
@@ -387,6 +391,6 @@ pub(crate) async fn gather<T: 'static>(
     }
     Gathered {
         replies,
-        error: errors.into_iter().min_by_key(|it| it.kind),
+        error: errors.into_iter().min_by_key(|error| error.kind),
     }
 }

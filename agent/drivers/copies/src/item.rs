@@ -48,13 +48,15 @@ impl ItemKind {
     pub(crate) fn check(self, name: &ItemName) -> Result<(), Error> {
         let text = name.as_str();
         let has_part = |matches: fn(&str) -> bool| text.split('/').any(matches);
-        let problem = if has_part(|it| matches!(it, "" | "." | "..")) {
+        let problem = if has_part(|part| matches!(part, "" | "." | "..")) {
             "a part between slashes is empty, `.` or `..`"
         } else if text.starts_with('-') {
             "it begins with `-`"
         } else if escape(name).len() > NAME_BYTES_MAX {
             "it has more than 250 bytes, where each `/` and `%` counts as three"
-        } else if self == Self::Git && has_part(|it| it == OWN_DIRECTORY || it.ends_with(".git")) {
+        } else if self == Self::Git
+            && has_part(|part| part == OWN_DIRECTORY || part.ends_with(".git"))
+        {
             "a part between slashes is `.tenure` or ends in `.git`"
         } else {
             return Ok(());
@@ -110,7 +112,7 @@ impl VersionId {
     }
 
     pub(crate) fn hash(&self) -> String {
-        self.sum.iter().map(|it| format!("{it:02x}")).collect()
+        self.sum.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// Whether a reader who asks for `wanted` may get this instead.

@@ -126,7 +126,7 @@ impl LocalStore {
     pub(crate) fn service(&self) -> Result<Option<ServiceName>, Error> {
         let read = fs::read_to_string(self.own_path("service"));
         let text = absent_ok(read).map_err(at(&self.directory))?;
-        Ok(text.and_then(|it| it.strip_suffix('\n')?.parse().ok()))
+        Ok(text.and_then(|text| text.strip_suffix('\n')?.parse().ok()))
     }
 
     pub(crate) fn write_service(&self, service: &ServiceName) -> Result<(), Error> {
@@ -160,7 +160,7 @@ impl LocalStore {
         let entries = names(&self.directory)?;
         Ok(entries
             .iter()
-            .all(|it| it == OWN_DIRECTORY || it == "lost+found"))
+            .all(|entry| entry == OWN_DIRECTORY || entry == "lost+found"))
     }
 
     /// Fails if the disk takes no write, or runs no hook. A full disk still serves reads, so that is no failure.
@@ -255,7 +255,7 @@ impl LocalStore {
         }
         Ok(found
             .iter()
-            .filter_map(|it| self.kind.name(it).ok())
+            .filter_map(|name| self.kind.name(name).ok())
             .collect())
     }
 
@@ -400,8 +400,8 @@ pub(crate) fn read_list_of_refs(repository: &Path, id: VersionId) -> Option<Vec<
 fn delete_older_than(directory: &Path, age: Duration) -> Result<(), Error> {
     for name in names(directory)? {
         let path = directory.join(name);
-        let modified = fs::metadata(&path).and_then(|it| it.modified());
-        if modified.is_ok_and(|it| it.elapsed().unwrap_or_default() >= age) {
+        let modified = fs::metadata(&path).and_then(|metadata| metadata.modified());
+        if modified.is_ok_and(|modified| modified.elapsed().unwrap_or_default() >= age) {
             delete(&path)?;
         }
     }

@@ -351,7 +351,7 @@ impl PeerClient {
             .own_port
             .get()
             .and_then(Weak::upgrade)
-            .filter(|it| it.node() == Some(to.node))
+            .filter(|port| port.node() == Some(to.node))
         {
             return own
                 .answer(request.clone(), body)
@@ -433,6 +433,6 @@ pub(crate) fn id_of(answer: &Response<Body>) -> Result<VersionId, Error> {
     let header = answer
         .headers()
         .get(ID_HEADER)
-        .and_then(|it| it.to_str().ok());
+        .and_then(|header| header.to_str().ok());
     header.unwrap_or_default().parse()
 }

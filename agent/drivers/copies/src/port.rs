@@ -56,7 +56,10 @@ pub(crate) async fn listen(
         preferred: HttpVersion::One,
         connections: Connections::new(128, 4_096),
         admit: Box::new(|remote| {
-            if remote.presented().is_some_and(|it| it.vouched) {
+            if remote
+                .presented()
+                .is_some_and(|presented| presented.vouched)
+            {
                 Admission::Known
             } else {
                 Admission::AnonymousClient
@@ -174,9 +177,9 @@ impl Caller<'_> {
         let principal = self
             .remote
             .as_ref()
-            .and_then(|it| Some(it.presented()?.principal.to_string()));
+            .and_then(|remote| Some(remote.presented()?.principal.to_string()));
         principal
-            .or(self.address.map(|it| it.to_string()))
+            .or(self.address.map(|address| address.to_string()))
             .unwrap_or_default()
     }
 
@@ -184,7 +187,12 @@ impl Caller<'_> {
     fn name(&self, claimed: &str) -> String {
         let proven = self.proven_name();
         let claimed = percent_encoding::percent_decode_str(claimed).decode_utf8_lossy();
-        match String::from_iter(claimed.chars().filter(|it| !it.is_control()).take(100)) {
+        match String::from_iter(
+            claimed
+                .chars()
+                .filter(|character| !character.is_control())
+                .take(100),
+        ) {
             claimed if claimed.is_empty() => proven,
             claimed => format!("{proven} ({claimed})"),
         }

@@ -196,7 +196,7 @@ impl Gateway {
         let copies = disks.copies();
 
         // A write of this catalog may have a lower version than one of another cluster. Only eras order them.
-        let on_bound_disks = versions_of(copies.iter().filter(|it| it.is_bound));
+        let on_bound_disks = versions_of(copies.iter().filter(|copy| copy.is_bound));
         let catalog_wins = |candidate: &Reported| {
             let Some(own) = before.items.get(&candidate.item) else {
                 return false;
@@ -209,9 +209,14 @@ impl Gateway {
         let (overruled, to_enter): (Vec<_>, Vec<_>) =
             disks.candidates().into_iter().partition(catalog_wins);
         let mut in_catalog = self.enter(&to_enter).await?;
-        in_catalog.extend(overruled.iter().map(|it| it.item.clone()));
+        in_catalog.extend(overruled.iter().map(|copy| copy.item.clone()));
 
-        let present = Vec::from_iter(disks.inventories.iter().map(|it| it.peer.clone()));
+        let present = Vec::from_iter(
+            disks
+                .inventories
+                .iter()
+                .map(|inventory| inventory.peer.clone()),
+        );
         self.bind(&present).await?;
         let after = self.list_catalog().await?;
         let mut refused = BTreeSet::new();
@@ -224,8 +229,8 @@ impl Gateway {
         }
 
         // The catalog refuses a version below one that it has removed, under any name. A late storage node's item may be new to it.
-        let mut late = Vec::from_iter(copies.iter().filter(|it| !it.is_bound));
-        late.sort_by_key(|it| Reverse(it.id));
+        let mut late = Vec::from_iter(copies.iter().filter(|copy| !copy.is_bound));
+        late.sort_by_key(|copy| Reverse(copy.id));
         for copy in late {
             if refused.remove(copy.name) {
                 self.relabel(
@@ -255,7 +260,7 @@ impl Gateway {
             }
         }
         Ok(Rebuilt {
-            storage_nodes: present.into_iter().map(|it| it.name).collect(),
+            storage_nodes: present.into_iter().map(|peer| peer.name).collect(),
             absent: disks.absent,
             items: in_catalog.len(),
             outdated: refused.into_iter().collect(),
@@ -306,7 +311,7 @@ impl Gateway {
                 Err(tenure_client::Error::Rejected(_)) => break,
                 Err(error) => return Err(error.into()),
             };
-            after = page.items.last().map(|it| it.name.clone());
+            after = page.items.last().map(|item| item.name.clone());
             for item in page.items {
                 if let Some(id) = VersionId::of(item.version, item.checksum) {
                     items.insert(item.name, id);
@@ -331,7 +336,7 @@ impl Gateway {
         } = gather(pending, peers.len(), LIST_WITHIN).await;
         let mut absent = Vec::new();
         for peer in peers {
-            if inventories.iter().all(|it| it.peer != peer) {
+            if inventories.iter().all(|inventory| inventory.peer != peer) {
                 absent.push(peer.name);
             }
         }
@@ -373,7 +378,7 @@ impl Gateway {
         if state
             .pauses()
             .get(&scope)
-            .is_some_and(|it| it.modified == restored_at)
+            .is_some_and(|pause| pause.modified == restored_at)
         {
             let command = Command::RemovePause {
                 scope,
@@ -397,7 +402,7 @@ impl Gateway {
         loss: LossConsent,
     ) -> Result<Written, Error> {
         let peers = self.peers();
-        let Some(peer) = peers.iter().find(|it| it.name == storage_node) else {
+        let Some(peer) = peers.iter().find(|peer| peer.name == storage_node) else {
             let service = self.copies.service();
             return Err(ErrorKind::Invalid.error(format!("{storage_node} is not a storage node of {service}. `tenure copies status` lists them")));
         };
@@ -463,7 +468,7 @@ impl Gateway {
                 ErrorKind::Absent.error(format!("there is no copy of {name}"))
             }));
         };
-        if sum.is_some_and(|it| it != stored.id.sum) {
+        if sum.is_some_and(|sum| sum != stored.id.sum) {
             return Err(peer.failed(
                 ErrorKind::Damaged.error(format!("the copy of {name} does not match its checksum")),
             ));
@@ -472,7 +477,7 @@ impl Gateway {
             name,
             stored.id,
             stored.size,
-            replies.iter().map(|it| it.peer.node).collect(),
+            replies.iter().map(|reply| reply.peer.node).collect(),
         );
         if let Some(Err(refusal)) = self.copies.accept(&[candidate]).await?.pop() {
             return Err(ErrorKind::Raced.caused_by(refusal));

@@ -247,7 +247,7 @@ impl StorageServer {
             && self
                 .catalog_entry()
                 .await
-                .is_some_and(|it| it.directory_id == 0);
+                .is_some_and(|entry| entry.directory_id == 0);
         self.in_local_store(move |local_store| {
             if local_store.kind == ItemKind::Git {
                 git::check_version()?;
@@ -269,10 +269,10 @@ impl StorageServer {
         let own = status
             .storage_nodes
             .iter()
-            .find(|it| it.name == self.node.as_str());
-        self.gateway.node_list.lock().own = own.map(|it| it.node);
+            .find(|node| node.name == self.node.as_str());
+        self.gateway.node_list.lock().own = own.map(|own| own.node);
         Some(CatalogEntry {
-            directory_id: own.map_or(0, |it| it.directory),
+            directory_id: own.map_or(0, |own| own.directory),
             era: status.header.revision.era(),
         })
     }
@@ -357,7 +357,7 @@ fn next_state(
     binding: Binding,
 ) -> Result<DirectoryState, Error> {
     // A rebuild would hand that service's items to the users of this one.
-    if let Some(owner) = local_store.service()?.filter(|it| it != service) {
+    if let Some(owner) = local_store.service()?.filter(|owner| owner != service) {
         return Err(ErrorKind::Invalid.error(format!(
             "the data directory {} belongs to the service {owner}. Check which disk is mounted there. If you have \
              renamed the service, put the new name into .tenure/service in that directory",
@@ -368,7 +368,7 @@ fn next_state(
     let may_bind = local_store.is_empty()? || binding == Binding::EvenWithData;
     if let Some(catalog) = catalog
         && may_bind
-        && marker.is_none_or(|it| it.era != catalog.era)
+        && marker.is_none_or(|marker| marker.era != catalog.era)
     {
         local_store.write_service(service)?;
         marker = Some(local_store.write_marker(catalog.era)?);
@@ -384,7 +384,7 @@ fn next_state(
             before
         });
     };
-    let Some(DirectoryMarker { id, .. }) = marker.filter(|it| it.era == catalog.era) else {
+    let Some(DirectoryMarker { id, .. }) = marker.filter(|marker| marker.era == catalog.era) else {
         return Ok(DirectoryState::Foreign);
     };
     if id == catalog.directory_id {

@@ -26,7 +26,7 @@ pub(crate) fn pipe() -> (Pipe, Body) {
     let (sender, receiver) = mpsc::channel::<Option<Bytes>>(4);
     let chunks = stream::try_unfold(receiver, |mut receiver| async {
         match receiver.recv().await {
-            Some(chunk) => Ok(chunk.map(|it| (it, receiver))),
+            Some(chunk) => Ok(chunk.map(|chunk| (chunk, receiver))),
             None => Err(io::Error::other(
                 "the sender stopped before the end of the data",
             )),

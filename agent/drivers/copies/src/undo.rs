@@ -56,13 +56,13 @@ impl Gateway {
     pub async fn undo(&self, repository: &str, version: u64) -> Result<Written, Error> {
         let name = self.name(ItemKind::Git, repository)?;
         let refs = self.refs(&name).await?;
-        let Some(logged) = refs.log.iter().find(|it| it.version == version) else {
+        let Some(logged) = refs.log.iter().find(|push| push.version == version) else {
             return Err(ErrorKind::Absent.error(format!("the log of {name} has no version {version}. `tenure copies log {name}` lists the versions")));
         };
         if let Some(moved) = logged
             .changes
             .iter()
-            .find(|it| ![it.new.as_str(), &it.old].contains(&refs.value(&it.name)))
+            .find(|change| ![change.new.as_str(), &change.old].contains(&refs.value(&change.name)))
         {
             return Err(ErrorKind::Unexpected.error(format!(
                 "{} has changed again since version {version}, so nothing was undone. Undo the later pushes first", moved.name
@@ -180,7 +180,12 @@ impl Gateway {
         }
         let mut entries = Vec::new();
         for reply in replies {
-            entries.extend(reply.value.into_iter().map(|it| (reply.peer.clone(), it)));
+            entries.extend(
+                reply
+                    .value
+                    .into_iter()
+                    .map(|entry| (reply.peer.clone(), entry)),
+            );
         }
         Ok((entries, error))
     }
@@ -249,19 +254,19 @@ impl Gateway {
         ensure_latest_is_known(self.until_dropped(name).await?)?;
         let (mut entries, left_out) = self.trash_entries().await?;
         ensure_latest_is_known(left_out)?;
-        entries.retain(|(_, it)| it.name == *name);
-        let wanted = version.or(entries.iter().map(|(_, it)| it.id.version).max());
+        entries.retain(|(_, entry)| entry.name == *name);
+        let wanted = version.or(entries.iter().map(|(_, entry)| entry.id.version).max());
         let Some(id) = entries
             .iter()
-            .map(|(_, it)| it.id)
-            .find(|it| Some(it.version) == wanted)
+            .map(|(_, entry)| entry.id)
+            .find(|id| Some(id.version) == wanted)
         else {
             return Err(ErrorKind::Absent.error(format!("{name} is not in the trash, or not in that version. `tenure copies trash` lists what is")));
         };
         let mut peers = Vec::from_iter(
             entries
                 .into_iter()
-                .filter(|(_, it)| it.id == id)
+                .filter(|(_, entry)| entry.id == id)
                 .map(|(peer, _)| peer),
         );
         peers.dedup();
@@ -290,8 +295,8 @@ impl Gateway {
             let is_last_round = Instant::now() >= deadline;
             let asked = self.ask_all::<VersionId>(&awaited, &request, &Bytes::new());
             let Gathered { replies, error } = gather(asked, awaited.len(), NEEDED_WITHIN).await;
-            left_out = left_out.or(error.filter(|it| it.kind != ErrorKind::Absent));
-            let Some(Reply { peer, value }) = replies.iter().max_by_key(|it| it.value) else {
+            left_out = left_out.or(error.filter(|error| error.kind != ErrorKind::Absent));
+            let Some(Reply { peer, value }) = replies.iter().max_by_key(|reply| reply.value) else {
                 return Ok(left_out);
             };
             if is_last_round {
@@ -301,7 +306,7 @@ impl Gateway {
                      back, run `tenure copies accept {name} --from {node}`"
                 )));
             }
-            awaited = replies.into_iter().map(|it| it.peer).collect();
+            awaited = replies.into_iter().map(|reply| reply.peer).collect();
             sleep(Duration::from_millis(100)).await;
         }
     }

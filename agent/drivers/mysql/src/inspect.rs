@@ -62,8 +62,8 @@ enum Unreadable {
 /// The statements that grant what the lines of `SHOW GRANTS` lack.
 fn grants(wanted: &[Right], account: &str, shown: &[String]) -> Vec<String> {
     // MariaDB prints this privilege under its older name.
-    let shown = Vec::from_iter(shown.iter().map(|it| {
-        it.replace('`', "")
+    let shown = Vec::from_iter(shown.iter().map(|line| {
+        line.replace('`', "")
             .replace("SLAVE MONITOR", "REPLICA MONITOR")
     }));
     let has = |privilege: &str, scope: &str, option: &str| {
@@ -74,11 +74,11 @@ fn grants(wanted: &[Right], account: &str, shown: &[String]) -> Vec<String> {
             let on = rest.split(' ').next().unwrap_or_default();
             listed
                 .split(',')
-                .any(|it| [privilege, "ALL PRIVILEGES"].contains(&it.trim()))
+                .any(|granted| [privilege, "ALL PRIVILEGES"].contains(&granted.trim()))
                 && (on == scope
                     || on
                         .strip_suffix('*')
-                        .is_some_and(|it| it == "*." || scope.starts_with(it)))
+                        .is_some_and(|prefix| prefix == "*." || scope.starts_with(prefix)))
                 && rest.contains(option)
         })
     };
@@ -127,7 +127,7 @@ pub(crate) async fn profile(
             profile.settings.insert(name, value);
         }
     }
-    if !settings.may_differ.iter().any(|it| it == "accounts") {
+    if !settings.may_differ.iter().any(|name| name == "accounts") {
         let open = connections
             .query(
                 On::Watching,
@@ -167,7 +167,7 @@ async fn of_grants(
     said: &Answers,
 ) -> Option<InspectionFinding> {
     let own = rows(said, 0).first()?;
-    let shown = Vec::from_iter(rows(said, 1).iter().map(|it| it.first().to_owned()));
+    let shown = Vec::from_iter(rows(said, 1).iter().map(|row| row.first().to_owned()));
     let mut wanted = rights(dialect);
     wanted.extend(for_events(connections, dialect, own.text("version")).await);
     let missing = grants(&wanted, &account_in(own), &shown);
@@ -324,9 +324,9 @@ async fn read(
     found.replicas = Vec::from_iter(
         attached
             .iter()
-            .map(|it| format!("server_id {}", it.text("server_id"))),
+            .map(|row| format!("server_id {}", row.text("server_id"))),
     );
-    found.follows = own.upstream().and_then(|it| it.primary());
+    found.follows = own.upstream().and_then(|replica| replica.primary());
     if !is_own {
         return Ok(found);
     }
@@ -337,7 +337,7 @@ async fn read(
     if let Some(primary) = found
         .follows
         .as_ref()
-        .filter(|_| own.upstream().is_some_and(|it| it.receives()))
+        .filter(|_| own.upstream().is_some_and(|replica| replica.receives()))
     {
         found.lacks.extend(match status(connections, On::Other(primary), dialect).await {
             Ok(theirs) => errant::before_adoption(&own, &theirs).map(InspectionFinding::critical),
@@ -355,9 +355,9 @@ async fn read(
             .query(On::Watching, &sql::file_places())
             .await?
             .concat();
-        let why = places
-            .first()
-            .and_then(|it| crate::run::copy::unswappable(own.values.text("datadir").as_ref(), it));
+        let why = places.first().and_then(|row| {
+            crate::run::copy::unswappable(own.values.text("datadir").as_ref(), row)
+        });
         found.lacks.extend(why.map(InspectionFinding::warning));
     }
     let mut checks = Checks::default();
@@ -399,12 +399,17 @@ async fn of_accounts(
         .await?
         .concat();
     let usual = ["root", "mysql", "mysql.session", "debian-sys-maint"]
-        .map(|it| format!("'{it}'@'localhost'"));
-    let is_usual = |it: &&str| {
-        usual.iter().any(|one| one == it) || it.starts_with(&format!("'{}'@", connections.agent))
+        .map(|user| format!("'{user}'@'localhost'"));
+    let is_usual = |account: &&str| {
+        usual.iter().any(|one| one == account)
+            || account.starts_with(&format!("'{}'@", connections.agent))
     };
-    let named =
-        Vec::from_iter(all.iter().map(|it| it.first()).filter(|it| !is_usual(it))).join(", ");
+    let named = Vec::from_iter(
+        all.iter()
+            .map(|row| row.first())
+            .filter(|account| !is_usual(account)),
+    )
+    .join(", ");
     Ok((!named.is_empty()).then(|| {
         InspectionFinding::warning(format!(
             "{named} can write despite read_only, and so past a fence. If an application uses such an account, \
@@ -439,9 +444,9 @@ fn of_status(own: &Status) -> Vec<InspectionFinding> {
             why.trim()
         )));
     }
-    let filtered = |it| {
+    let filtered = |filter| {
         format!(
-            "a replication filter leaves transactions out ({it}), so this replica can neither acknowledge writes nor \
+            "a replication filter leaves transactions out ({filter}), so this replica can neither acknowledge writes nor \
              be promoted. Remove the filter, and rebuild the replica from the primary"
         )
     };
@@ -463,7 +468,7 @@ async fn starts_read_only(process: Option<i32>) -> Option<bool> {
         .ok()?;
     let files = started
         .iter()
-        .filter(|it| it.starts_with("--defaults-") || *it == "--no-defaults");
+        .filter(|argument| argument.starts_with("--defaults-") || *argument == "--no-defaults");
     let mut printing = tokio::process::Command::new("my_print_defaults");
     printing
         .args(files)
@@ -473,7 +478,7 @@ async fn starts_read_only(process: Option<i32>) -> Option<bool> {
         .await
         .ok()?
         .ok()
-        .filter(|it| it.status.success())?;
+        .filter(|output| output.status.success())?;
     let options = format!(
         "{}\0{}",
         String::from_utf8_lossy(&printed.stdout),
@@ -491,13 +496,13 @@ async fn starts_read_only(process: Option<i32>) -> Option<bool> {
         )
     };
     let last = options.split(['\n', '\0']).filter_map(value).next_back();
-    Some(last.is_some_and(|it| !["=0", "=off", "=false"].contains(&it.as_str())))
+    Some(last.is_some_and(|value| !["=0", "=off", "=false"].contains(&value.as_str())))
 }
 
 /// Whether a version of MySQL, such as `8.0.25-log`, is older than the agent supports.
 fn is_too_old(version: &str) -> bool {
     let parts = version.split(['.', '-']);
-    let release: Vec<u32> = parts.map_while(|it| it.parse().ok()).collect();
+    let release: Vec<u32> = parts.map_while(|part| part.parse().ok()).collect();
     release.as_slice() < OLDEST_MYSQL.as_slice()
 }
 

@@ -133,8 +133,8 @@ impl<'a> Release<'a> {
         }
         let Some(primary) = own
             .replica()
-            .filter(|it| it.has_receiver())
-            .and_then(|it| it.primary())
+            .filter(|replica| replica.has_receiver())
+            .and_then(|replica| replica.primary())
         else {
             return Err(StoreError::Blocked(
                 "this instance is fenced and replicates from no primary. Run the agent until `tenure status` shows \
@@ -143,7 +143,7 @@ impl<'a> Release<'a> {
         };
         let is_yes = |rows: Vec<Row>| {
             rows.first()
-                .is_some_and(|it| !["", "0"].contains(&it.first()))
+                .is_some_and(|row| !["", "0"].contains(&row.first()))
         };
         let is_released = !is_yes(self.read(&primary, &sql::is_marked()).await?)
             && is_yes(
@@ -291,7 +291,7 @@ impl<'a> Release<'a> {
             .status()
             .await?
             .replica()
-            .is_some_and(|it| it.is_linked())
+            .is_some_and(|replica| replica.is_linked())
         {
             if Instant::now() >= until {
                 return Err(StoreError::timed_out(
@@ -308,20 +308,20 @@ impl<'a> Release<'a> {
     /// Whether some replica has yet to leave. The accounts are read last, because a replica opens its account before it
     /// disconnects.
     async fn has_managed_replica(&mut self, primary: &Endpoint) -> Result<bool, StoreError> {
-        let is_ours = |it: &Row| it.text("user").starts_with(REPLICA_PREFIX);
-        let is_open = |it: &Row| it.text("user") != READER && !it.is_on("locked");
+        let is_ours = |account: &Row| account.text("user").starts_with(REPLICA_PREFIX);
+        let is_open = |account: &Row| account.text("user") != READER && !account.is_on("locked");
         let attached = self.read(primary, &sql::attached_replicas()).await?;
         let accounts = sql::accounts(self.dialect, OWN_ACCOUNT);
         let accounts = self.read(primary, &accounts).await?;
         // An idle primary can take seconds to notice that the connection of a dropped account has ended.
-        let is_used = |it: &Row| {
+        let is_used = |account: &Row| {
             attached
                 .iter()
-                .any(|link| link.text("user") == it.text("user"))
+                .any(|link| link.text("user") == account.text("user"))
         };
         Ok(accounts
             .iter()
-            .any(|it| is_ours(it) && (is_open(it) || is_used(it))))
+            .any(|account| is_ours(account) && (is_open(account) || is_used(account))))
     }
 
     /// Drops this instance's account at the primary, and all else that Tenure has there once no replica needs it.
@@ -372,7 +372,7 @@ impl<'a> Release<'a> {
             .read(at, &sql::accounts(self.dialect, OWN_ACCOUNT))
             .await?;
         let mut accounts =
-            Vec::from_iter(found.iter().map(|it| (it.text("user"), it.text("host"))));
+            Vec::from_iter(found.iter().map(|row| (row.text("user"), row.text("host"))));
         accounts.retain(|(user, _)| {
             *user != OWN_ACCOUNT || self.settings.login.username == OWN_ACCOUNT
         });

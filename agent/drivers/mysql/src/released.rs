@@ -10,8 +10,11 @@ use crate::facts::Notes;
 #[test]
 fn every_released_journal_is_read() {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/released");
-    let paths = releases.read_dir().unwrap().map(|it| it.unwrap().path());
-    for directory in paths.filter(|it| it.is_dir()) {
+    let paths = releases
+        .read_dir()
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    for directory in paths.filter(|path| path.is_dir()) {
         let instance = InstanceAt {
             service: ServiceName::new("sql").unwrap(),
             endpoint: Endpoint::new("db-1:1").unwrap(),

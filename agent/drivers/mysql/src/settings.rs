@@ -153,7 +153,7 @@ impl Settings {
         )?;
         let Some(replication_password) = replication_password
             .or(password.clone())
-            .filter(|it| !it.text().is_empty())
+            .filter(|password| !password.text().is_empty())
         else {
             return Err(SettingsError(
                 "password_file is not set. Set it to a file that contains only the password of the agent's account, \

@@ -68,7 +68,7 @@ impl OperatorTools for Tools {
                 why.about(&self.settings.endpoint, "reading the paths of its files")
             })?;
             Ok(Prepared {
-                helper: config.and_then(|it| toml::Table::try_from(it).ok()),
+                helper: config.and_then(|config| toml::Table::try_from(config).ok()),
                 ..Prepared::default()
             })
         })
@@ -112,8 +112,9 @@ impl Tools {
             )?;
             let process = procfs::process::Process::new(process.local.id).ok()?;
             let groups = process.cgroups().ok()?.0;
-            let unit = groups.iter().find_map(|it| {
-                it.pathname
+            let unit = groups.iter().find_map(|group| {
+                group
+                    .pathname
                     .strip_prefix("/system.slice/")?
                     .rsplit('/')
                     .next()

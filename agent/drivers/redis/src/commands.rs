@@ -43,7 +43,7 @@ pub(crate) struct Signals;
 
 impl<Kind> Batch<Kind> {
     fn of(words: &[&str]) -> Self {
-        let command = words.iter().map(|it| (*it).to_owned()).collect();
+        let command = words.iter().map(|word| (*word).to_owned()).collect();
         Self(vec![command], PhantomData)
     }
 
@@ -535,7 +535,7 @@ mod tests {
     fn the_manual_names_every_right() {
         let manual = include_str!("../../../../docs/guides/redis.md");
         let code = include_str!("commands.rs").split('`').skip(1).step_by(2);
-        let rights = Vec::from_iter(code.filter(|it| it.starts_with('+')));
+        let rights = Vec::from_iter(code.filter(|span| span.starts_with('+')));
         assert!(rights.contains(&"+replicaof"), "{rights:?}");
         for right in rights {
             let in_table = right.replace('|', "\\|");
@@ -554,7 +554,7 @@ mod tests {
                 continue;
             }
             let text = std::fs::read_to_string(&path).unwrap();
-            if !path.ends_with("commands.rs") && words.iter().any(|it| text.contains(it)) {
+            if !path.ends_with("commands.rs") && words.iter().any(|word| text.contains(word)) {
                 found.push(path.display().to_string());
             }
         }

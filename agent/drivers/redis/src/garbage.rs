@@ -48,7 +48,9 @@ fn stream() -> BoxedStrategy<Vec<u8>> {
         "[0-9]{1,20}",
     ];
     let command = prop::collection::vec(word, 0..5).prop_map(|words| {
-        let each = words.iter().map(|it| format!("${}\r\n{it}\r\n", it.len()));
+        let each = words
+            .iter()
+            .map(|word| format!("${}\r\n{word}\r\n", word.len()));
         format!("*{}\r\n{}", words.len(), each.collect::<String>())
     });
     let commands = prop::collection::vec(command, 0..6);
@@ -81,7 +83,7 @@ proptest! {
         }
         if let (Some(one), Some(other)) = (read, Replication::read(&other)) {
             let (there, back) = (compare(&one.track, &other.track), compare(&other.track, &one.track));
-            prop_assert_eq!(there.map(|it| it.fork), back.map(|it| it.fork));
+            prop_assert_eq!(there.map(|comparison| comparison.fork), back.map(|comparison| comparison.fork));
         }
     }
 

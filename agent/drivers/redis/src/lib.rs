@@ -265,8 +265,8 @@ impl Store for Redis {
     async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
         let followed = self.journal.notes().followed.as_ref();
         let run = followed
-            .filter(|it| it.primary == *primary)
-            .map(|it| it.run.as_str());
+            .filter(|followed| followed.primary == *primary)
+            .map(|followed| followed.run.as_str());
         Ok(Some(self.connections.answers(primary, run).await))
     }
 

@@ -28,7 +28,10 @@ pub(crate) struct Renamed(BTreeMap<String, String>);
 impl Renamed {
     /// The name under which Redis knows a command.
     pub(crate) fn name<'a>(&'a self, usual: &'a str) -> &'a str {
-        let found = self.0.iter().find(|(it, _)| it.eq_ignore_ascii_case(usual));
+        let found = self
+            .0
+            .iter()
+            .find(|(command, _)| command.eq_ignore_ascii_case(usual));
         found.map_or(usual, |(_, name)| name)
     }
 }

@@ -74,8 +74,10 @@ async fn the_rights_in_the_documentation_are_enough_for_a_proxy() {
         mut drivers,
     } = Group::start(2, PLAIN).await;
     let page = include_str!("../../../../docs/guides/proxy.md");
-    let line = page.lines().find_map(|it| it.strip_prefix("redis-cli "));
-    let words = line.unwrap().split(' ').map(|it| it.trim_matches('\''));
+    let line = page
+        .lines()
+        .find_map(|line| line.strip_prefix("redis-cli "));
+    let words = line.unwrap().split(' ').map(|word| word.trim_matches('\''));
     assert!(servers[0].client().ask(&Vec::from_iter(words)).is("OK"));
     let login = toml::toml! {
         username = "tenure-proxy"

@@ -55,7 +55,7 @@ async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
     servers[0].thaw();
     let first = clients
         .iter_mut()
-        .filter_map(|it| wrote(&it.answer()).then_some(()))
+        .filter_map(|client| wrote(&client.answer()).then_some(()))
         .count();
     // Keep writing for as long as Redis might still count its replicas as recently heard.
     let until = Instant::now() + Duration::from_secs(4);
@@ -277,8 +277,8 @@ async fn an_abandoned_promotion_does_not_run_after_a_fence() {
                 .error()
                 .starts_with("READONLY")
         );
-        let seen = see(&mut drivers[0], "answers", |it| {
-            it.role != Observed::Nothing
+        let seen = see(&mut drivers[0], "answers", |observation| {
+            observation.role != Observed::Nothing
         })
         .await;
         assert_eq!(seen.role, Observed::Fenced);

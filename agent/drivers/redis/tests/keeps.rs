@@ -115,14 +115,14 @@ async fn replicas_that_were_attached_by_hand_stay_attached() {
     let up = || {
         servers[1..]
             .iter()
-            .all(|it| it.client().info("master_link_status") == "up")
+            .all(|server| server.client().info("master_link_status") == "up")
     };
     let until = Instant::now() + BOUND;
     while !up() {
         assert!(Instant::now() < until);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let mut drivers: Vec<Reconciler> = servers.iter().map(|it| driver(it, PLAIN)).collect();
+    let mut drivers: Vec<Reconciler> = servers.iter().map(|server| driver(server, PLAIN)).collect();
     for driver in &mut drivers {
         driver.observe().await;
     }
@@ -242,7 +242,8 @@ async fn a_replica_that_is_paused_when_its_primary_dies_keeps_its_position() {
     };
     see(&mut group.drivers[1], "the blocked stream", is_blocked).await;
     group.servers[0].kill();
-    let is_down = |it: &Observation| it.role == Observed::Following { linked: false };
+    let is_down =
+        |observation: &Observation| observation.role == Observed::Following { linked: false };
     let after = see(&mut group.drivers[1], "the end of the link", is_down).await;
     assert!(after.position.covers(&before.position), "{after:?}");
     assert_eq!(after.run, before.run);
@@ -253,14 +254,15 @@ async fn a_replica_that_is_paused_when_its_primary_dies_keeps_its_position() {
 async fn the_test_write_is_read_at_a_replica_that_serves_no_stale_data() {
     let strict = Server::with(&["--appendonly", "yes", "--replica-serve-stale-data", "no"]);
     let mut group = Group::of(vec![Server::start(), strict], PLAIN).await;
-    see(&mut group.drivers[0], "a test write", |it| {
-        it.writes == tenure_core::Writes::Confirmed
+    see(&mut group.drivers[0], "a test write", |observation| {
+        observation.writes == tenure_core::Writes::Confirmed
     })
     .await;
     group.write("a", "1");
     group.servers[0].kill();
-    let is_read = |it: &Observation| {
-        it.role == Observed::Following { linked: false } && it.facts.test_write.is_some()
+    let is_read = |observation: &Observation| {
+        observation.role == Observed::Following { linked: false }
+            && observation.facts.test_write.is_some()
     };
     see(
         &mut group.drivers[1],

@@ -31,7 +31,7 @@ fn settings(server: &Server) -> Vec<Reply> {
         "masterauth",
         "replica-announce-port",
     ];
-    let mut asked = Vec::from(names.map(|it| server.client().ask(&["CONFIG", "GET", it])));
+    let mut asked = Vec::from(names.map(|name| server.client().ask(&["CONFIG", "GET", name])));
     asked.push(server.client().ask(&["ACL", "USERS"]));
     asked
 }
@@ -41,7 +41,7 @@ fn settings(server: &Server) -> Vec<Reply> {
 async fn a_release_leaves_plain_replication_the_former_settings_and_clean_files() {
     let servers = vec![configured(), configured()];
     let (text, former) = (file(&servers[0]), settings(&servers[0]));
-    let mut drivers = Vec::from_iter(servers.iter().map(|it| driver(it, PLAIN)));
+    let mut drivers = Vec::from_iter(servers.iter().map(|server| driver(server, PLAIN)));
     for driver in &mut drivers {
         driver.observe().await;
     }
@@ -52,8 +52,8 @@ async fn a_release_leaves_plain_replication_the_former_settings_and_clean_files(
             .await,
     );
     for driver in &mut group.drivers {
-        see(driver, "a fenced file", |it| {
-            it.attributes.get("restart") == Some("fenced")
+        see(driver, "a fenced file", |observation| {
+            observation.attributes.get("restart") == Some("fenced")
         })
         .await;
     }

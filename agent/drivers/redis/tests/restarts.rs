@@ -280,8 +280,8 @@ async fn restart(server: &mut Server, driver: &mut Reconciler, shutdown: &[&str]
 async fn promoted_again() -> (Server, Reconciler) {
     let primary = Server::with(&["--save", "3600 1", "--replicaof", "127.0.0.1", "1"]);
     let mut group = Group::of(vec![primary, Server::start()], PLAIN).await;
-    see(&mut group.drivers[0], "a test write", |it| {
-        it.writes == Writes::Confirmed
+    see(&mut group.drivers[0], "a test write", |observation| {
+        observation.writes == Writes::Confirmed
     })
     .await;
     let (mut server, mut driver) = (group.servers.remove(0), group.drivers.remove(0));

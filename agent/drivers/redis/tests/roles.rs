@@ -23,7 +23,7 @@ async fn an_instance_that_got_no_action_is_left_alone() {
         (Presence::Running, Health::Healthy)
     );
     assert_eq!(
-        seen.facts.version.as_ref().map(|it| it.as_str()),
+        seen.facts.version.as_ref().map(|version| version.as_str()),
         Some(server.client().info("redis_version").as_str())
     );
     let mut client = server.client();

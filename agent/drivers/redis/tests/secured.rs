@@ -262,7 +262,7 @@ fn a_secret_that_others_can_read_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     write_certificate(directory.path(), &ca());
     let [config, password, key] =
-        ["agent.toml", "password", "key"].map(|it| directory.path().join(it));
+        ["agent.toml", "password", "key"].map(|name| directory.path().join(name));
     write_secret(&password, SECRET);
     for (settings, secret) in [
         (format!("password = {SECRET:?}"), &config),
@@ -275,12 +275,12 @@ fn a_secret_that_others_can_read_is_refused() {
         let example = include_str!("../../../../docs/examples/agent.toml");
         write_secret(&config, &format!("{example}{settings}"));
         let loaded = tenure_agent::AgentConfig::load(&config)
-            .and_then(|it| it.with_stores(&[tenure_redis::KIND]))
+            .and_then(|config| config.with_stores(&[tenure_redis::KIND]))
             .unwrap();
         assert!(!format!("{loaded:?}").contains(SECRET));
         std::fs::set_permissions(secret, std::fs::Permissions::from_mode(0o644)).unwrap();
         let refused = tenure_agent::AgentConfig::load(&config)
-            .and_then(|it| it.with_stores(&[tenure_redis::KIND]))
+            .and_then(|config| config.with_stores(&[tenure_redis::KIND]))
             .unwrap_err()
             .to_string();
         assert!(

@@ -49,7 +49,10 @@ impl Server {
         Self {
             port: free_port(),
             directory: tempfile::tempdir().unwrap(),
-            arguments: arguments.iter().map(|it| (*it).to_owned()).collect(),
+            arguments: arguments
+                .iter()
+                .map(|argument| (*argument).to_owned())
+                .collect(),
             password: None,
             file: None,
             wrapper: &[],
@@ -106,7 +109,7 @@ impl Server {
             "--repl-diskless-sync-delay",
             "0",
         ];
-        let fixed = fixed.iter().map(|it| (*it).to_owned());
+        let fixed = fixed.iter().map(|argument| (*argument).to_owned());
         program
             .chain(fixed)
             .chain(self.arguments.iter().cloned())
@@ -116,7 +119,7 @@ impl Server {
     /// More arguments for the next start.
     pub fn add(&mut self, arguments: &[&str]) {
         self.arguments
-            .extend(arguments.iter().map(|it| (*it).to_owned()));
+            .extend(arguments.iter().map(|argument| (*argument).to_owned()));
     }
 
     pub fn launch(&mut self) {
@@ -152,7 +155,7 @@ impl Server {
                 && self
                     .password
                     .as_ref()
-                    .is_none_or(|it| client.ask(&["AUTH", it]).is("OK"))
+                    .is_none_or(|password| client.ask(&["AUTH", password]).is("OK"))
                 && client.ask(&["PING"]).is("PONG")
             {
                 return;

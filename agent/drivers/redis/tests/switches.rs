@@ -201,7 +201,10 @@ async fn a_handover_under_load_loses_nothing_and_leaves_nothing_in_doubt() {
     let Reply::Many(found) = servers[1].client().ask(&["SMEMBERS", "written"]) else {
         panic!("a set");
     };
-    let found: BTreeSet<String> = found.iter().map(|it| it.text().to_owned()).collect();
+    let found: BTreeSet<String> = found
+        .iter()
+        .map(|member| member.text().to_owned())
+        .collect();
     assert_eq!(
         found, acknowledged,
         "what was acknowledged, and nothing else"

@@ -22,7 +22,7 @@ fn verb(kind: OrderKind) -> &'static str {
 }
 
 fn facts(order: &CopyOrder) -> Vec<(&'static str, String)> {
-    let checksum = order.checksum.map(|it| it.to_string());
+    let checksum = order.checksum.map(|checksum| checksum.to_string());
     let mut facts = vec![
         ("TENURE_ITEM", order.item.to_string()),
         ("TENURE_VERSION", order.version.to_string()),

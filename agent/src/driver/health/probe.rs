@@ -238,7 +238,7 @@ impl Probe {
     /// A histogram for [`Self::start`].
     #[must_use]
     pub fn times() -> ProbeTimes {
-        Histogram::new(buckets::fast().map(|it| it.as_secs_f64()))
+        Histogram::new(buckets::fast().map(|bound| bound.as_secs_f64()))
     }
 
     /// Makes a probe that does not write yet. It records in `times` how long each write takes.

@@ -19,7 +19,7 @@ pub(super) async fn addresses(host: &str, within: Duration) -> Result<Vec<IpAddr
         known: within / 4,
     };
     let mut found = names::resolve(host, timeouts).await?;
-    found.all.sort_by_key(|it| *it != found.preferred);
+    found.all.sort_by_key(|address| *address != found.preferred);
     Ok(found.all)
 }
 

@@ -33,7 +33,7 @@ impl NodeListener {
             connections: Connections::new(CONNECTIONS_MAX, CONNECTIONS_MAX),
             admit: Box::new(move |remote| {
                 let _followed_while_it_lives = &credentials;
-                match remote.presented().map(|it| &it.principal) {
+                match remote.presented().map(|presented| &presented.principal) {
                     Some(Principal::Node(_)) => Admission::Known,
                     Some(_) | None => Admission::Refused,
                 }

@@ -49,7 +49,7 @@ impl Hosts {
             due.extend(
                 records
                     .into_iter()
-                    .filter_map(|it| self.set(it.key(), Some(it))),
+                    .filter_map(|record| self.set(record.key(), Some(record))),
             );
         } else if let WatchEvent::Changes { events, .. } = event {
             let changed = |Event { key, after }| self.set(key, after);

@@ -133,7 +133,7 @@ impl Peer {
                     .latest
                     .load
                     .map(in_steps)
-                    .map(|it| u32::try_from(it).unwrap_or(u32::MAX)),
+                    .map(|load| u32::try_from(load).unwrap_or(u32::MAX)),
                 ..InstanceFacts::default()
             },
         }

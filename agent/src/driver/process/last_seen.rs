@@ -155,7 +155,10 @@ impl LastSeen {
     fn busy(&mut self) -> Option<String> {
         // Without the earlier agent's record, a restart of the agent would make a long command look like a hang.
         let known = self.known.latest().filter(|_| self.last.is_none());
-        let process = self.process.as_ref().or(known.map(|it| &it.process))?;
+        let process = self
+            .process
+            .as_ref()
+            .or(known.map(|known| &known.process))?;
         let now = pid::work(process)?;
         let before = self.work.replace(now);
         if !now.is_busy_since(before) {

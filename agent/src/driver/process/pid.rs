@@ -149,7 +149,10 @@ pub fn began(name: &str) -> Option<u64> {
 #[must_use]
 pub fn is_local(id: i32, port: u16, uptime_s: u64) -> bool {
     // Linux guards this link with the same right as a process's descriptors.
-    let Some(process) = Process::new(id).ok().filter(|it| it.root().is_ok()) else {
+    let Some(process) = Process::new(id)
+        .ok()
+        .filter(|process| process.root().is_ok())
+    else {
         // The ages differ for good if the store was slow to start, or if the wall clock has been set since.
         return has_run_for(id, uptime_s) || runs_as_owner_of(id, port);
     };
@@ -164,10 +167,11 @@ pub fn is_local(id: i32, port: u16, uptime_s: u64) -> bool {
 /// Whether a process runs as the user who listens on the port. Root does not count, because a container's low ids are
 /// those of root's processes here.
 fn runs_as_owner_of(id: i32, port: u16) -> bool {
-    let Ok(status) = Process::new(id).and_then(|it| it.status()) else {
+    let Ok(status) = Process::new(id).and_then(|process| process.status()) else {
         return false;
     };
-    let is_its_own = |it: &ListeningSocket| it.address.port() == port && it.user == status.euid;
+    let is_its_own =
+        |socket: &ListeningSocket| socket.address.port() == port && socket.user == status.euid;
     status.euid != 0 && listening("self").values().any(is_its_own)
 }
 
@@ -236,7 +240,8 @@ fn stat(id: i32) -> Option<Stat> {
 fn listens(id: i32, port: u16) -> bool {
     let mut sockets = listening(&id.to_string());
     sockets.retain(|_, socket| socket.address.port() == port);
-    !sockets.is_empty() && Process::new(id).is_ok_and(|it| held(&it, &sockets).next().is_some())
+    !sockets.is_empty()
+        && Process::new(id).is_ok_and(|process| held(&process, &sockets).next().is_some())
 }
 
 /// A process that listens for TCP.
@@ -284,7 +289,7 @@ fn held(
         let FDTarget::Socket(inode) = descriptor.target else {
             return None;
         };
-        sockets.get(&inode).map(|it| it.address)
+        sockets.get(&inode).map(|socket| socket.address)
     })
 }
 
@@ -305,14 +310,15 @@ fn listening(process: &str) -> BTreeMap<u64, ListeningSocket> {
     const LISTEN: &str = "0A";
     let row = |line: String| {
         let fields = Vec::from_iter(line.split_whitespace());
-        fields.get(3).filter(|it| **it == LISTEN)?;
+        fields.get(3).filter(|state| **state == LISTEN)?;
         let socket = ListeningSocket {
             address: address(fields.get(1)?)?,
             user: fields.get(7)?.parse().ok()?,
         };
         Some((fields.get(9)?.parse().ok()?, socket))
     };
-    let tables = ["tcp", "tcp6"].map(|it| fs::File::open(format!("/proc/{process}/net/{it}")));
+    let tables =
+        ["tcp", "tcp6"].map(|table| fs::File::open(format!("/proc/{process}/net/{table}")));
     let rows = |file| {
         BufReader::new(file)
             .lines()
@@ -391,7 +397,7 @@ mod tests {
             store.uid(NOBODY);
         }
         let found = ask(&mut store, |id| {
-            [port, 0].map(|it| runs_as_owner_of(id, it))
+            [port, 0].map(|port| runs_as_owner_of(id, port))
         });
         assert_eq!(found, [true, false]);
     }
@@ -429,7 +435,11 @@ mod tests {
         assert!(LocalProcess::find(own, port).is_some());
         assert!(LocalProcess::find(1, port).is_none());
         let address = listener.local_addr().unwrap();
-        assert!(listeners().iter().any(|it| it.addresses.contains(&address)));
+        assert!(
+            listeners()
+                .iter()
+                .any(|listener| listener.addresses.contains(&address))
+        );
         drop(listener);
         assert!(LocalProcess::find(own, port).is_none());
     }

@@ -387,7 +387,7 @@ mod tests {
         }
 
         async fn proves_exit(&self, _: ExitSign) -> bool {
-            self.0.send_modify(|it| it.times_asked += 1);
+            self.0.send_modify(|workers| workers.times_asked += 1);
             self.0.borrow().are_gone
         }
     }
@@ -449,7 +449,8 @@ mod tests {
         let mut presence = supervisor.presence();
         supervisor.watch(None);
         let mut workers = store.0.subscribe();
-        let asked_again = timeout(BOUND, workers.wait_for(|it| it.times_asked >= 2)).await;
+        let asked_again =
+            timeout(BOUND, workers.wait_for(|workers| workers.times_asked >= 2)).await;
         drop(
             asked_again
                 .expect("the agent asks again after a no")
@@ -458,7 +459,7 @@ mod tests {
         assert!(supervisor.note_refusal().await.is_none());
         assert_eq!(supervisor.presence.exits(), 0);
 
-        store.0.send_modify(|it| it.are_gone = true);
+        store.0.send_modify(|workers| workers.are_gone = true);
         timeout(BOUND, presence.exited())
             .await
             .expect("the exit is reported");

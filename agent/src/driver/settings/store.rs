@@ -57,13 +57,13 @@ pub struct StoreSetting {
 
 /// The table of settings as the documentation has it, in Markdown.
 pub fn settings_table(settings: impl IntoIterator<Item = StoreSetting>) -> String {
-    let row = |it: StoreSetting| {
-        let treatment = match it.treatment {
+    let row = |setting: StoreSetting| {
+        let treatment = match setting.treatment {
             Treatment::Honoured => "accepts it",
             Treatment::Repaired => "corrects it",
             Treatment::Named => "warns about it",
         };
-        format!("| `{}` | {treatment} | {} |\n", it.name, it.what)
+        format!("| `{}` | {treatment} | {} |\n", setting.name, setting.what)
     };
     let rows: String = settings.into_iter().map(row).collect();
     format!("| Setting | The agent | Details |\n|---|---|---|\n{rows}")

@@ -143,7 +143,7 @@ impl TlsSettings {
     }
 
     fn refused(&self, kind: &str, why: impl std::fmt::Display) -> SettingsError {
-        let (_, path) = self.files().find(|it| it.0 == kind).unwrap_or_default();
+        let (_, path) = self.files().find(|file| file.0 == kind).unwrap_or_default();
         SettingsError(format!("tls.{kind}_file = {path:?} cannot be used ({why})"))
     }
 

@@ -59,8 +59,8 @@ impl Proxy {
         let upstream = tokio::select! {
             upstream = self.connect(number, &mut obstacle) => Some(upstream),
             () = self.until_wait_is_over() => None,
-            () = poll_fn(|it| client.poll_gone(it)) => return None,
-            _ = stage.wait_for(|it| *it != Stage::Serving) => return None,
+            () = poll_fn(|context| client.poll_gone(context)) => return None,
+            _ = stage.wait_for(|stage| *stage != Stage::Serving) => return None,
         };
         let mut counters = self.counters.lock();
         if obstacle.is_some() {
@@ -80,8 +80,8 @@ impl Proxy {
         loop {
             sleep(self.config.wait).await;
             let latest = self.output_commit.lock();
-            let is_lagging = latest.as_ref().is_some_and(|(primary, it)| {
-                matches!(it.error(), Unconfirmed::Lagging(_))
+            let is_lagging = latest.as_ref().is_some_and(|(primary, commit)| {
+                matches!(commit.error(), Unconfirmed::Lagging(_))
                     && self.routes.borrow().kept.contains(primary)
             });
             if !is_lagging {
@@ -123,7 +123,9 @@ impl Proxy {
                 tried = 0;
                 continue;
             };
-            let driver = durability.as_ref().map(|it| it.driver.as_str());
+            let driver = durability
+                .as_ref()
+                .map(|durability| durability.driver.as_str());
             let connected = tokio::select! {
                 connected = self.connect_to(&target, driver, obstacle) => connected,
                 () = self.dropped(&target, driver.is_some()) => Err(Obstacle::Dropped(target.clone())),
@@ -168,8 +170,8 @@ impl Proxy {
             .ok_or_else(|| Obstacle::NoDriver(driver.to_owned()))?;
         let output_commit = {
             let mut latest = self.output_commit.lock();
-            latest.take_if(|(at, it)| {
-                at != target || it.condition().borrow().barriers == BarrierState::Ended
+            latest.take_if(|(at, commit)| {
+                at != target || commit.condition().borrow().barriers == BarrierState::Ended
             });
             let new =
                 || OutputCommit::new(|| barriers(target), self.routes.clone(), self.config.wait);

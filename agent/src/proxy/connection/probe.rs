@@ -72,7 +72,10 @@ impl Proxy {
         }
         let routes = self.routes.borrow().clone();
         let mut error = self.without_target(&routes);
-        let driver = routes.durability.as_ref().map(|it| it.driver.as_str());
+        let driver = routes
+            .durability
+            .as_ref()
+            .map(|durability| durability.driver.as_str());
         for target in routes.groups.iter().flatten() {
             match self.test_target(target, driver).await {
                 Ok(()) => return Ok(()),

@@ -152,7 +152,9 @@ impl Connection {
             return Err("REFUSED this is no primary, or the replica is not permitted".to_owned());
         }
         let values = state.values.iter().filter(|_| state.at != replica);
-        let values: Vec<String> = values.map(|(key, it)| format!("\r\n{key} {it}")).collect();
+        let values: Vec<String> = values
+            .map(|(key, value)| format!("\r\n{key} {value}"))
+            .collect();
         let (at, outcome) = (&state.at, state.compare(&replica));
         let (word, offset, count) = (at.word(), at.offset, values.len());
         Ok(format!(

@@ -102,8 +102,10 @@ impl StandInState {
     /// Compares the history of a replica with this one.
     pub fn compare(&self, replica: &Track) -> &'static str {
         let shared = [&self.at, &self.before].into_iter();
-        let mut shared = shared.filter(|it| it.history == replica.history);
-        let fork = shared.next().map_or(0, |it| it.offset.min(replica.offset));
+        let mut shared = shared.filter(|track| track.history == replica.history);
+        let fork = shared
+            .next()
+            .map_or(0, |track| track.offset.min(replica.offset));
         match (replica.offset > fork, self.at.offset > fork) {
             (false, false) => "identical",
             (false, true) => "behind",
@@ -158,7 +160,10 @@ impl StandInState {
     }
 
     fn permit(&mut self, replicas: &[&str]) {
-        self.permits = replicas.iter().map(|it| (*it).to_owned()).collect();
+        self.permits = replicas
+            .iter()
+            .map(|replica| (*replica).to_owned())
+            .collect();
         self.attached
             .retain(|replica, _| self.permits.contains(replica));
     }

@@ -45,24 +45,24 @@ pub(super) fn stores(
 ) -> Result<Vec<(&'static str, SocketAddr)>, CommandError> {
     let (mut found, mut hidden) = (Vec::new(), String::new());
     for process in pid::listeners() {
-        let Some((_, driver)) = PROGRAMS.iter().find(|it| it.0 == process.program) else {
+        let Some((_, driver)) = PROGRAMS.iter().find(|program| program.0 == process.program) else {
             continue;
         };
         let wanted = process
             .addresses
             .iter()
-            .filter(|it| port.is_none_or(|port| it.port() == port));
+            .filter(|address| port.is_none_or(|port| address.port() == port));
         // The higher ports of a store are for other protocols.
         match wanted
             .clone()
-            .filter(|it| it.ip() == ip || it.ip().is_unspecified())
+            .filter(|address| address.ip() == ip || address.ip().is_unspecified())
             .map(SocketAddr::port)
             .min()
         {
             Some(port) => found.push((*driver, SocketAddr::new(ip, port))),
-            None => hidden.extend(wanted.take(1).map(|it| {
+            None => hidden.extend(wanted.take(1).map(|address| {
                 format!(
-                    ". {} listens at {it}, so add {ip} to its `bind` setting",
+                    ". {} listens at {address}, so add {ip} to its `bind` setting",
                     process.program
                 )
             })),
@@ -86,7 +86,7 @@ pub(super) fn redis_passwords() -> impl Iterator<Item = String> {
     REDIS_FILES
         .iter()
         .filter_map(read)
-        .filter_map(|it| requirepass(&it))
+        .filter_map(|text| requirepass(&text))
 }
 
 /// The password in the text of a `redis.conf`. The last line counts, as in Redis.
@@ -94,7 +94,7 @@ fn requirepass(text: &str) -> Option<String> {
     let value = text
         .lines()
         .rev()
-        .find_map(|it| it.trim().strip_prefix("requirepass "))?
+        .find_map(|line| line.trim().strip_prefix("requirepass "))?
         .trim();
     let unquoted = ['"', '\'']
         .iter()

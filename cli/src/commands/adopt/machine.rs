@@ -30,14 +30,14 @@ pub(super) fn add_proxy(
     }
     let usual = [1, 10_000]
         .into_iter()
-        .filter_map(|it| store.address.port().checked_add(it));
-    let ports = port.map_or_else(|| usual.collect(), |it| vec![it]);
+        .filter_map(|distance| store.address.port().checked_add(distance));
+    let ports = port.map_or_else(|| usual.collect(), |port| vec![port]);
     let mut addresses = ports
         .iter()
-        .map(|it| SocketAddr::new(store.address.ip(), *it).to_string());
-    let is_usable = |it: &String| {
-        file.is_durable_proxy(it, &store.service)
-            .unwrap_or_else(|| TcpListener::bind(it).is_ok())
+        .map(|port| SocketAddr::new(store.address.ip(), *port).to_string());
+    let is_usable = |address: &String| {
+        file.is_durable_proxy(address, &store.service)
+            .unwrap_or_else(|| TcpListener::bind(address).is_ok())
     };
     let Some(listen) = addresses.find(is_usable) else {
         return Err(CommandError::invalid(format!(
@@ -57,8 +57,12 @@ pub(super) async fn create_account(store: &mut Store, setup: &mut Setup<'_>) -> 
         .filter(|_| store.driver == "mysql" && store.password.is_some())?;
     // Only an account that exists can see the events for which it needs more rights.
     for _ in 0..2 {
-        let grants =
-            |it: &&InspectionFinding| it.statements.iter().any(|it| it.starts_with("GRANT "));
+        let grants = |finding: &&InspectionFinding| {
+            finding
+                .statements
+                .iter()
+                .any(|statement| statement.starts_with("GRANT "))
+        };
         let statements =
             store.with_password(&store.found.lacks.iter().find(grants)?.statements.join("\n"));
         (as_root("SELECT @@port").await?.trim() == store.address.port().to_string())
@@ -77,7 +81,7 @@ async fn as_root(statements: &str) -> Option<String> {
     let mut client = tokio::process::Command::new(
         ["mariadb", "mysql"]
             .into_iter()
-            .find(|it| is_installed(it))?,
+            .find(|program| is_installed(program))?,
     );
     // The server has supplied parts of the statements. It must neither read root's files nor run commands of the client.
     client.args(["--skip-column-names", "--local-infile=0", "--binary-mode"]);
@@ -97,7 +101,7 @@ async fn as_root(statements: &str) -> Option<String> {
 
 fn is_installed(program: &str) -> bool {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
-        .any(|it| it.join(program).exists())
+        .any(|directory| directory.join(program).exists())
 }
 
 /// What cannot be prepared becomes a warning among the store's findings.
@@ -120,7 +124,7 @@ pub(super) async fn prepare(
     prepared
         .change
         .iter()
-        .for_each(|it| setup.report.changed(it));
+        .for_each(|change| setup.report.changed(change));
     let Some(units) = setup.units else {
         return Ok(());
     };
@@ -157,7 +161,7 @@ async fn add_helper(
         .found
         .version
         .as_ref()
-        .is_some_and(|it| it.contains("MariaDB"));
+        .is_some_and(|version| version.contains("MariaDB"));
     let server = if is_mariadb {
         SqlServer::MariaDb
     } else {

@@ -102,7 +102,7 @@ async fn register(
         let pairs = Vec::from_iter(
             policy
                 .split(' ')
-                .filter_map(|it| crate::args::pair(it).ok()),
+                .filter_map(|setting| crate::args::pair(setting).ok()),
         );
         let command = Command::AddService {
             name: service.clone(),
@@ -143,14 +143,14 @@ async fn start(
         let state = ops.service_state(service).await?;
         if state
             .assignment(service)
-            .is_some_and(|it| it.primary.is_some())
+            .is_some_and(|assignment| assignment.primary.is_some())
         {
             return Ok(());
         }
         let own = state
             .find_node(&node.into())
-            .and_then(|it| state.instance(service, it.id));
-        if own.is_some_and(|it| it.report.facts.version.is_some()) {
+            .and_then(|node| state.instance(service, node.id));
+        if own.is_some_and(|instance| instance.report.facts.version.is_some()) {
             break state;
         }
         if !setup.context.looks_again().await {
@@ -178,7 +178,7 @@ async fn start(
             let pending = started
                 .pending
                 .iter()
-                .map(|it| Checked::new(Severity::Warning, service, &it.what));
+                .map(|pending| Checked::new(Severity::Warning, service, &pending.what));
             setup.report.checks.extend(pending);
         }
         Err(why) => setup.report.next.push(format!(
@@ -190,11 +190,11 @@ async fn start(
 
 /// The node whose instance all others replicate from, or what is missing.
 fn running_primary(state: &State, service: &ServiceName) -> Result<NodeRef, String> {
-    let unmanaged = |it: &Instance| Some((it.node, it.report.facts.unmanaged?));
+    let unmanaged = |instance: &Instance| Some((instance.node, instance.report.facts.unmanaged?));
     let (replicas, primaries): (Vec<_>, Vec<_>) = state
         .instances(service)
-        .filter_map(|it| unmanaged(it))
-        .partition(|(_, it)| it.follows);
+        .filter_map(|instance| unmanaged(instance))
+        .partition(|(_, unmanaged)| unmanaged.follows);
     match primaries.as_slice() {
         [] => Err("its primary is not adopted".to_owned()),
         [(_, primary)] if primary.attached as usize > replicas.len() => Err(format!(
@@ -221,7 +221,7 @@ fn tell_applications(
 ) -> Result<(), CommandError> {
     let (service, file) = (&store.service, AgentFile::read(&setup.home.agent())?);
     let next = &mut setup.report.next;
-    let policy = state.services().get(service).map(|it| it.policy);
+    let policy = state.services().get(service).map(|service| service.policy);
     if matches!(policy, Some(Policy::Primary(it)) if it.loss != LossPolicy::Never || it.write_acks == 0)
     {
         next.push(format!("A failover of {service} can lose writes. To prevent that, it needs two replicas, write_acks=1 and loss=never."));
@@ -239,13 +239,13 @@ fn tell_applications(
     };
     let published = state
         .instances(service)
-        .filter_map(|it| Some(it.report.facts.published.as_ref()?.as_str()));
+        .filter_map(|instance| Some(instance.report.facts.published.as_ref()?.as_str()));
     let all = Vec::from_iter(std::collections::BTreeSet::from_iter(
         published.chain([own]),
     ));
     let is_started = state
         .assignment(service)
-        .is_some_and(|it| it.primary.is_some());
+        .is_some_and(|assignment| assignment.primary.is_some());
     next.push(format!(
         "A failover can lose writes that go straight to port {}. {} your applications to the durable proxy on any node{}:",
         store.address.port(),

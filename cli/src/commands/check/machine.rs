@@ -157,13 +157,15 @@ pub(super) fn process(
 }
 
 fn port(key: &str, address: SocketAddr, listeners: &[pid::Listening]) -> Checked {
-    let covers = |it: &SocketAddr| {
-        it.port() == address.port()
-            && (it.ip() == address.ip()
-                || it.ip().is_unspecified()
+    let covers = |bound: &SocketAddr| {
+        bound.port() == address.port()
+            && (bound.ip() == address.ip()
+                || bound.ip().is_unspecified()
                 || address.ip().is_unspecified())
     };
-    let listener = listeners.iter().find(|it| it.addresses.iter().any(covers));
+    let listener = listeners
+        .iter()
+        .find(|listener| listener.addresses.iter().any(covers));
     let (severity, what) = match (TcpListener::bind(address), listener) {
         (_, Some(it)) if it.program.starts_with("tenure") => {
             (Severity::Ok, "Tenure listens there".to_owned())
@@ -192,7 +194,7 @@ fn disk(directory: &Path) -> Vec<Checked> {
     let subject = format!("disk of {}", directory.display());
     let existing = directory
         .ancestors()
-        .find(|it| it.is_dir())
+        .find(|ancestor| ancestor.is_dir())
         .unwrap_or(Path::new("."));
     let disk = match measure(existing) {
         Ok(disk) => disk,
@@ -208,10 +210,13 @@ fn disk(directory: &Path) -> Vec<Checked> {
     };
     let fine = format!("{} free, and an fsync takes {}", size(disk.free), disk.sync);
     // Only the thresholds are those of a server's findings. This disk may be an agent's, so the words are our own.
-    let found = Vec::from_iter(
-        disk.findings(ServerId(0))
-            .map(|it| Checked::new(it.severity, &subject, disk_problem(&it.what, &disk))),
-    );
+    let found = Vec::from_iter(disk.findings(ServerId(0)).map(|finding| {
+        Checked::new(
+            finding.severity,
+            &subject,
+            disk_problem(&finding.what, &disk),
+        )
+    }));
     if found.is_empty() {
         vec![Checked::new(Severity::Ok, subject, fine)]
     } else {

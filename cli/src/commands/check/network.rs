@@ -38,17 +38,17 @@ pub(super) async fn all(
 ) -> State {
     // The name of each port, by its address.
     let mut ports = BTreeMap::<String, String>::new();
-    let listed = server.iter().flat_map(|it| it.servers());
+    let listed = server.iter().flat_map(|config| config.servers());
     ports.extend(
         listed
             .clone()
-            .map(|it| (it.api.clone(), "server".to_owned())),
+            .map(|server| (server.api.clone(), "server".to_owned())),
     );
     ports.extend(
         agent
             .iter()
-            .flat_map(|it| it.servers())
-            .map(|it| (it.to_string(), "server".to_owned())),
+            .flat_map(|config| config.servers())
+            .map(|endpoint| (endpoint.to_string(), "server".to_owned())),
     );
     let reach = Reach::known(&context.global);
     if reach.credentials.is_some() || !context.global.server.is_empty() {
@@ -56,7 +56,7 @@ pub(super) async fn all(
             reach
                 .servers
                 .iter()
-                .map(|it| (it.clone(), "server".to_owned())),
+                .map(|address| (address.clone(), "server".to_owned())),
         );
     }
     let options = context
@@ -64,7 +64,7 @@ pub(super) async fn all(
         .unwrap_or_default()
         .with_deadline(ANSWER_WITHIN);
     let mut state = State::default();
-    let mut rafts = Vec::from_iter(listed.map(|it| (it.raft.clone(), it.id)));
+    let mut rafts = Vec::from_iter(listed.map(|server| (server.raft.clone(), server.id)));
     let client = Client::new(ports.keys().cloned(), options);
     let unchecked = |why: &dyn std::fmt::Display| {
         Checked::new(Unknown, "other machines", format!("not checked ({why})"))
@@ -72,7 +72,11 @@ pub(super) async fn all(
     found.extend(client.as_ref().err().map(|why| unchecked(why)));
     if let Ok(client) = client {
         let first = join_all(ports.keys().map(|api| ask(&client, api))).await;
-        for known in first.iter().flatten().flat_map(|it| &it.status.servers) {
+        for known in first
+            .iter()
+            .flatten()
+            .flat_map(|answer| &answer.status.servers)
+        {
             ports.insert(known.api.clone(), format!("server {}", known.id));
             rafts.push((known.raft.clone(), known.id));
         }
@@ -111,8 +115,12 @@ async fn other_ports(
 ) -> Vec<Checked> {
     // Nothing else uses these ports before all servers fail.
     for node in state.nodes().values().filter(|_| is_node) {
-        let address = state.of_agent(node.id).and_then(|it| it.pledges.as_ref());
-        ports.extend(address.map(|it| (it.to_string(), format!("pledge port of {}", node.name))));
+        let address = state
+            .of_agent(node.id)
+            .and_then(|agent| agent.pledges.as_ref());
+        ports.extend(
+            address.map(|address| (address.to_string(), format!("pledge port of {}", node.name))),
+        );
     }
     let checks =
         stream::iter(&ports).map(|(address, name)| port(format!("{name} at {address}"), address));
@@ -181,7 +189,7 @@ async fn port(subject: String, address: &str) -> Checked {
             Ok(Ok(stream)) => {
                 fastest = fastest.min(began.elapsed());
                 // With a host name, each try would measure the name server too.
-                address = stream.peer_addr().map_or(address, |it| it.to_string());
+                address = stream.peer_addr().map_or(address, |peer| peer.to_string());
                 continue;
             }
             Ok(Err(why)) if why.kind() == ErrorKind::ConnectionRefused => (

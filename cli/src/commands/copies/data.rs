@@ -390,7 +390,7 @@ async fn adopt(
         agreeing(known, "was", "were"),
         left_out.len()
     )];
-    text.extend(left_out.iter().map(|it| format!("  {it}")));
+    text.extend(left_out.iter().map(|line| format!("  {line}")));
     let summary = json!({ "stored": stored, "known": known, "left_out": left_out });
     context.out.show(&summary, || lines(text))?;
     Ok(Exit::ok_if(left_out.is_empty() && total > 0))

@@ -24,17 +24,20 @@ pub(super) async fn run(
     let mut bar = Bar::new(context.out.json);
     let all = loop {
         let all = ops.copies_status(service.as_deref()).await?;
-        let left: u64 = all.iter().map(|it| it.summary.under_replicated).sum();
+        let left: u64 = all
+            .iter()
+            .map(|status| status.summary.under_replicated)
+            .sum();
         if !wait || left == 0 || !context.looks_again().await {
             break all;
         }
         total = left.max(total);
         let repair = all
             .iter()
-            .filter_map(|it| it.repair.as_ref())
-            .find(|it| it.items > 0);
+            .filter_map(|status| status.repair.as_ref())
+            .find(|repair| repair.items > 0);
         let pace = repair
-            .map(|it| format!("; {}", running(it)))
+            .map(|repair| format!("; {}", running(repair)))
             .unwrap_or_default();
         bar.draw(
             total - left,
@@ -47,10 +50,10 @@ pub(super) async fn run(
         if all.is_empty() {
             return "no service keeps copies of items".to_owned();
         }
-        let sections: Vec<String> = all.iter().map(|it| text(context.out, it)).collect();
+        let sections: Vec<String> = all.iter().map(|status| text(context.out, status)).collect();
         sections.join("\n\n")
     })?;
-    let worst = all.iter().map(|it| it.status.into()).max();
+    let worst = all.iter().map(|service| service.status.into()).max();
     Ok(worst.unwrap_or(Exit::Ok))
 }
 

@@ -144,13 +144,15 @@ pub(super) async fn run(command: UndoCommand, context: &Context) -> Result<Exit,
         }
         UndoCommand::Trash { item, of, empty } => {
             let gateway = open(of.service, context).await?;
-            let item = item.map(|it| named(&gateway, it)).transpose()?;
+            let item = item.map(|item| named(&gateway, item)).transpose()?;
             if !empty {
                 return show_trash(&gateway, item, context).await;
             }
-            let done = item.as_ref().map_or("the trash is empty".to_owned(), |it| {
-                format!("the trash has no copy of {it}")
-            });
+            let done = item
+                .as_ref()
+                .map_or("the trash is empty".to_owned(), |item| {
+                    format!("the trash has no copy of {item}")
+                });
             gateway.empty_trash(item).await?;
             context.say(&done)
         }
@@ -188,7 +190,7 @@ fn show_log(pushes: &[LoggedPush], context: &Context) -> Result<Exit, CommandErr
 fn describe(RefChange { name, old, new }: &RefChange) -> String {
     let short = |value: &str| match value {
         _ if name == "HEAD" => Some(value.to_owned()),
-        _ if value.bytes().all(|it| it == b'0') => None,
+        _ if value.bytes().all(|byte| byte == b'0') => None,
         id => Some(id.chars().take(12).collect()),
     };
     match (short(old), short(new)) {
@@ -207,8 +209,8 @@ pub(super) async fn report_retreat(
         let log = gateway.log(accepted.item.as_str()).await?;
         for change in log
             .iter()
-            .filter(|it| it.version == accepted.version)
-            .flat_map(|it| &it.changes)
+            .filter(|entry| entry.version == accepted.version)
+            .flat_map(|entry| &entry.changes)
         {
             remark(&format!(
                 "lost to the damage: {}. Push it again from a clone",
@@ -227,7 +229,7 @@ async fn show_trash(
     let mut trash = gateway.trash().await?;
     trash
         .items
-        .retain(|it| only.as_ref().is_none_or(|name| it.item == *name));
+        .retain(|trashed| only.as_ref().is_none_or(|name| trashed.item == *name));
     context.out.show(&trash.items, || {
         if trash.items.is_empty() {
             return "none".to_owned();
@@ -235,13 +237,13 @@ async fn show_trash(
         context.out.table(
             ["item", "version", "size", "since", "on"],
             &trash.items,
-            |it| {
+            |trashed| {
                 [
-                    it.item.to_string(),
-                    it.version.to_string(),
-                    wording::size(it.bytes),
-                    it.since.to_string(),
-                    it.storage_nodes.join(", "),
+                    trashed.item.to_string(),
+                    trashed.version.to_string(),
+                    wording::size(trashed.bytes),
+                    trashed.since.to_string(),
+                    trashed.storage_nodes.join(", "),
                 ]
             },
         )

@@ -47,12 +47,21 @@ pub(super) fn of(setup: &Setup, cluster: &str) -> Imported {
     let hosts: BTreeSet<Place<'_>> = setup
         .monitored
         .iter()
-        .flat_map(|it| places(&it.instances))
+        .flat_map(|monitored| places(&monitored.instances))
         .collect();
     let plan = Plan {
         setup,
-        services: named(setup.monitored.iter().map(|it| (it.name.clone(), it))),
-        nodes: named(hosts.into_iter().map(|it| (format!("node-{}", it.0), it))),
+        services: named(
+            setup
+                .monitored
+                .iter()
+                .map(|monitored| (monitored.name.clone(), monitored)),
+        ),
+        nodes: named(
+            hosts
+                .into_iter()
+                .map(|place| (format!("node-{}", place.0), place)),
+        ),
     };
     let mut files = vec![("topology.toml".to_owned(), plan.topology())];
     for (id, own) in (1..).zip(&setup.sentinels) {
@@ -82,7 +91,7 @@ fn places(endpoints: &[Endpoint]) -> impl Iterator<Item = Place<'_>> {
     endpoints.iter().map(move |own| {
         let before = endpoints
             .iter()
-            .filter(|it| host(it) == host(own) && *it < own);
+            .filter(|other| host(other) == host(own) && *other < own);
         (host(own), before.count())
     })
 }
@@ -92,8 +101,8 @@ fn named<T>(all: impl Iterator<Item = (String, T)>) -> Vec<(String, T)> {
     let mut named: Vec<(String, T)> = Vec::new();
     for (text, value) in all {
         let text = format!("{text:.55}").to_ascii_lowercase();
-        let parts = text.split(|it: char| !it.is_ascii_alphanumeric());
-        let parts: Vec<&str> = parts.filter(|it| !it.is_empty()).collect();
+        let parts = text.split(|character: char| !character.is_ascii_alphanumeric());
+        let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
         let stem = if parts.is_empty() {
             "redis".to_owned()
         } else {
@@ -102,7 +111,7 @@ fn named<T>(all: impl Iterator<Item = (String, T)>) -> Vec<(String, T)> {
         let mut names = [stem.clone()]
             .into_iter()
             .chain((2..).map(|n| format!("{stem}-{n}")));
-        let name = names.find(|name| named.iter().all(|it| it.0 != *name));
+        let name = names.find(|name| named.iter().all(|taken| taken.0 != *name));
         named.push((name.unwrap_or_default(), value));
     }
     named
@@ -122,8 +131,8 @@ fn listen(endpoint: &str) -> String {
 
 impl Plan<'_> {
     fn node(&self, place: Option<Place<'_>>) -> &str {
-        let found = self.nodes.iter().find(|it| Some(it.1) == place);
-        found.map_or("", |it| &it.0)
+        let found = self.nodes.iter().find(|node| Some(node.1) == place);
+        found.map_or("", |node| &node.0)
     }
 
     fn topology(&self) -> String {
@@ -155,7 +164,7 @@ impl Plan<'_> {
         let names = self
             .services
             .iter()
-            .map(|(service, it)| format!("{} = \"{service}\"", quoted(&it.name)));
+            .map(|(service, monitored)| format!("{} = \"{service}\"", quoted(&monitored.name)));
         let addresses = (1..)
             .zip(&setup.sentinels)
             .map(|(id, at)| format!("{id} = \"{at}\""));
@@ -165,8 +174,12 @@ impl Plan<'_> {
             listen(own.as_str()),
             names.collect::<Vec<_>>().join(", "),
         );
-        let port = |it: &Endpoint| it.as_str()[host(it).len()..].to_owned();
-        if setup.sentinels.iter().any(|it| port(it) != port(own)) {
+        let port = |endpoint: &Endpoint| endpoint.as_str()[host(endpoint).len()..].to_owned();
+        if setup
+            .sentinels
+            .iter()
+            .any(|sentinel| port(sentinel) != port(own))
+        {
             let addresses = addresses.collect::<Vec<_>>().join(", ");
             text += &format!(
                 "# The numbers must be the servers' ids.\naddresses = {{ {addresses} }}\n"
@@ -177,7 +190,7 @@ impl Plan<'_> {
                 + "# The Sentinels asked clients for no password.\npublic = true\n"
                 + &self.port_tls();
         }
-        if let Some(user) = setup.users.first().filter(|it| *it != "default") {
+        if let Some(user) = setup.users.first().filter(|user| *user != "default") {
             text += &format!("username = {}\n", quoted(user));
         }
         let has_password = setup.get("requirepass").or(setup.get("aclfile")).is_some();
@@ -193,7 +206,7 @@ impl Plan<'_> {
         let with_ca = self
             .setup
             .get("tls-auth-clients")
-            .is_none_or(|it| it == "yes");
+            .is_none_or(|value| value == "yes");
         self.setup
             .get("tls-port")
             .map(|_| self.tls(with_ca))
@@ -219,7 +232,7 @@ impl Plan<'_> {
         let at =
             |(host, count): Place<'_>, port: usize| format!("{host}:{}", port + count * PORT_STEP);
         let servers: Vec<_> = places(&self.setup.sentinels)
-            .map(|it| at(it, API_PORT))
+            .map(|place| at(place, API_PORT))
             .collect();
         let pledges = at(place, PLEDGE_PORT);
         let mut text = format!(
@@ -237,14 +250,19 @@ impl Plan<'_> {
             },
         ) in &self.services
         {
-            let Some((_, endpoint)) = places(instances).zip(instances).find(|it| it.0 == place)
+            let Some((_, endpoint)) = places(instances)
+                .zip(instances)
+                .find(|placed| placed.0 == place)
             else {
                 continue;
             };
             text += &format!(
                 "\n[[services]]\nname = \"{service}\"\ndriver = \"redis\"\nendpoint = \"{endpoint}\"\n[services.settings]\n"
             );
-            if let Some(user) = settings.get("auth-user").and_then(|it| it.first()) {
+            if let Some(user) = settings
+                .get("auth-user")
+                .and_then(|arguments| arguments.first())
+            {
                 text += &format!(
                     "# Give this user the rights that docs/guides/redis.md lists.\nusername = {}\n",
                     quoted(user)
@@ -258,7 +276,7 @@ impl Plan<'_> {
             if !renamed.is_empty() {
                 let names = renamed
                     .iter()
-                    .map(|it| format!("{} = \"NAME THIS COMMAND\"", quoted(it)));
+                    .map(|command| format!("{} = \"NAME THIS COMMAND\"", quoted(command)));
                 text += &format!("renamed = {{ {} }}\n", Vec::from_iter(names).join(", "));
             }
             if self.setup.get("tls-replication") == Some("yes") {
@@ -275,19 +293,28 @@ impl Plan<'_> {
 
     /// The address of the durable proxy beside an instance. All have the same distance, so that no two get the same port.
     fn proxy_of(&self, instance: &Endpoint) -> String {
-        let moved = |it: &Endpoint, by: i16| {
-            let port: u16 = it.as_str()[host(it).len() + 1..].parse().ok()?;
-            Some(format!("{}:{}", host(it), port.checked_add_signed(by)?))
+        let moved = |endpoint: &Endpoint, by: i16| {
+            let port: u16 = endpoint.as_str()[host(endpoint).len() + 1..].parse().ok()?;
+            Some(format!(
+                "{}:{}",
+                host(endpoint),
+                port.checked_add_signed(by)?
+            ))
         };
-        let instances = || self.setup.monitored.iter().flat_map(|it| &it.instances);
+        let instances = || {
+            self.setup
+                .monitored
+                .iter()
+                .flat_map(|monitored| &monitored.instances)
+        };
         let is_free = |address: String| {
             instances()
                 .chain(&self.setup.sentinels)
-                .all(|it| it.as_str() != address)
+                .all(|endpoint| endpoint.as_str() != address)
         };
         let mut distances = [1, 10_000].into_iter().chain((-1_000..0).rev());
-        let distance =
-            distances.find(|by| instances().all(|it| moved(it, *by).is_some_and(is_free)));
+        let distance = distances
+            .find(|by| instances().all(|endpoint| moved(endpoint, *by).is_some_and(is_free)));
         distance
             .and_then(|by| moved(instance, by))
             .unwrap_or_default()
@@ -300,7 +327,7 @@ impl Plan<'_> {
             format!(
                 "Applications must reach {name} through the durable proxies at {}, or a failover can lose their writes. \
                  Sentinel clients are sent there, so open these ports to them before the move.",
-                Vec::from_iter(instances.iter().map(|it| self.proxy_of(it))).join(", ")
+                Vec::from_iter(instances.iter().map(|instance| self.proxy_of(instance))).join(", ")
             )
         };
         self.setup.monitored.iter().map(line).collect()
@@ -320,7 +347,10 @@ impl Plan<'_> {
                  must never be primary.",
             ),
             (
-                setup.sentinels.iter().any(|it| host(it) == UNKNOWN_HOST),
+                setup
+                    .sentinels
+                    .iter()
+                    .any(|sentinel| host(sentinel) == UNKNOWN_HOST),
                 "sentinel.conf does not contain the address of its own host. Repeat the import with --host.",
             ),
             (
@@ -342,7 +372,10 @@ impl Plan<'_> {
                  only it can read.",
             ),
             (
-                setup.monitored.iter().any(|it| !it.renamed.is_empty()),
+                setup
+                    .monitored
+                    .iter()
+                    .any(|monitored| !monitored.renamed.is_empty()),
                 "The new names from rename-command are secrets, so they are not printed. Put them into \
                  `renamed` in each agent's file.",
             ),
@@ -358,8 +391,8 @@ impl Plan<'_> {
                 "These files listen at the announced addresses. Behind NAT, correct each key `listen`.",
             ),
         ];
-        let due = general.iter().filter(|it| it.0);
-        due.map(|it| it.1.to_owned()).collect()
+        let due = general.iter().filter(|note| note.0);
+        due.map(|note| note.1.to_owned()).collect()
     }
 
     fn notes(&self) -> Vec<String> {
@@ -377,7 +410,9 @@ impl Plan<'_> {
                 _ => format!("{name} gets loss = \"never\", so its primary takes writes only while a replica is \
                      connected."),
             });
-            let left_out = LEFT_OUT.iter().filter(|it| settings.contains_key(it.0));
+            let left_out = LEFT_OUT
+                .iter()
+                .filter(|setting| settings.contains_key(setting.0));
             notes.extend(
                 left_out.map(|(key, advice)| format!("{key} of {name} is left out. {advice}.")),
             );

@@ -46,21 +46,26 @@ pub(super) fn apply(
 ) -> Result<Vec<String>, Disagreement> {
     let monitored = &mut setup.monitored[index];
     let name = &monitored.name;
-    let Some(primary) = views.first().map(|it| it.primary.0.clone()) else {
+    let Some(primary) = views.first().map(|view| view.primary.0.clone()) else {
         return Ok(vec![format!(
             "No Sentinel has confirmed the instances of {name}. sentinel.conf may still list dead \
              instances, so remove those from the topology."
         )]);
     };
-    if views.iter().any(|it| it.primary != (primary.clone(), true)) {
+    if views
+        .iter()
+        .any(|view| view.primary != (primary.clone(), true))
+    {
         let name = name.clone();
         return Err(Disagreement { name, primary });
     }
-    let (replicas, dead) = by_health(views.iter().flat_map(|it| &it.replicas));
+    let (replicas, dead) = by_health(views.iter().flat_map(|view| &view.replicas));
     monitored.instances = [vec![primary], replicas].concat();
-    let (_, gone) = by_health(views.iter().flat_map(|it| &it.sentinels));
-    setup.sentinels.retain(|it| !gone.contains(it));
-    let note = |it| format!("{it} is left out, because the Sentinels of {name} see it as down.");
+    let (_, gone) = by_health(views.iter().flat_map(|view| &view.sentinels));
+    setup.sentinels.retain(|sentinel| !gone.contains(sentinel));
+    let note = |endpoint| {
+        format!("{endpoint} is left out, because the Sentinels of {name} see it as down.")
+    };
     Ok(dead.iter().chain(&gone).map(note).collect())
 }
 
@@ -72,5 +77,8 @@ fn by_health<'a>(
     for (endpoint, is_up) in seen {
         *all.entry(endpoint).or_insert(false) |= is_up;
     }
-    all.keys().copied().cloned().partition(|it| all[it])
+    all.keys()
+        .copied()
+        .cloned()
+        .partition(|endpoint| all[endpoint])
 }

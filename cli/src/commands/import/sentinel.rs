@@ -81,7 +81,7 @@ pub(super) fn parse(text: &str, host: Option<&str>) -> Result<Setup, ParseError>
         }
     }
     // Sentinel accepts the settings of a primary before its `monitor` line.
-    lines.sort_by_key(|(_, words)| words.get(1).is_none_or(|it| it != "monitor"));
+    lines.sort_by_key(|(_, words)| words.get(1).is_none_or(|word| word != "monitor"));
     for (number, words) in &lines {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         setup.take(&words).map_err(|why| ParseError::Line {
@@ -93,7 +93,7 @@ pub(super) fn parse(text: &str, host: Option<&str>) -> Result<Setup, ParseError>
         return Err(ParseError::NothingMonitored);
     }
     let own = setup.own_endpoint(host).map_err(ParseError::OwnAddress)?;
-    setup.sentinels.retain(|it| *it != own);
+    setup.sentinels.retain(|sentinel| *sentinel != own);
     setup.sentinels.insert(0, own);
     Ok(setup)
 }
@@ -104,7 +104,7 @@ impl Setup {
         match *words {
             ["sentinel", "monitor", name, host, port, _quorum] => {
                 if name.is_empty()
-                    || !name.bytes().all(|it| it.is_ascii_graphic())
+                    || !name.bytes().all(|byte| byte.is_ascii_graphic())
                     || self.find(name).is_ok()
                 {
                     return Err(LineError::Name(name.to_owned()));
@@ -154,7 +154,7 @@ impl Setup {
     }
 
     fn take_user(&mut self, name: &str, rules: &[&str]) {
-        if rules.contains(&"on") && rules.iter().any(|it| it.starts_with(['>', '#'])) {
+        if rules.contains(&"on") && rules.iter().any(|rule| rule.starts_with(['>', '#'])) {
             self.users.push(name.to_owned());
         } else if rules.contains(&"on") && rules.contains(&"nopass") {
             self.open_users.push(name.to_owned());
@@ -163,19 +163,22 @@ impl Setup {
 
     /// Whether clients need no password, although a user with one exists.
     pub(super) fn is_half_open(&self) -> bool {
-        let is_open = self.open_users.iter().any(|it| it == "default");
+        let is_open = self.open_users.iter().any(|user| user == "default");
         is_open && self.get("requirepass").is_none() && !self.users.is_empty()
     }
 
     fn find(&mut self, name: &str) -> Result<&mut Monitored, LineError> {
-        let found = self.monitored.iter_mut().find(|it| it.name == name);
+        let found = self
+            .monitored
+            .iter_mut()
+            .find(|monitored| monitored.name == name);
         found.ok_or(LineError::NotMonitored)
     }
 
     /// The first argument of a setting. An empty one, or 0, turns a setting off.
     pub(super) fn get(&self, key: &str) -> Option<&str> {
         let first = self.settings.get(key)?.first()?.as_str();
-        Some(first).filter(|it| !matches!(*it, "" | "0"))
+        Some(first).filter(|argument| !matches!(*argument, "" | "0"))
     }
 
     pub(super) fn port(&self) -> &str {
@@ -184,11 +187,12 @@ impl Setup {
 
     fn own_endpoint(&self, host: Option<&str>) -> Result<Endpoint, TextError> {
         let bound = self.settings.get("bind").into_iter().flatten();
-        let bound = bound.filter_map(|it| it.trim_start_matches('-').parse::<IpAddr>().ok());
+        let bound =
+            bound.filter_map(|address| address.trim_start_matches('-').parse::<IpAddr>().ok());
         let bound = bound
-            .filter(|it| !it.is_unspecified())
+            .filter(|ip| !ip.is_unspecified())
             .min_by_key(IpAddr::is_loopback);
-        let bound = bound.map(|it| it.to_string());
+        let bound = bound.map(|ip| ip.to_string());
         let host = host.or(self.get("announce-ip")).or(bound.as_deref());
         let port = self.get("announce-port").unwrap_or(self.port());
         endpoint(host.unwrap_or(UNKNOWN_HOST), port)
@@ -232,7 +236,7 @@ fn words(line: &str) -> Option<Vec<String>> {
     words.extend(word);
     let is_long = words
         .first()
-        .is_some_and(|it| it.eq_ignore_ascii_case("sentinel"));
+        .is_some_and(|word| word.eq_ignore_ascii_case("sentinel"));
     for word in words.iter_mut().take(1 + usize::from(is_long)) {
         word.make_ascii_lowercase();
     }

@@ -20,7 +20,11 @@ sentinel known-sentinel my.master 10.0.0.2 26380 aaaa
 #[test]
 fn the_files_match_the_sentinel_configuration_and_hold_no_password() {
     let imported = files::of(&parse(CONF, None).unwrap(), "prod-1");
-    let all: String = imported.files.iter().map(|it| it.text.as_str()).collect();
+    let all: String = imported
+        .files
+        .iter()
+        .map(|file| file.text.as_str())
+        .collect();
     for wanted in [
         r#"names = { "My_Master" = "my-master", "my.master" = "my-master-2" }"#,
         r#"addresses = { 1 = "10.0.0.1:26379", 2 = "10.0.0.2:26380" }"#,
@@ -54,7 +58,7 @@ fn tenure_accepts_every_file() {
     for files::File { name, text } in files::of(&setup, "prod-1").files {
         if name.starts_with("agent") {
             tenure_agent::AgentConfig::parse(Path::new(&name), &text)
-                .and_then(|it| it.with_stores(&crate::agent::STORES))
+                .and_then(|config| config.with_stores(&crate::agent::STORES))
                 .unwrap();
         } else if name.starts_with("server") {
             tenure_server::ServerConfig::parse(Path::new(&name), &format!("{server}{text}"))

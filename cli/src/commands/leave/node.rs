@@ -74,7 +74,7 @@ impl Node {
         } else {
             Vec::new()
         };
-        all.retain(|it| self.is_meant(it));
+        all.retain(|service| self.is_meant(service));
         Ok(all)
     }
 
@@ -94,7 +94,10 @@ impl Node {
             .tools()
             .map_err(CommandError::invalid)?;
         // The services take turns, because another node may be waiting for a primary here.
-        while let Some((service, mut own)) = waiting.pop().and_then(|it| tools.remove_entry(&it)) {
+        while let Some((service, mut own)) = waiting
+            .pop()
+            .and_then(|service| tools.remove_entry(&service))
+        {
             match self.check_release(&service, own.as_mut()).await {
                 Ok(()) => {
                     let _without_agent = let_go(&config, &service).await?;
@@ -106,7 +109,7 @@ impl Node {
                     let released = ProxyRequest::Released(service.clone());
                     let _has_no_proxy = released.send(config.state_dir()).await;
                     said.push(format!("{service} has left Tenure on this machine."));
-                    said.extend(done.iter().map(|it| format!("  {it}")));
+                    said.extend(done.iter().map(|line| format!("  {line}")));
                     if let Some(file) = self.forget(&config, &service)? {
                         said.extend(settle_read_only(&file, &found)?);
                     }
@@ -298,7 +301,7 @@ impl Node {
         // With its journal, a later agent would take the instance for one that it manages.
         if let Some(Ok(inside)) = config
             .directory_of(service)
-            .map(|it| Pinned::entry(&it.join("any")))
+            .map(|directory| Pinned::entry(&directory.join("any")))
         {
             for entry in fs::read_dir(inside.directory())
                 .into_iter()
@@ -308,7 +311,7 @@ impl Node {
                 let _a_directory_stays = fs::remove_file(entry.path());
             }
         }
-        Units::find(&Home::find()).map_or(Ok(None), |it| it.revoke(service))
+        Units::find(&Home::find()).map_or(Ok(None), |units| units.revoke(service))
     }
 
     /// Reports each leaving service that this machine no longer has, also one whose report an earlier run could not send.
@@ -320,8 +323,9 @@ impl Node {
             config.client().map_err(CommandError::local)?.ops(),
             self.databases()?,
         );
-        let is_released =
-            |it: &&ServiceName| state.is_leaving(it) && self.is_meant(it) && !present.contains(it);
+        let is_released = |service: &&ServiceName| {
+            state.is_leaving(service) && self.is_meant(service) && !present.contains(service)
+        };
         for service in state.services().keys().filter(is_released) {
             for attempt in 1..=NOTE_ATTEMPTS {
                 match ops.note_released(service, config.node()).await {

@@ -17,7 +17,7 @@ pub(super) fn sentence(state: &State, named: &NamedRecord, before: Option<&Recor
             let zone = now
                 .zone
                 .as_ref()
-                .map(|it| format!(", zone {it}"))
+                .map(|zone| format!(", zone {zone}"))
                 .unwrap_or_default();
             let (lifecycle, incarnation, weight) = (now.lifecycle, now.incarnation, now.weight);
             format!(
@@ -39,7 +39,7 @@ pub(super) fn sentence(state: &State, named: &NamedRecord, before: Option<&Recor
             listed(
                 values::pairs(now)
                     .into_iter()
-                    .filter(|it| !before.contains(it))
+                    .filter(|pair| !before.contains(pair))
                     .collect(),
             )
         }
@@ -67,7 +67,7 @@ fn of_assignment(state: &State, now: &AssignmentView, before: Option<&Record>) -
     let at = primary
         .endpoint
         .as_ref()
-        .map(|it| format!(" at {it}"))
+        .map(|endpoint| format!(" at {endpoint}"))
         .unwrap_or_default();
     let mut text = format!("primary {}{at}, epoch {}", primary.node, now.epoch);
     if let Some(Record::Assignment(before)) = before

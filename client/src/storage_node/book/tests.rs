@@ -21,7 +21,7 @@ fn next(book: &Arc<OrderBook>) -> Option<Order> {
 
 fn changed(book: &OrderBook) -> Vec<(String, OrderProgress)> {
     let status = book.news().expect("there is news");
-    let row = |it: OrderReport| (it.item.as_str().to_owned(), it.progress);
+    let row = |report: OrderReport| (report.item.as_str().to_owned(), report.progress);
     status.orders.into_iter().map(row).collect()
 }
 

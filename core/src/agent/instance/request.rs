@@ -145,7 +145,9 @@ impl Instance {
         }
         let writable = self.epoch > Epoch(0) && self.report.seen.role == Observed::Writable;
         // Without a fence in its place, a promotion that the leader no longer wants could still be finished.
-        let is_promoting = self.running().is_some_and(|it| it.promotion().is_some());
+        let is_promoting = self
+            .running()
+            .is_some_and(|request| request.promotion().is_some());
         (writable && !self.is_adopted(now)) || is_promoting
     }
 
@@ -182,7 +184,11 @@ impl Instance {
     /// Whether a survey is open. A stale report must not answer it, because the answer would count writes that the
     /// instance may have discarded.
     fn may_answer_survey(&self, directive: &Directive) -> bool {
-        let answered = self.answers.surveyed.as_ref().map(|it| it.survey_id);
+        let answered = self
+            .answers
+            .surveyed
+            .as_ref()
+            .map(|answer| answer.survey_id);
         directive.survey.is_some() && directive.survey != answered && !self.report.is_stale
     }
 
@@ -225,7 +231,8 @@ impl Instance {
     /// delay the failover. So a survey does not wait for a probe.
     fn is_occupied(&self) -> bool {
         let directive = self.directive.as_ref();
-        let surveys = directive.is_some_and(|it| it.survey.is_some() && !it.probe);
+        let surveys =
+            directive.is_some_and(|directive| directive.survey.is_some() && !directive.probe);
         self.running()
             .is_some_and(|request| !(surveys && matches!(request, StoreRequest::Probe(_))))
     }
@@ -247,24 +254,24 @@ impl Instance {
                 (Goal::Replica { .. }, Aspect::Role) => self.work.followed_at = now,
                 (Goal::Replica { .. } | Goal::Idle, _) => {
                     question = directive
-                        .and_then(|it| it.survey)
+                        .and_then(|directive| directive.survey)
                         .map(|id| Question::Survey { id });
                 }
             },
             StoreRequest::Probe(at)
-                if directive.and_then(|it| it.successor.as_ref()) == Some(at) =>
+                if directive.and_then(|directive| directive.successor.as_ref()) == Some(at) =>
             {
                 question = Some(Question::ReachesSuccessor);
             }
             StoreRequest::Probe(_) => question = Some(Question::SeesPrimary),
             StoreRequest::Rebuild(_) => {
                 question = directive
-                    .and_then(|it| it.rebuild)
+                    .and_then(|directive| directive.rebuild)
                     .map(|order| Question::Rebuild { order });
             }
             StoreRequest::Fence(_) => {}
         }
-        let replaced = self.work.running.take().map(|it| it.request);
+        let replaced = self.work.running.take().map(|running| running.request);
         self.work.running = Some(Running {
             id,
             request,
@@ -276,7 +283,11 @@ impl Instance {
     /// Handles the end of a request. `next` is the number of the next heartbeat.
     pub(in crate::agent) fn concluded(&mut self, now: Moment, conclusion: Conclusion, next: u64) {
         // The end of a request that a later one has replaced answers nothing.
-        let Some(running) = self.work.running.take_if(|it| it.id == conclusion.id) else {
+        let Some(running) = self
+            .work
+            .running
+            .take_if(|running| running.id == conclusion.id)
+        else {
             return;
         };
         self.note_answer(
@@ -295,7 +306,7 @@ impl Instance {
     /// A probe of a frozen instance outlasts the pause between probes. So that pause counts from the probe's end, or no time
     /// would be left to observe.
     fn note_answer(&mut self, now: Moment, running: &Running, outcome: Result<&Proof, &Note>) {
-        let answers = outcome.ok().and_then(|it| it.sees_primary);
+        let answers = outcome.ok().and_then(|proof| proof.sees_primary);
         match (running.question, &running.request) {
             (Some(Question::SeesPrimary), _) => {
                 self.work.probed_at = now;

@@ -23,7 +23,10 @@ impl Detour {
 
     /// Trusts all servers again once no grant has been lost for [`AVOIDED_FOR`].
     pub fn expire(&mut self, now: Moment) {
-        if self.since.is_some_and(|it| now.since(it) >= AVOIDED_FOR) {
+        if self
+            .since
+            .is_some_and(|since| now.since(since) >= AVOIDED_FOR)
+        {
             *self = Self::default();
         }
     }
@@ -31,7 +34,10 @@ impl Detour {
     /// Notes that the member has not confirmed the latest grant, which went through `via`.
     pub fn note_loss(&mut self, now: Moment, via: ServerId, round_trip: Millis) {
         // A grant that has just taken another way may still arrive.
-        if self.since.is_some_and(|it| now.since(it) < round_trip) {
+        if self
+            .since
+            .is_some_and(|since| now.since(since) < round_trip)
+        {
             return;
         }
         // No other server was left to try, so the search begins again.

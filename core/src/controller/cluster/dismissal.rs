@@ -19,21 +19,25 @@ impl Cluster {
     /// The command that removes one ephemeral node whose process is gone.
     pub fn dismissal(&mut self, ctx: Context<'_>) -> Option<Command> {
         let nodes = ctx.state.nodes().values();
-        let ephemeral =
-            Vec::from_iter(nodes.filter(|it| it.is_present() && ctx.state.is_ephemeral(it.id)));
+        let ephemeral = Vec::from_iter(
+            nodes.filter(|node| node.is_present() && ctx.state.is_ephemeral(node.id)),
+        );
         let first_seen = |member| {
             (
                 member,
                 self.ephemeral.get(&member).copied().unwrap_or(ctx.now),
             )
         };
-        self.ephemeral = ephemeral.iter().map(|it| first_seen(it.member())).collect();
+        self.ephemeral = ephemeral
+            .iter()
+            .map(|node| first_seen(node.member()))
+            .collect();
         if !self.lease.may_judge(ctx) {
             return None;
         }
         let gone = ephemeral
             .into_iter()
-            .find(|it| self.is_gone(ctx, it) && !is_needed(ctx, it))?;
+            .find(|node| self.is_gone(ctx, node) && !is_needed(ctx, node))?;
         Some(Command::DismissNode {
             member: gone.member(),
         })
@@ -41,7 +45,8 @@ impl Cluster {
 
     fn is_gone(&self, ctx: Context<'_>, node: &NodeRecord) -> bool {
         let known = self.members.member(node.member());
-        let has_ended = known.is_some_and(|it| it.has_ended()) || ctx.state.has_node_left(node.id);
+        let has_ended =
+            known.is_some_and(|known| known.has_ended()) || ctx.state.has_node_left(node.id);
         let age = self
             .ephemeral
             .get(&node.member())
@@ -63,7 +68,7 @@ fn is_needed(ctx: Context<'_>, node: &NodeRecord) -> bool {
     let needs_it = |service: &ServiceName| {
         ctx.state.assignment(service).is_some_and(|now| {
             now.recovering.is_some()
-                || now.primary.is_some_and(|it| it.node == node.id)
+                || now.primary.is_some_and(|primary| primary.node == node.id)
                 || (now.in_sync.contains(&node.id) && !ctx.state.has_confirmed_primary(service))
         })
     };

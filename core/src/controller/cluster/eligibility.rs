@@ -21,7 +21,7 @@ impl Cluster {
                 && (known.is_some() || has_spoken(ctx, node))
         };
         let mut nodes = ctx.state.nodes().values();
-        let node = nodes.find(|it| is_away(it) && may_be_kept_out(ctx, it))?;
+        let node = nodes.find(|node| is_away(node) && may_be_kept_out(ctx, node))?;
         Some(Command::SetPin {
             node: node.id.into(),
             expected: None,
@@ -37,12 +37,18 @@ impl Cluster {
 fn may_be_kept_out(ctx: Context<'_>, node: &NodeRecord) -> bool {
     let does_without = |name: &ServiceName| {
         let is_needed = ctx.state.assignment(name).is_some_and(|now| {
-            now.primary.is_none_or(|it| it.node == node.id) || now.in_sync.contains(&node.id)
+            now.primary.is_none_or(|primary| primary.node == node.id)
+                || now.in_sync.contains(&node.id)
         });
-        let mut others = ctx.state.instances(name).filter(|it| it.node != node.id);
+        let mut others = ctx
+            .state
+            .instances(name)
+            .filter(|instance| instance.node != node.id);
         !is_needed
             && ctx.paused(&Scope::Service(name.clone())).is_none()
-            && others.any(|it| ctx.state.takes_load(it.node) && ctx.state.health(it).serves())
+            && others.any(|instance| {
+                ctx.state.takes_load(instance.node) && ctx.state.health(instance).serves()
+            })
     };
     node.lifecycle == Lifecycle::Active
         && !ctx.state.has_node_left(node.id)

@@ -141,7 +141,7 @@ impl Renewals {
     /// if the configured lease applies.
     pub fn fit(&self, ctx: Context<'_>, node: NodeId) -> Option<Millis> {
         let objective = |name| match ctx.state.services().get(name)?.policy {
-            Policy::Primary(policy) => Some(policy.outage_ms).filter(|it| it.0 > 0),
+            Policy::Primary(policy) => Some(policy.outage_ms).filter(|objective| objective.0 > 0),
             Policy::Peers(_) | Policy::Copies(_) => None,
         };
         let objective = ctx.state.services_on(node).filter_map(objective).min()?;

@@ -50,13 +50,13 @@ impl Hearing {
         let away = (is_long && !state.pins().contains_key(&self.node))
             .then(|| Problem::AwayLong(most).of(subject(), Severity::Warning));
         let problems = self.problems().into_iter();
-        let found = problems.map(move |it| {
-            let severity = if it == NodeProblem::LostService {
+        let found = problems.map(move |problem| {
+            let severity = if problem == NodeProblem::LostService {
                 Severity::Unknown
             } else {
                 Severity::Warning
             };
-            Problem::Unheard(it).of(subject(), severity)
+            Problem::Unheard(problem).of(subject(), severity)
         });
         found.chain(away)
     }
@@ -90,9 +90,10 @@ impl Cluster {
             lost: self.lease.may_judge(ctx)
                 && node.lifecycle != Lifecycle::Maintenance
                 && self.lease.is_overdue(ctx, node.id, known),
-            has_lost_service: known.is_some_and(|it| {
-                it.of_lost_services(ctx)
-                    .any(|it| it.primary_state.writes_in().is_some())
+            has_lost_service: known.is_some_and(|known| {
+                known
+                    .of_lost_services(ctx)
+                    .any(|status| status.primary_state.writes_in().is_some())
             }),
             doubled: doubled.filter(|ago| *ago < DOUBLE_FRESH),
         })
@@ -120,7 +121,7 @@ impl Cluster {
         let longest = ctx.with_drift(ctx.automation().longest_lease());
         let has_expired =
             self.lease.is_overdue(ctx, node.id, known) && self.lease.silence(ctx, known) >= longest;
-        let is_over = has_expired || known.is_some_and(|it| it.has_ended());
+        let is_over = has_expired || known.is_some_and(|known| known.has_ended());
         let why = match known {
             _ if is_over => return Ok(()),
             Some(known) => Detail::AgentHeard(known.silent(ctx.now)),

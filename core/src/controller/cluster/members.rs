@@ -74,22 +74,23 @@ impl Track {
         // The agent cannot see this instance's process, but reports that the instance serves. So it runs.
         let unseen = status.presence == Presence::Unknown && status.report.health.serves();
         let runs = status.presence == Presence::Running || unseen;
-        let is_same_run = |it: &InstanceStatus| status.data_intact || !it.data_intact;
-        let running_since = before.filter(|(it, _)| is_same_run(it));
-        let running_since = running_since.and_then(|(_, it)| it.running_since);
-        let unmoved = before.filter(|(it, _)| it.report.position == status.report.position);
+        let is_same_run = |earlier: &InstanceStatus| status.data_intact || !earlier.data_intact;
+        let running_since = before.filter(|(earlier, _)| is_same_run(earlier));
+        let running_since = running_since.and_then(|(_, track)| track.running_since);
+        let unmoved =
+            before.filter(|(earlier, _)| earlier.report.position == status.report.position);
         Self {
             alive_at: runs
                 .then_some(now)
-                .or(before.and_then(|(_, it)| it.alive_at)),
+                .or(before.and_then(|(_, track)| track.alive_at)),
             running_since: status.has_process().then(|| running_since.unwrap_or(now)),
-            moved_at: unmoved.map_or(now, |(_, it)| it.moved_at),
-            is_routine: before.is_some_and(|(it, _)| {
-                works(it)
+            moved_at: unmoved.map_or(now, |(_, track)| track.moved_at),
+            is_routine: before.is_some_and(|(earlier, _)| {
+                works(earlier)
                     && works(status)
-                    && it.report.role == status.report.role
-                    && it.primary_state == status.primary_state
-                    && it.permits == status.permits
+                    && earlier.report.role == status.report.role
+                    && earlier.primary_state == status.primary_state
+                    && earlier.permits == status.permits
             }),
         }
     }
@@ -159,7 +160,10 @@ impl Members {
                 false => (Some(now), Some(known.beat.session)),
             };
             doubled_at = known.doubled_at;
-            other = known.other.filter(|_| same).map(|(it, _)| (it, true));
+            other = known
+                .other
+                .filter(|_| same)
+                .map(|(session, _)| (session, true));
         }
         // Sorted for the binary search in `status`. With thousands of instances, a linear search for each
         // takes seconds.
@@ -172,15 +176,21 @@ impl Members {
         }
         let hears_at = known.as_ref().map_or(now, |known| known.hears_at);
         let track = |status: &InstanceStatus| {
-            let before = known.as_ref().and_then(|it| it.tracked(&status.service));
+            let before = known
+                .as_ref()
+                .and_then(|known| known.tracked(&status.service));
             Track::next(before, status, now)
         };
         let tracks = beat.statuses.iter().map(track).collect();
-        let mut renewals = known.as_ref().map_or(Renewals::new(now), |it| it.renewals);
+        let mut renewals = known
+            .as_ref()
+            .map_or(Renewals::new(now), |known| known.renewals);
         if succeeded == Some(now) {
             renewals.interrupt();
         }
-        let earlier = known.as_deref_mut().map(|it| mem::take(&mut it.detour));
+        let earlier = known
+            .as_deref_mut()
+            .map(|known| mem::take(&mut known.detour));
         let mut detour = earlier.unwrap_or_default();
         detour.expire(now);
         let next = MemberState {
@@ -189,7 +199,7 @@ impl Members {
             via,
             detour,
             heard_at: now,
-            returned_at: known.as_ref().and_then(|it| it.returned_at),
+            returned_at: known.as_ref().and_then(|known| known.returned_at),
             hears_at,
             tracks,
             lost: false,
@@ -211,20 +221,20 @@ impl Members {
 
     /// Takes a copy of the latest heartbeat that another server has relayed. True if grants go that way from now on.
     pub fn reroute(&mut self, member: Member, via: ServerId, beat: (u64, u64)) -> bool {
-        let is_better = |it: &&mut MemberState| {
-            (it.beat.session, it.beat.sequence) == beat
-                && it.detour.avoids(it.via)
-                && !it.detour.avoids(via)
+        let is_better = |known: &&mut MemberState| {
+            (known.beat.session, known.beat.sequence) == beat
+                && known.detour.avoids(known.via)
+                && !known.detour.avoids(via)
         };
         let known = self.member_mut(member).filter(is_better);
-        known.map(|it| it.via = via).is_some()
+        known.map(|known| known.via = via).is_some()
     }
 
     /// The session's connection with this server has ended, so its process may be gone.
     pub fn end(&mut self, member: Member, session: u64) {
         if let Some(known) = self
             .member_mut(member)
-            .filter(|it| it.beat.session == session)
+            .filter(|known| known.beat.session == session)
         {
             known.ended = true;
             // A restarted agent must not be reported as a second agent. The leader may have heard the new process
@@ -279,7 +289,7 @@ impl Members {
     /// Forgets members that were removed, and old incarnations of members that joined again.
     pub fn retain(&mut self, ctx: Context<'_>) {
         self.proxying.retain(|service, nodes| {
-            nodes.retain(|it| self.by_node.contains_key(it));
+            nodes.retain(|node| self.by_node.contains_key(node));
             ctx.state.services().contains_key(service)
         });
         self.by_node.retain(|node, known| {
@@ -293,7 +303,7 @@ impl MemberState {
     /// Whether the member's last word was that all its instances have stopped for good.
     pub fn has_ended(&self) -> bool {
         let statuses = &self.beat.statuses;
-        !statuses.is_empty() && statuses.iter().all(|it| it.report.facts.ended)
+        !statuses.is_empty() && statuses.iter().all(|status| status.report.facts.ended)
     }
 
     /// The member's instances that had a role in an earlier era, in a service that the log lacks.
@@ -301,12 +311,12 @@ impl MemberState {
         &self,
         ctx: Context<'_>,
     ) -> impl Iterator<Item = &crate::InstanceStatus> {
-        self.beat.statuses.iter().filter(move |it| {
-            let is_earlier = it
+        self.beat.statuses.iter().filter(move |status| {
+            let is_earlier = status
                 .membership_record
                 .as_ref()
-                .is_some_and(|it| it.modified.era() < ctx.state.era());
-            is_earlier && !ctx.state.services().contains_key(&it.service)
+                .is_some_and(|record| record.modified.era() < ctx.state.era());
+            is_earlier && !ctx.state.services().contains_key(&status.service)
         })
     }
 

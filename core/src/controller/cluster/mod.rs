@@ -88,7 +88,7 @@ impl Cluster {
         let before = self
             .members
             .member(member)
-            .map(|it| (it.beat.heard, it.via));
+            .map(|known| (known.beat.heard, known.via));
         let interval = match self.members.member(member) {
             Some(known) if is_fast => known.intervals(ctx).1,
             Some(_) | None => heartbeat,
@@ -103,7 +103,7 @@ impl Cluster {
             // A deposed leader may still answer the member. Its grants do not show that this leader's arrive.
             let is_of_deposed = (1..self.term).contains(&known.beat.heard.0);
             let without_grants = ctx.now.since(known.hears_at);
-            match before.filter(|it| it.0 == known.beat.heard || is_of_deposed) {
+            match before.filter(|before| before.0 == known.beat.heard || is_of_deposed) {
                 None => known.hears_at = ctx.now,
                 // Heartbeats with news follow each other faster than a grant travels. Their distance says nothing,
                 // though: a member that gets no grants keeps the interval of its last one.
@@ -162,12 +162,18 @@ impl Cluster {
     /// Brings [`Self::epochs_seen`] up to date.
     pub fn note_epochs(&mut self, ctx: Context<'_>) {
         let assignments = &ctx.state.assignments;
-        let seen = self.epochs_seen.iter().map(|(name, it)| (name, it.0));
-        if seen.eq(assignments.iter().map(|(name, it)| (name, it.epoch))) {
+        let seen = self.epochs_seen.iter().map(|(name, seen)| (name, seen.0));
+        if seen.eq(assignments
+            .iter()
+            .map(|(name, assignment)| (name, assignment.epoch)))
+        {
             return;
         }
-        self.epochs_seen
-            .retain(|name, seen| assignments.get(name).is_some_and(|it| it.epoch == seen.0));
+        self.epochs_seen.retain(|name, seen| {
+            assignments
+                .get(name)
+                .is_some_and(|assignment| assignment.epoch == seen.0)
+        });
         for (name, assignment) in assignments {
             self.epochs_seen
                 .entry(name.clone())

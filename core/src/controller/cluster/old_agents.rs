@@ -22,7 +22,7 @@ impl OldAgents {
     /// Whether the leader must ignore this heartbeat.
     pub fn refuses(&mut self, ctx: Context<'_>, node: NodeId, beat: &Heartbeat) -> bool {
         let needed = ctx.state.settings().feature_level;
-        let Some(supported) = beat.feature_level().filter(|it| *it < needed) else {
+        let Some(supported) = beat.feature_level().filter(|level| *level < needed) else {
             self.0.remove(&node);
             return false;
         };
@@ -40,7 +40,7 @@ impl OldAgents {
     }
 
     pub fn sweep(&mut self, now: Moment) {
-        self.0.retain(|_, it| now.since(it.at) < REPORTED_FOR);
+        self.0.retain(|_, agent| now.since(agent.at) < REPORTED_FOR);
     }
 
     pub fn findings(&self, ctx: Context<'_>) -> impl Iterator<Item = Finding> {

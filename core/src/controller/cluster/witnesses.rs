@@ -66,7 +66,7 @@ impl Witnesses {
     }
 
     pub fn of(&self, node: NodeId) -> Option<AgentEvidence> {
-        self.all.get(&node).map(|it| it.evidence)
+        self.all.get(&node).map(|witness| witness.evidence)
     }
 
     /// Notes what a heartbeat proves. `own` is the mark of this leader's latest grant.
@@ -84,8 +84,11 @@ impl Witnesses {
         if !ctx.verify(&heard.statement(node), heard.signature) {
             evidence = AgentEvidence::Unproven(heard.revision.era());
         }
-        let known = self.all.get(&node).filter(|it| it.evidence == evidence);
-        let (since, contact) = (known.map_or(ctx.now, |it| it.since), beat.contact);
+        let known = self
+            .all
+            .get(&node)
+            .filter(|witness| witness.evidence == evidence);
+        let (since, contact) = (known.map_or(ctx.now, |witness| witness.since), beat.contact);
         self.all.insert(
             node,
             Witness {
@@ -156,7 +159,11 @@ impl Witnesses {
             .0
             .saturating_add(ERAS_AHEAD_MAX));
         let (mut set_back, mut others) = (Vec::new(), Vec::new());
-        for (node, witness) in self.all.iter().filter(|(_, it)| it.since < confirmed) {
+        for (node, witness) in self
+            .all
+            .iter()
+            .filter(|(_, witness)| witness.since < confirmed)
+        {
             match witness.evidence {
                 // A key without rights could keep the mark of an abandoned restore, and show it at a time of its choice.
                 AgentEvidence::OtherLineage(_)
@@ -241,8 +248,8 @@ impl Witnesses {
 fn joined(ctx: Context<'_>) -> impl Iterator<Item = NodeId> {
     let nodes = ctx.state.nodes().values();
     nodes
-        .filter(|it| it.is_present() && it.member().has_joined())
-        .map(|it| it.id)
+        .filter(|node| node.is_present() && node.member().has_joined())
+        .map(|node| node.id)
 }
 
 fn has_one_node_at_most(ctx: Context<'_>) -> bool {

@@ -189,9 +189,9 @@ impl CopiesState {
         let mut decided = self.take_plan(ctx, service, catalog, &plan);
         if catalog
             .storage_nodes()
-            .any(|it| may_have_other_data(cluster, service, it))
+            .any(|storage_node| may_have_other_data(cluster, service, storage_node))
         {
-            decided.retain(|it| !matches!(it, CopiesCommand::Drop(_)));
+            decided.retain(|command| !matches!(command, CopiesCommand::Drop(_)));
         }
         let is_idle = decided.is_empty() && plan.transfer.is_empty();
         if let Some(rebalance) = ctx.state.rebalance(service)
@@ -255,7 +255,7 @@ impl CopiesState {
     ) -> Vec<CopiesCommand> {
         for transfer in &plan.transfer {
             let source = ctx.state.instance(service, transfer.from);
-            let Some(source) = source.map(|it| it.endpoint.clone()) else {
+            let Some(source) = source.map(|source| source.endpoint.clone()) else {
                 continue;
             };
             if let Some(name) = catalog.name(transfer.item)
@@ -450,14 +450,17 @@ impl CopiesState {
             moves: self.moves.found,
             bytes: self.moves.bytes,
         };
-        let verify = self.verification.as_ref().map(|it| VerifyProgress {
-            running: it.running,
-            copies: it.copies,
-            compared: it.compared,
-            differ: it.differ,
-            unread: it.unread,
-            differing: it.differing.clone(),
-        });
+        let verify = self
+            .verification
+            .as_ref()
+            .map(|verification| VerifyProgress {
+                running: verification.running,
+                copies: verification.copies,
+                compared: verification.compared,
+                differ: verification.differ,
+                unread: verification.unread,
+                differing: verification.differing.clone(),
+            });
         CopiesProgress {
             repair,
             rebalance: rebalance.map(of_rebalance),
@@ -504,11 +507,16 @@ fn may_have_other_data(
     storage_node: &StorageNodeState,
 ) -> bool {
     let known = cluster.members.get(storage_node.node());
-    let status = known.and_then(|it| it.status(service));
-    let directory = status.map(|it| it.storage_node.as_ref().map(|reported| reported.directory));
+    let status = known.and_then(|known| known.status(service));
+    let directory = status.map(|status| {
+        status
+            .storage_node
+            .as_ref()
+            .map(|reported| reported.directory)
+    });
     !storage_node.is_lost()
         && storage_node.directory() != 0
-        && directory.is_some_and(|it| it != Some(storage_node.directory()))
+        && directory.is_some_and(|directory| directory != Some(storage_node.directory()))
 }
 
 /// The command for a storage node that is lost, is back, or has other data. None if nothing changed.
@@ -528,8 +536,9 @@ fn change_of(
     if directory != 0 && directory != storage_node.directory() && !silent {
         return Some(CopiesCommand::Renew { member, directory });
     }
-    let gone = status
-        .is_some_and(|it| it.presence == Presence::Exited || it.report.health == Health::Failing);
+    let gone = status.is_some_and(|status| {
+        status.presence == Presence::Exited || status.report.health == Health::Failing
+    });
     let runs = status.is_some_and(|status| status.presence == Presence::Running);
     match (storage_node.is_lost(), silent || gone) {
         (false, true) => Some(CopiesCommand::Lose { member }),
@@ -544,8 +553,9 @@ fn is_silent(ctx: Context<'_>, cluster: &Cluster, service: &ServiceName, node: N
     let known = cluster.members.get(node);
     let instance = ctx.state.instance(service, node);
     // An agent reports a role for a healthy storage node. An operator reports none.
-    let by_agent =
-        instance.filter(|it| it.report.role.is_some() || it.report.health != Health::Healthy);
-    let has_agent = known.is_some() || by_agent.is_some_and(|it| it.reported_in.0 > 0);
+    let by_agent = instance.filter(|instance| {
+        instance.report.role.is_some() || instance.report.health != Health::Healthy
+    });
+    let has_agent = known.is_some() || by_agent.is_some_and(|instance| instance.reported_in.0 > 0);
     has_agent && cluster.lease.may_judge(ctx) && cluster.lease.is_overdue(ctx, node, known)
 }

@@ -43,7 +43,7 @@ impl Orders {
     /// The orders for a node's next grant.
     pub(super) fn for_node(&self, node: NodeId) -> Vec<CopyOrder> {
         let of_node = self.0.get(&node).into_iter().flat_map(BTreeMap::values);
-        let reported = of_node.filter(|it| !matches!(it.stage, Stage::Resting(_)));
+        let reported = of_node.filter(|ordered| !matches!(ordered.stage, Stage::Resting(_)));
         let reported = reported.map(|ordered| ordered.order.clone());
         reported.take(ORDERS_PER_GRANT_MAX).collect()
     }
@@ -96,8 +96,8 @@ impl Orders {
             .into_iter()
             .flat_map(BTreeMap::values_mut);
         of_node
-            .filter(|it| it.moved.is_none())
-            .for_each(|it| it.moved_at = now);
+            .filter(|ordered| ordered.moved.is_none())
+            .for_each(|ordered| ordered.moved_at = now);
     }
 
     /// How many orders of a kind a node has.
@@ -124,7 +124,9 @@ impl Orders {
             kind: opposite,
             item: item.clone(),
         };
-        self.0.get(&node).is_some_and(|it| it.contains_key(&key))
+        self.0
+            .get(&node)
+            .is_some_and(|orders| orders.contains_key(&key))
     }
 
     pub(super) fn fetch(&mut self, now: Moment, name: ItemName, of: &Transfer, from: Endpoint) {

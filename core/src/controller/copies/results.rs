@@ -168,7 +168,9 @@ impl CopiesState {
                 if found.is_none() && stored.version == order.version {
                     return self.unread(node, &key);
                 }
-                if found.is_some() && found == catalog.item(ordered.id).and_then(|it| it.checksum) {
+                if found.is_some()
+                    && found == catalog.item(ordered.id).and_then(|item| item.checksum)
+                {
                     // The catalog would not change, so the log needs no entry.
                     return self.compared(ctx, node, &key, Ok(Accepted::default()));
                 }
@@ -262,7 +264,11 @@ impl CopiesState {
     pub(super) fn unread(&mut self, node: NodeId, key: &OrderKey) {
         if self.orders.remove(node, key).is_some() {
             self.news.insert(node);
-            if let Some(verification) = self.verification.as_mut().filter(|it| it.running) {
+            if let Some(verification) = self
+                .verification
+                .as_mut()
+                .filter(|verification| verification.running)
+            {
                 verification.unread();
             }
         }
@@ -309,7 +315,11 @@ impl CopiesState {
         if matches!(answer, Err(CopiesRefusal::ChecksumDiffers { .. })) {
             self.scrub.suspect_storage_node(node);
         }
-        match self.verification.as_mut().filter(|it| it.running) {
+        match self
+            .verification
+            .as_mut()
+            .filter(|verification| verification.running)
+        {
             Some(verification) => {
                 verification.compared(node, &key.item, answer);
                 self.due = crate::Moment(0);
@@ -336,9 +346,12 @@ impl CopiesState {
         let fetches = self
             .orders
             .iter()
-            .filter(|(_, _, it)| it.order.from.is_some());
-        self.attempts
-            .keep_ordered(&fetches.map(|(node, _, it)| (it.id, node)).collect());
+            .filter(|(_, _, ordered)| ordered.order.from.is_some());
+        self.attempts.keep_ordered(
+            &fetches
+                .map(|(node, _, ordered)| (ordered.id, node))
+                .collect(),
+        );
         let mut ended = Vec::new();
         for (node, key, ordered) in self.orders.iter() {
             let state = catalog.copy_state(ordered.id, &key.item, node);
@@ -382,7 +395,7 @@ impl CopiesState {
         let woken = self
             .orders
             .iter_mut()
-            .filter_map(|it| it.wake(ctx.now).then_some(()));
+            .filter_map(|ordered| ordered.wake(ctx.now).then_some(()));
         if woken.count() > 0 {
             self.news.extend(
                 catalog

@@ -77,8 +77,8 @@ impl Scrub {
     fn note_restarts(&mut self, ctx: Context<'_>, catalog: &Catalog) {
         let nodes = catalog
             .storage_nodes()
-            .filter_map(|it| ctx.state.nodes().get(&it.node()));
-        let now = nodes.map(|it| (it.id, it.incarnation)).collect();
+            .filter_map(|storage_node| ctx.state.nodes().get(&storage_node.node()));
+        let now = nodes.map(|node| (node.id, node.incarnation)).collect();
         for (node, before) in std::mem::replace(&mut self.incarnations, now) {
             if self.incarnations.get(&node) != Some(&before) {
                 self.restart(node);
@@ -101,9 +101,9 @@ impl Scrub {
                 .wall
                 .0
                 .checked_div(pace)
-                .and_then(|it| it.checked_rem(slots.into()));
+                .and_then(|turns| turns.checked_rem(slots.into()));
             let next = turns
-                .and_then(|it| u32::try_from(it).ok())
+                .and_then(|turns| u32::try_from(turns).ok())
                 .unwrap_or_default();
             (next, ago(ctx.wall.0.checked_rem(pace).unwrap_or_default()))
         });
@@ -115,7 +115,7 @@ impl Scrub {
             let copies = reads
                 .catalog
                 .item(id)
-                .map(|it| it.copies)
+                .map(|item| item.copies)
                 .unwrap_or_default();
             if copies.iter().any(|(node, _)| reads.is_busy(*node)) {
                 return;
@@ -154,7 +154,9 @@ impl Reads<'_> {
         if let Some(name) = catalog.name(id)
             && let Some(CopyState::InSync | CopyState::Leaving) =
                 catalog.copy_state(id, &name, node)
-            && catalog.storage_node(node).is_some_and(|it| !it.is_lost())
+            && catalog
+                .storage_node(node)
+                .is_some_and(|storage_node| !storage_node.is_lost())
             && self
                 .orders
                 .verify(self.now, node, id, name, catalog.version(id))

@@ -116,12 +116,18 @@ impl CopiesState {
     }
 
     pub(super) fn is_verifying(&self) -> bool {
-        self.verification.as_ref().is_some_and(|it| it.running)
+        self.verification
+            .as_ref()
+            .is_some_and(|verification| verification.running)
     }
 
     /// Orders nodes to read the next copies.
     pub(super) fn verify_on(&mut self, ctx: Context<'_>, catalog: &Catalog) {
-        let Some(verification) = self.verification.as_mut().filter(|it| it.running) else {
+        let Some(verification) = self
+            .verification
+            .as_mut()
+            .filter(|verification| verification.running)
+        else {
             return;
         };
         let mut left = LOOK;

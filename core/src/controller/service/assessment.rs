@@ -55,7 +55,10 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
 
 /// The primary's node has joined again as a new incarnation. No process of the old incarnation is left.
 fn rebooted(view: &View<'_>, observed: &Observed, primary: Member) -> Option<Assessment> {
-    let current = view.ctx.member(primary.node).filter(|it| *it != primary)?;
+    let current = view
+        .ctx
+        .member(primary.node)
+        .filter(|member| *member != primary)?;
     let known = view.heard(primary.node)?;
     let idle = known.status(view.name)?.primary_state.writes_in().is_none();
     let node = view.ctx.name_of(primary.node);
@@ -91,7 +94,7 @@ fn exited(
         Presence::Exited if status.report.health == Health::Failing => {
             // A new agent process may be a non-member that got in while the node's own agent was silent. So
             // the leader believes the linked replicas instead, for the length of the agent's grace.
-            let replicas = view.names(view.others().filter(|it| view.is_linked(*it)));
+            let replicas = view.names(view.others().filter(|node| view.is_linked(*node)));
             if known.is_new(view.ctx) && !replicas.is_empty() {
                 return Some(Assessment::AgentGrace(Blocker::StillLinked {
                     node,
@@ -326,7 +329,7 @@ fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus
     // A primary that has reported no position yet was chosen as it is, perhaps by an operator.
     let has_less = || {
         let reported = candidates::primary_position(view, observed);
-        reported.is_some_and(|it| it.history().is_some())
+        reported.is_some_and(|position| position.history().is_some())
             && candidates::others_have_more(view, observed)
     };
     let has_lost = || has_served(view) || lacks_chosen_data(view, status) || has_less();
@@ -341,7 +344,7 @@ fn is_as_chosen(view: &View<'_>, status: &InstanceStatus) -> bool {
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
     status.before_restart != Position::Unknown
         && !has_served(view)
-        && receipt.is_some_and(|it| status.report.position.covers(it.chosen_at()))
+        && receipt.is_some_and(|receipt| status.report.position.covers(receipt.chosen_at()))
 }
 
 /// Whether the primary may lack the data with which it was chosen. Its receipt bounds the loss by those data, so the
@@ -351,9 +354,9 @@ fn lacks_chosen_data(view: &View<'_>, status: &InstanceStatus) -> bool {
         return false;
     };
     let mut considered = receipt.account.considered.iter();
-    let chosen = considered.find(|it| it.node == receipt.to.node);
-    chosen.is_some_and(|it| {
-        it.position.history().is_some() && !status.report.position.covers(&it.position)
+    let chosen = considered.find(|row| row.node == receipt.to.node);
+    chosen.is_some_and(|chosen| {
+        chosen.position.history().is_some() && !status.report.position.covers(&chosen.position)
     })
 }
 
@@ -362,7 +365,7 @@ fn lacks_chosen_data(view: &View<'_>, status: &InstanceStatus) -> bool {
 pub(super) fn must_not_resume(view: &View<'_>, observed: &Observed) -> bool {
     let idle = view
         .primary_status()
-        .filter(|it| it.primary_state.writes_in().is_none());
+        .filter(|status| status.primary_state.writes_in().is_none());
     idle.is_some_and(|status| lost_acked_data(view, observed, status))
 }
 

@@ -49,7 +49,9 @@ pub(super) fn input<'a>(
             .unwrap_or_default(),
         bounds_loss: observed.is_position_current(view),
         primary_wrote_alone: observed.primary_wrote_alone(view),
-        chosen_at: receipt.map(|it| it.chosen_at().clone()).unwrap_or_default(),
+        chosen_at: receipt
+            .map(|receipt| receipt.chosen_at().clone())
+            .unwrap_or_default(),
         avoid: None,
         only: None,
         lossless: false,
@@ -59,7 +61,10 @@ pub(super) fn input<'a>(
 
 /// Whether a restarted candidate has all that its earlier processes have acknowledged.
 fn has_lost_nothing(view: &View<'_>, candidate: &Candidate) -> bool {
-    match view.status(candidate.node).map(|it| &it.before_restart) {
+    match view
+        .status(candidate.node)
+        .map(|status| &status.before_restart)
+    {
         None | Some(Position::Unknown) => false,
         // An instance that is in sync also stands for the writes from before its membership.
         Some(Position::Empty) => view.assignment.syncing.contains(&candidate.node),
@@ -96,16 +101,19 @@ pub(super) fn none_awaited(
     }
     let grace = view.ctx.automation().agent_grace;
     let has_started_within = |node, span| {
-        let since = view.heard(node).and_then(|it| it.running_since(view.name));
+        let since = view
+            .heard(node)
+            .and_then(|known| known.running_since(view.name));
         since.is_some_and(|since| view.now.since(since) < span)
     };
     let is_stale = !in_sync.contains(&best) && !view.assignment.syncing.contains(&best);
     let is_awaited = |node: &NodeId| {
-        let status = view.status(*node).filter(|it| it.has_process());
-        let is_surveyed = survey_id.is_some() && view.others().any(|it| it == *node);
+        let status = view.status(*node).filter(|status| status.has_process());
+        let is_surveyed = survey_id.is_some() && view.others().any(|other| other == *node);
         let has_answered = !is_surveyed
-            || candidate(view, *node, survey_id, Initiator::Leader).is_some_and(|it| it.answered);
-        match status.map(|it| it.report.health) {
+            || candidate(view, *node, survey_id, Initiator::Leader)
+                .is_some_and(|candidate| candidate.answered);
+        match status.map(|status| status.report.health) {
             Some(Health::Starting) => true,
             Some(health) if health.serves() && has_answered => false,
             Some(health) if health.serves() && view.now.since(down_since) < grace => true,
@@ -115,7 +123,7 @@ pub(super) fn none_awaited(
             Some(_) | None => has_started_within(best, grace) || has_started_within(*node, grace),
         }
     };
-    let awaited = in_sync.iter().copied().filter(|it| *it != best);
+    let awaited = in_sync.iter().copied().filter(|node| *node != best);
     let awaited = view.names(awaited.filter(is_awaited).take(CONSIDERED_MAX));
     if awaited.is_empty() {
         return Ok(());
@@ -138,7 +146,8 @@ pub(super) fn primary_may_have_more(view: &View<'_>, primary: NodeId, best: Node
 
 /// Whether an instance is in sync, and has not restarted since. Any other may lack any number of writes.
 pub(super) fn is_current(view: &View<'_>, node: NodeId) -> bool {
-    view.assignment.in_sync.contains(&node) && view.status(node).is_some_and(|it| it.data_intact)
+    view.assignment.in_sync.contains(&node)
+        && view.status(node).is_some_and(|status| status.data_intact)
 }
 
 /// The primary's latest position, by this leader's memory or else by the log.
@@ -167,7 +176,9 @@ pub(super) fn for_switchover(
     initiator: Initiator,
 ) -> Result<Member, Blocker> {
     let (mut fit, mut excluded) = (Vec::new(), Vec::new());
-    let wanted = view.others().filter(|it| named.is_none_or(|to| to == *it));
+    let wanted = view
+        .others()
+        .filter(|node| named.is_none_or(|to| to == *node));
     for it in wanted.filter_map(|node| candidate(view, node, None, initiator)) {
         let in_sync = view.assignment.in_sync.contains(&it.node);
         // A node that leaves must hand the role on at once. Two such nodes would pass it back and forth.
@@ -201,26 +212,28 @@ fn candidate(
     let (record, instance) = (view.ctx.state.nodes().get(&node)?, view.instance(node)?);
     let status = view.status(node);
     let answer = survey_id.and_then(|id| view.answer(node, id));
-    let pledged = answer.is_some_and(|it| it.pledged.0 > 0);
+    let pledged = answer.is_some_and(|answer| answer.pledged.0 > 0);
     let reported = match survey_id {
         Some(_) => answer.map(|answer| &answer.position),
         None => status.map(|status| &status.report.position),
     };
-    let facts = status.map(|it| &it.report.facts);
-    let version = facts.and_then(|it| it.version.as_ref());
+    let facts = status.map(|status| &status.report.facts);
+    let version = facts.and_then(|facts| facts.version.as_ref());
     Some(Candidate {
         node,
         name: record.name.clone(),
         zone: record.zone.clone(),
         preference: instance.preference,
-        release: version.map(|it| release(it.as_str())).unwrap_or_default(),
-        load: facts.and_then(|it| it.load).unwrap_or(0),
+        release: version
+            .map(|version| release(version.as_str()))
+            .unwrap_or_default(),
+        load: facts.and_then(|facts| facts.load).unwrap_or(0),
         leaves: view.is_leaving(node),
-        lags: facts.is_some_and(|it| it.lags),
+        lags: facts.is_some_and(|facts| facts.lags),
         position: view
             .position(reported.unwrap_or(&Position::Unknown))
             .clone(),
-        test_write: facts.and_then(|it| it.test_write),
+        test_write: facts.and_then(|facts| facts.test_write),
         answered: reported.is_some() && !pledged,
         data_intact: status.is_some_and(|status| status.data_intact),
         unfit: forbidden(view, record, initiator)
@@ -234,18 +247,21 @@ pub(super) fn with_interim<'a>(view: &View<'_>, mut input: FailoverInput<'a>) ->
     // As a primary, an instance with less memory than the successor could evict keys.
     let memory = |node| {
         view.facts(node)
-            .and_then(|it| it.memory)
-            .map_or(u64::MAX, |it| it.bytes)
+            .and_then(|facts| facts.memory)
+            .map_or(u64::MAX, |memory| memory.bytes)
     };
-    let successors = input.candidates.iter().filter(|it| it.unfit.is_none());
+    let successors = input
+        .candidates
+        .iter()
+        .filter(|candidate| candidate.unfit.is_none());
     let needed = successors
-        .map(|it| memory(it.node))
+        .map(|successor| memory(successor.node))
         .max()
         .unwrap_or(u64::MAX);
     for it in input
         .candidates
         .iter_mut()
-        .filter(|it| memory(it.node) >= needed)
+        .filter(|candidate| memory(candidate.node) >= needed)
     {
         let has_opted_out = matches!(
             it.unfit,
@@ -296,6 +312,8 @@ fn unable(status: Option<&InstanceStatus>, pledged: bool) -> Option<PassedOver> 
 
 /// The first two numbers of a version, such as `8.4.3-log`.
 fn release(version: &str) -> (u32, u32) {
-    let mut numbers = version.split(['.', '-']).map_while(|it| it.parse().ok());
+    let mut numbers = version
+        .split(['.', '-'])
+        .map_while(|part| part.parse().ok());
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }

@@ -75,12 +75,12 @@ impl Change {
         let members = promotion
             .in_sync
             .union(&promotion.syncing)
-            .filter(|it| is_member(it));
+            .filter(|node| is_member(node));
         if self.cause.is_failover() || members.count() > super::serving::acks_needed(view) {
             promotion.in_sync.retain(is_member);
             promotion.syncing.retain(is_member);
         }
-        let reason = self.request.as_ref().map(|it| it.reason.clone());
+        let reason = self.request.as_ref().map(|request| request.reason.clone());
         let command = Command::Promote {
             service: view.name.clone(),
             to: promotion.to,

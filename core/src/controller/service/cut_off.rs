@@ -29,15 +29,17 @@ impl CutOff {
         let epoch = view.assignment.epoch;
         let writes = view
             .primary_status()
-            .filter(|it| view.is_confirmed() && it.primary_state == PrimaryState::Primary(epoch))
-            .map(|it| it.writes);
+            .filter(|status| {
+                view.is_confirmed() && status.primary_state == PrimaryState::Primary(epoch)
+            })
+            .map(|status| status.writes);
         let needed = serving::acks_needed(view);
         let fails = needed > 0 && writes == Some(Writes::Failing);
         let failing_since = fails.then(|| self.failing_since.unwrap_or(view.now));
         let has_lasted = failing_since.is_some_and(|since| view.now.since(since) >= ASK_AFTER);
         let decision = has_lasted.then(|| choose(&candidates::from_heartbeats(view, observed)));
-        let successor = decision.and_then(Result::ok).map(|it| it.to);
-        let keeping_up = view.others().filter(|it| keeps_up(view, *it));
+        let successor = decision.and_then(Result::ok).map(|decision| decision.to);
+        let keeping_up = view.others().filter(|node| keeps_up(view, *node));
         let lacks_replicas = successor.is_some() && keeping_up.count() < needed;
         Self {
             successor,
@@ -60,8 +62,8 @@ impl CutOff {
         let (since, endpoint) = (self.since?, self.successor(view)?);
         let would_follow = |node: &NodeId| {
             let status = view.status(*node).filter(|_| self.successor != Some(*node));
-            status.is_some_and(|it| {
-                it.report.health.serves() && it.reaches.as_ref() == Some(&endpoint)
+            status.is_some_and(|status| {
+                status.report.health.serves() && status.reaches.as_ref() == Some(&endpoint)
             })
         };
         let needed = serving::acks_needed(view);
@@ -92,7 +94,8 @@ impl CutOff {
     fn has_moved_in_vain(self, view: &View<'_>) -> bool {
         let epoch = view.assignment.epoch;
         let receipt = view.ctx.state.receipt(view.name, epoch);
-        self.confirmed_in < epoch && receipt.is_some_and(|it| it.account.cause == Cause::CutOff)
+        self.confirmed_in < epoch
+            && receipt.is_some_and(|receipt| receipt.account.cause == Cause::CutOff)
     }
 }
 
@@ -102,7 +105,7 @@ fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
     let (Some(own), Some(primary)) = (view.status(node), view.primary_status()) else {
         return false;
     };
-    let moved_at = view.heard(node).and_then(|it| it.moved_at(view.name));
+    let moved_at = view.heard(node).and_then(|known| known.moved_at(view.name));
     let advances = moved_at.is_some_and(|at| view.now.since(at) < view.stuck_after());
     let receives = own.linked && (advances || own.report.position.covers(&primary.report.position));
     own.sees_primary != Some(false) && (receives || own.report.health == Health::Starting)

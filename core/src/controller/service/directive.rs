@@ -59,7 +59,7 @@ impl ServiceState {
         // The primary of an old epoch must not start again. One that serves is not stopped on another agent's word.
         let is_idle = view
             .primary_status()
-            .is_none_or(|it| it.primary_state.writes_in().is_none());
+            .is_none_or(|status| status.primary_state.writes_in().is_none());
         let is_outdated = is_idle && restraint::later_epoch(view).is_err();
         // A lease for an instance that has left would only make its successor wait.
         let has_ended = view.primary_says(|facts| facts.ended);
@@ -90,7 +90,7 @@ impl ServiceState {
         let mut rebuilds = self.rebuilds.iter();
         let standby = Directive {
             successor: self.observed.cut_off.successor(view),
-            rebuild: rebuilds.find_map(|it| it.order_for(view, member.node)),
+            rebuild: rebuilds.find_map(|rebuild| rebuild.order_for(view, member.node)),
             ..standby
         };
         match as_replica(view, member.node) {
@@ -108,12 +108,13 @@ impl ServiceState {
 /// Whether the primary's agent is about to stop, and its writes fail because all replicas are gone, as in a planned
 /// power-down. A fence then costs nothing, and gives the agent the final position, by which it knows the data later.
 fn is_last_to_stop(view: &View<'_>) -> bool {
-    let fails =
-        |it: &InstanceStatus| it.writes == Writes::Failing && it.report.facts.unfit.is_none();
+    let fails = |status: &InstanceStatus| {
+        status.writes == Writes::Failing && status.report.facts.unfit.is_none()
+    };
     view.primary().is_some_and(|known| known.beat.leaving)
         && serving::acks_needed(view) > 0
         && view.primary_status().is_some_and(fails)
-        && !view.others().any(|it| view.is_running(it))
+        && !view.others().any(|node| view.is_running(node))
 }
 
 fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> DesiredRole {
@@ -153,7 +154,7 @@ fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> DesiredRole {
 fn as_replica(view: &View<'_>, node: NodeId) -> Option<DesiredRole> {
     let epoch = view.assignment.epoch;
     let primary = view.instance(view.primary_node()?)?;
-    let counts = view.assignment.acknowledgers().any(|it| it == node);
+    let counts = view.assignment.acknowledgers().any(|member| member == node);
     let status = view.primary_status();
     let permits = status.is_some_and(|status| {
         status.report.role == Some((InstanceRole::Primary, epoch)) && status.permits.contains(&node)

@@ -30,14 +30,14 @@ impl ServiceState {
     pub fn health(&self, view: &View<'_>) -> ServiceHealth {
         let mut found = self.of_primary(view);
         let since = self.observed.confirmed_since;
-        if since.is_some_and(|it| view.now.since(it) >= PROXIES_RECOVER_WITHIN) {
+        if since.is_some_and(|since| view.now.since(since) >= PROXIES_RECOVER_WITHIN) {
             found.extend(findings::of_proxies(view.ctx, view.cluster, view.name));
         }
         let lagging = view
             .others()
-            .filter_map(|it| replicas::lag_problem(view, &self.observed, it));
+            .filter_map(|node| replicas::lag_problem(view, &self.observed, node));
         let problems = findings::bounded(lagging.chain(paths::problems(view)));
-        found.extend(problems.map(|it| it.of(view.name.into(), Severity::Warning)));
+        found.extend(problems.map(|problem| problem.of(view.name.into(), Severity::Warning)));
         ServiceHealth {
             findings: found,
             replicas: replicas::all(view, &self.observed),
@@ -78,7 +78,9 @@ impl ServiceState {
             Writes::Confirmed => {
                 let problems = self.coming_change(view).into_iter();
                 let problems = problems.chain(self.weaknesses(view));
-                return problems.map(|it| of(it, Severity::Warning)).collect();
+                return problems
+                    .map(|problem| of(problem, Severity::Warning))
+                    .collect();
             }
             // Nothing checks a program that is stopping, and it may take an hour.
             _ if self.is_winding_down() => return Vec::from_iter(doing(Severity::Unknown)),
@@ -94,7 +96,7 @@ impl ServiceState {
                 let mut found = vec![of(Problem::ServingUnknown { node, why }, Severity::Unknown)];
                 let problems = self.coming_change(view).into_iter();
                 let problems = problems.chain(self.weaknesses(view));
-                found.extend(problems.map(|it| of(it, Severity::Warning)));
+                found.extend(problems.map(|problem| of(problem, Severity::Warning)));
                 return found;
             }
             Writes::Unknown if is_watched => {
@@ -108,7 +110,7 @@ impl ServiceState {
             found.extend(
                 too_few_replicas(view, &self.observed)
                     .chain(readers(view))
-                    .map(|it| of(it, Severity::Warning)),
+                    .map(|problem| of(problem, Severity::Warning)),
             );
         }
         found
@@ -127,7 +129,10 @@ impl ServiceState {
 
     fn is_hand_over_due(&self, view: &View<'_>) -> bool {
         // An agent stops within seconds, even if no successor is fit yet.
-        if view.primary_node().is_some_and(|it| view.is_leaving(it)) {
+        if view
+            .primary_node()
+            .is_some_and(|node| view.is_leaving(node))
+        {
             return view.others().next().is_some();
         }
         start::can_hand_over(view) && !self.would_pause_in_vain(view)
@@ -269,7 +274,7 @@ impl ServiceState {
     /// Why the primary would take no writes after the loss of a replica. None if it would go on.
     fn blocker_without_replica(&self, view: &View<'_>, lost: NodeId) -> Option<Blocker> {
         let primary = view.primary_node()?;
-        let is_member = view.assignment.acknowledgers().any(|it| it == lost);
+        let is_member = view.assignment.acknowledgers().any(|member| member == lost);
         if is_member && view.may_depend_on_pledges(primary) {
             let (node, primary) = (view.ctx.name_of(lost), view.ctx.name_of(primary));
             return Some(Blocker::PledgeNeeded { node, primary });
@@ -308,14 +313,15 @@ impl ServiceState {
         let mut input = candidates::from_heartbeats(view, &self.observed);
         input.lossless = view
             .primary_node()
-            .is_some_and(|it| view.cluster.would_be_storm(view.ctx, it));
+            .is_some_and(|node| view.cluster.would_be_storm(view.ctx, node));
         // Between heartbeats, positions differ by the writes in flight. A real survey comes after the fence, when
         // linked replicas have received them. So a linked replica counts as complete, if its position can be compared.
         let primary_at = input.primary.clone();
         for candidate in &mut input.candidates {
             // An agent that cannot detach its instance would not answer the survey.
-            let report = view.status(candidate.node).map(|it| &it.report);
-            if let Some(report) = report.filter(|it| it.facts.unfit == Some(Unfit::Rights)) {
+            let report = view.status(candidate.node).map(|status| &status.report);
+            if let Some(report) = report.filter(|report| report.facts.unfit == Some(Unfit::Rights))
+            {
                 candidate.answered = false;
                 candidate.unfit.get_or_insert(PassedOver::Unhealthy {
                     health: report.health,
@@ -332,8 +338,8 @@ impl ServiceState {
                 candidate.unfit.get_or_insert(PassedOver::Leaving);
             }
             // The agent of an instance that does not answer repeats its last position.
-            let answers = |it: &InstanceStatus| {
-                it.presence == Presence::Running && it.report.health != Health::Failing
+            let answers = |status: &InstanceStatus| {
+                status.presence == Presence::Running && status.report.health != Health::Failing
             };
             candidate.answered &= view.status(candidate.node).is_some_and(answers);
             if candidate.position.shared_with(&primary_at).is_some()
@@ -349,11 +355,13 @@ impl ServiceState {
         }
         // Only an instance in sync can end the pledges that a silent primary may live on.
         let in_sync = &view.assignment.in_sync;
-        let ends_pledges = (input.candidates.iter()).any(|it| {
-            it.answered && it.position != Position::Unknown && in_sync.contains(&it.node)
+        let ends_pledges = (input.candidates.iter()).any(|candidate| {
+            candidate.answered
+                && candidate.position != Position::Unknown
+                && in_sync.contains(&candidate.node)
         });
         let to = choose_automatically(view, input)
-            .map_err(|it| as_forecast(view, it))?
+            .map_err(|blocker| as_forecast(view, blocker))?
             .to;
         let primary = view.primary_node().unwrap_or(to);
         if !ends_pledges && !view.policy.needs_quorum {
@@ -369,12 +377,12 @@ impl ServiceState {
     /// lost one, or the one that takes the lost primary's place.
     fn has_spare(&self, view: &View<'_>, lost: NodeId, gone: NodeId) -> Result<(), Blocker> {
         // A replica that no grant reaches would not learn of the next primary.
-        let would_follow = |it: &NodeId| {
-            *it != gone
-                && replicas::acknowledges(view, &self.observed, *it)
-                && view.hears_grants(*it)
-                && !view.is_leaving(*it)
-                && (lost == gone || paths::obstacle(view, *it, gone).is_none())
+        let would_follow = |node: &NodeId| {
+            *node != gone
+                && replicas::acknowledges(view, &self.observed, *node)
+                && view.hears_grants(*node)
+                && !view.is_leaving(*node)
+                && (lost == gone || paths::obstacle(view, *node, gone).is_none())
         };
         let left = count(view.others().filter(would_follow));
         let need = u32::try_from(serving::acks_needed(view)).unwrap_or(u32::MAX);
@@ -396,7 +404,7 @@ fn as_forecast(view: &View<'_>, mut blocker: Blocker) -> Blocker {
     {
         let is_unlinked = |node: &NodeId| {
             view.status(*node)
-                .is_some_and(|it| it.data_intact && !it.linked)
+                .is_some_and(|status| status.data_intact && !status.linked)
         };
         let unlinked = view.names(view.others().filter(is_unlinked));
         for it in missing {
@@ -410,16 +418,18 @@ fn as_forecast(view: &View<'_>, mut blocker: Blocker) -> Blocker {
 
 /// Whether the clients of the primary could write at its successor.
 fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Blocker> {
-    let is_unfit = |it: &&InstanceStatus| it.report.facts.unfit.is_some();
+    let is_unfit = |status: &&InstanceStatus| status.report.facts.unfit.is_some();
     if let Some(status) = view.status(to).filter(is_unfit) {
         let (node, why) = (view.ctx.name_of(to), status.report.note.clone());
         return Err(Blocker::SuccessorFails { node, why });
     }
     let memory = |node| view.facts(node)?.memory;
-    let limit = memory(primary).map_or(u64::MAX, |it| it.bytes);
+    let limit = memory(primary).map_or(u64::MAX, |memory| memory.bytes);
     let would_evict = |node: &NodeId| {
-        let may_lead = view.instance(*node).is_some_and(|it| it.preference > 0);
-        may_lead && memory(*node).is_some_and(|it| it.is_reached && it.bytes < limit)
+        let may_lead = view
+            .instance(*node)
+            .is_some_and(|instance| instance.preference > 0);
+        may_lead && memory(*node).is_some_and(|memory| memory.is_reached && memory.bytes < limit)
     };
     if let Some(node) = view.others().find(would_evict) {
         let (node, primary) = (view.ctx.name_of(node), view.ctx.name_of(primary));
@@ -429,7 +439,9 @@ fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Block
     let logins = |node| view.facts(node)?.logins.as_ref();
     let own = logins(primary);
     let differs = |node: &NodeId| {
-        let may_lead = view.instance(*node).is_some_and(|it| it.preference > 0);
+        let may_lead = view
+            .instance(*node)
+            .is_some_and(|instance| instance.preference > 0);
         may_lead
             && own
                 .zip(logins(*node))
@@ -443,7 +455,10 @@ fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Block
 
 fn too_few_replicas(view: &View<'_>, observed: &Observed) -> impl Iterator<Item = Problem> {
     let all = replicas::all(view, observed);
-    let have = count(all.iter().filter(|it| it.state == ReplicaState::InSync));
+    let have = count(
+        all.iter()
+            .filter(|replica| replica.state == ReplicaState::InSync),
+    );
     let need = view.policy.replicas;
     (have < need)
         .then_some(Problem::TooFewReplicas { have, need })
@@ -452,25 +467,27 @@ fn too_few_replicas(view: &View<'_>, observed: &Observed) -> impl Iterator<Item 
 
 /// Says why replicas that look healthy do not count. That is a problem only while the service lacks replicas.
 fn readers(view: &View<'_>) -> impl Iterator<Item = Problem> {
-    let readers = view.others().filter(|it| replicas::is_reader(view, *it));
-    readers.filter_map(|it| {
-        let (node, why) = (view.ctx.name_of(it), replicas::opt_out(view, it)?);
+    let readers = view
+        .others()
+        .filter(|node| replicas::is_reader(view, *node));
+    readers.filter_map(|reader| {
+        let (node, why) = (view.ctx.name_of(reader), replicas::opt_out(view, reader)?);
         Some(Problem::NotCounted { node, why })
     })
 }
 
 /// The members whose acknowledgements no failover can use, because their driver can do nothing about them.
 fn stranding(view: &View<'_>) -> impl Iterator<Item = Problem> {
-    let strands = |it: &NodeId| {
+    let strands = |node: &NodeId| {
         serving::acks_needed(view) > 0
-            && view.is_linked(*it)
-            && replicas::ack_control(view, *it).is_none()
+            && view.is_linked(*node)
+            && replicas::ack_control(view, *node).is_none()
     };
     view.assignment
         .acknowledgers()
         .filter(strands)
-        .filter_map(|it| {
-            let (node, why) = (view.ctx.name_of(it), replicas::opt_out(view, it)?);
+        .filter_map(|member| {
+            let (node, why) = (view.ctx.name_of(member), replicas::opt_out(view, member)?);
             Some(Problem::MayStrandWrites { node, why })
         })
 }
@@ -561,7 +578,7 @@ fn service_lease_fact(view: &View<'_>) -> Option<Fact> {
     let state = view.ctx.state;
     let names = state.services_on(known.member.node);
     let mut services = names.filter_map(|name| state.services().get(name));
-    let service = services.find(|it| it.policy.lease() == lease)?;
+    let service = services.find(|service| service.policy.lease() == lease)?;
     Some(Fact::ServiceLease {
         node: view.ctx.name_of(known.member.node),
         lease,
@@ -576,10 +593,12 @@ fn objective_fact(view: &View<'_>, observed: &Observed) -> Fact {
     let left = view
         .assignment
         .primary
-        .map(|it| observed.leases.until(it).since(view.now));
+        .map(|primary| observed.leases.until(primary).since(view.now));
     let longer = left.filter(|left| *left > view.ctx.with_drift(next));
     let node_lost = longer.unwrap_or(next).plus(TAKEOVER);
-    let leader_loss = view.primary_node().map(|it| view.ctx.leader_loss_with(it));
+    let leader_loss = view
+        .primary_node()
+        .map(|node| view.ctx.leader_loss_with(node));
     Fact::Objective {
         objective,
         met: node_lost.plus(leader_loss.unwrap_or_default()) <= objective,

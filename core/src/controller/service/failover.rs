@@ -143,7 +143,7 @@ impl Failover {
         }
         // The lease of a primary that has stopped long ago is over too. But that proof needs an in-sync replica, and the
         // primary's next heartbeat does not.
-        let has_stopped = |it: &InstanceStatus| it.primary_state.writes_in().is_none();
+        let has_stopped = |status: &InstanceStatus| status.primary_state.writes_in().is_none();
         if heard.is_some() && view.primary_status().is_some_and(has_stopped) {
             return None;
         }
@@ -194,7 +194,7 @@ impl Failover {
     ) -> Result<(), Blocker> {
         let lacks = |status| assessment::lacks_after_restart(view, observed, status);
         let restarted = assessment::may_go_on(view, observed);
-        if !restarted.is_some_and(|it| view.policy.loss.allows(lacks(it.status))) {
+        if !restarted.is_some_and(|restarted| view.policy.loss.allows(lacks(restarted.status))) {
             return Ok(());
         }
         Err(candidates::primary_may_have_more(
@@ -223,7 +223,7 @@ impl Failover {
         let chosen = decision
             .considered
             .iter()
-            .find(|it| it.node == decision.to)?;
+            .find(|row| row.node == decision.to)?;
         let since = observed.covered_at(view, &chosen.position)?;
         // The agent read the position before the leader heard of it. A lease is the longest such delay that counts.
         let within = view.now.since(since).plus(view.primary_lease());
@@ -330,7 +330,7 @@ impl Survey {
         let (mut complete, mut is_pledged) = (true, false);
         for node in view
             .others()
-            .filter(|it| awaited(*it) && view.is_running(*it))
+            .filter(|node| awaited(*node) && view.is_running(*node))
         {
             match view.answer(node, self.id) {
                 Some(answer) if answer.pledged.0 == 0 => {}
@@ -351,11 +351,12 @@ impl Survey {
         let is_late = move |other: &NodeId| {
             let healthy = view
                 .status(*other)
-                .is_some_and(|it| it.report.health.serves());
+                .is_some_and(|status| status.report.health.serves());
             healthy && view.is_running(*other) && view.answer(*other, self.id).is_none()
         };
         let may_answer = view.now.since(self.since) < NEEDED_ANSWER_WITHIN;
-        view.others().filter(move |it| may_answer && is_late(it))
+        view.others()
+            .filter(move |node| may_answer && is_late(node))
     }
 
     /// An expired lease alone does not stop a primary that has pledges from all other members. So another
@@ -366,6 +367,6 @@ impl Survey {
         let mut answers = others.filter_map(|other| view.answer(other, self.id));
         matches!(fence, FenceProof::LeaseOver { .. })
             && !view.policy.needs_quorum
-            && !answers.any(|it| it.pledged.0 == 0)
+            && !answers.any(|reply| reply.pledged.0 == 0)
     }
 }

@@ -72,7 +72,7 @@ impl<T: Ord + Copy> Stopwatch<T> {
     fn lag(&self, limit: Millis) -> Option<Millis> {
         let is_late = self.waited >= limit;
         let known = self.previous.or(is_late.then_some(self.waited));
-        known.map(|it| it.max(self.waited))
+        known.map(|known| known.max(self.waited))
     }
 }
 
@@ -83,21 +83,26 @@ impl Lags {
         }
         self.due = view.now.after(EVERY);
         self.replicas
-            .retain(|node, _| view.others().any(|it| it == *node));
+            .retain(|node, _| view.others().any(|other| other == *node));
         if std::mem::replace(&mut self.epoch, view.assignment.epoch) != self.epoch {
             // The time without a primary is no lag, and the awaited writes may be gone with the old one.
             for arrivals in self.replicas.values_mut() {
                 arrivals.received.awaited = None;
-                arrivals.applied.iter_mut().for_each(|it| it.awaited = None);
+                arrivals
+                    .applied
+                    .iter_mut()
+                    .for_each(|watch| watch.awaited = None);
             }
         }
-        let moved_at = view.primary().and_then(|it| it.moved_at(view.name));
+        let moved_at = view
+            .primary()
+            .and_then(|primary| primary.moved_at(view.name));
         let Some((primary, moved_at)) = view.primary_status().zip(moved_at) else {
             return;
         };
         for node in view.others() {
             let known = view.cluster.members.get(node);
-            if let Some((known, own)) = known.zip(known.and_then(|it| it.status(view.name))) {
+            if let Some((known, own)) = known.zip(known.and_then(|known| known.status(view.name))) {
                 let arrivals = self.replicas.entry(node).or_default();
                 arrivals.look(primary, own, moved_at.min(known.heard_at));
             }
@@ -107,12 +112,12 @@ impl Lags {
     pub fn of(&self, view: &View<'_>, node: NodeId) -> Lag {
         let limit = view.policy.max_lag();
         let arrivals = self.replicas.get(&node);
-        let received = arrivals.and_then(|it| it.received.lag(limit));
+        let received = arrivals.and_then(|arrivals| arrivals.received.lag(limit));
         let estimate = || view.facts(node)?.apply_lag;
-        let applied = match arrivals.and_then(|it| it.applied.as_ref()) {
+        let applied = match arrivals.and_then(|arrivals| arrivals.applied.as_ref()) {
             Some(watch) if watch.previous.is_some() => watch.lag(limit),
             // A new leader has timed only a part of a long lag.
-            Some(watch) => watch.lag(limit).max(estimate().filter(|it| *it >= limit)),
+            Some(watch) => watch.lag(limit).max(estimate().filter(|lag| *lag >= limit)),
             None => received.max(estimate()),
         };
         Lag { received, applied }
@@ -120,7 +125,9 @@ impl Lags {
 
     /// Whether a replica's data are too old for reads. Until this leader can tell, the previous answer stands.
     pub fn is_over_limit(&self, view: &View<'_>, node: NodeId) -> bool {
-        let was_over = view.instance(node).is_some_and(|it| it.report.facts.lags);
+        let was_over = view
+            .instance(node)
+            .is_some_and(|instance| instance.report.facts.lags);
         let limit = view.policy.max_lag();
         match self.of(view, node).applied {
             // A lag near the limit would otherwise reset the replica's clients again and again.

@@ -20,12 +20,13 @@ struct Proposed {
 
 impl LeaseLimit {
     fn open(&self, view: &View<'_>) -> Option<Proposed> {
-        self.0.filter(|it| it.expected == view.assignment.modified)
+        self.0
+            .filter(|proposed| proposed.expected == view.assignment.modified)
     }
 
     /// The longest lease that the primary may get now.
     pub fn in_force(&self, view: &View<'_>) -> Option<Millis> {
-        let proposed = self.open(view).and_then(|it| it.shortest);
+        let proposed = self.open(view).and_then(|proposed| proposed.shortest);
         shorter(proposed, view.assignment.lease_limit)
     }
 

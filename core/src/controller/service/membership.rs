@@ -117,7 +117,7 @@ impl Membership {
         for node in view.others().filter(|node| counts.contains(node)) {
             let status = view.status(node);
             let is_fit = keeps_up(view, node) && !leaving.contains(&node);
-            if is_fit && status.is_some_and(|it| it.linked) {
+            if is_fit && status.is_some_and(|status| status.linked) {
                 self.crashes.remove(&node);
                 self.retries.remove(&node);
             }
@@ -135,7 +135,8 @@ impl Membership {
                 has_exited: false,
             });
             unfit.was_down |= !view.is_running(node);
-            if !unfit.has_exited && status.is_some_and(|it| it.presence == Presence::Exited) {
+            if !unfit.has_exited && status.is_some_and(|status| status.presence == Presence::Exited)
+            {
                 unfit.has_exited = true;
                 *crashes = crashes.saturating_add(1);
             }
@@ -240,7 +241,11 @@ impl Membership {
         let status = primary.status(view.name)?;
         let at = present_position(view, status)?;
         let permits = &status.permits;
-        let member = |node: &NodeId| view.assignment.acknowledgers().any(|it| it == *node);
+        let member = |node: &NodeId| {
+            view.assignment
+                .acknowledgers()
+                .any(|member| member == *node)
+        };
         let alone = !permits.is_empty() && permits.iter().all(member);
         (alone && primary.beat.heard > (view.cluster.term, since)).then_some(at)
     }
@@ -275,7 +280,8 @@ impl Membership {
         let grace = view.ctx.automation().replica_grace;
         let overdue = |node: &NodeId| {
             let unfit = self.unfit.get(node);
-            leaving.contains(node) || unfit.is_some_and(|it| view.now.since(it.since) >= grace)
+            leaving.contains(node)
+                || unfit.is_some_and(|unfit| view.now.since(unfit.since) >= grace)
         };
         let lost = view.assignment.acknowledgers().find(overdue)?;
         let mut stay = view.assignment.in_sync.clone();
@@ -330,7 +336,7 @@ impl Membership {
     /// try again at once, but only the first time. Otherwise one that keeps crashing would always be a member.
     fn delay_retry(&mut self, view: &View<'_>, node: NodeId, grace: Millis) {
         let epoch = view.assignment.epoch;
-        let was_down = self.unfit.get(&node).is_some_and(|it| it.was_down);
+        let was_down = self.unfit.get(&node).is_some_and(|unfit| unfit.was_down);
         let shortest = Millis(grace.0.saturating_mul(2));
         let longest = Millis(grace.0.saturating_mul(16));
         let pause = match self.retries.get(&node).filter(|last| last.epoch == epoch) {
@@ -352,7 +358,7 @@ fn without_departed(view: &View<'_>) -> Option<Sets> {
     }
     let has_left = |node: &NodeId| {
         view.instance(*node)
-            .is_some_and(|it| view.ctx.state.has_left(it))
+            .is_some_and(|instance| view.ctx.state.has_left(instance))
     };
     let mut departed: BTreeSet<NodeId> = view.assignment.acknowledgers().filter(has_left).collect();
     let Assignment {
@@ -361,12 +367,12 @@ fn without_departed(view: &View<'_>) -> Option<Sets> {
     let witnesses = || {
         view.assignment
             .acknowledgers()
-            .filter(|it| in_sync.contains(it))
+            .filter(|node| in_sync.contains(node))
     };
     if !view.policy.needs_quorum
         && view.policy.replicas > 0
-        && witnesses().all(|it| departed.contains(&it))
-        && let Some(last) = witnesses().find(|it| !view.ctx.state.is_ephemeral(*it))
+        && witnesses().all(|node| departed.contains(&node))
+        && let Some(last) = witnesses().find(|node| !view.ctx.state.is_ephemeral(*node))
     {
         departed.remove(&last);
     }
@@ -418,5 +424,5 @@ fn present_position(view: &View<'_>, primary: &InstanceStatus) -> Option<Positio
 /// Whether an instance has everything up to a position.
 fn has(view: &View<'_>, node: NodeId, goal: &Position) -> bool {
     let status = view.status(node);
-    status.is_some_and(|it| view.position(&it.report.position).covers(goal))
+    status.is_some_and(|status| view.position(&status.report.position).covers(goal))
 }

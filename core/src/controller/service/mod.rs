@@ -110,7 +110,8 @@ impl ServiceState {
             self.call_roll().advance(view, effects);
             return Vec::new();
         }
-        self.unconfirmed.take_if(|it| it.complete(view, effects));
+        self.unconfirmed
+            .take_if(|unconfirmed| unconfirmed.complete(view, effects));
         self.end_roll_call(view, effects);
         self.membership.settle(view, effects);
         // A new limit changes the assignment's revision, and would void the promotion.
@@ -173,7 +174,10 @@ impl ServiceState {
             return;
         };
         let epoch = view.assignment.epoch;
-        match view.primary_node().filter(|it| view.heard(*it).is_some()) {
+        match view
+            .primary_node()
+            .filter(|node| view.heard(*node).is_some())
+        {
             Some(to) => effects.answer(ask, Ok(Moved { to, epoch })),
             None => match start::on_request(view, &self.observed, ask, request, effects) {
                 Ok(stage) => self.stage = stage,
@@ -248,9 +252,11 @@ impl ServiceState {
             Assessment::Failed(_) | Assessment::Watching(_) => {}
             Assessment::AgentGrace(blocker) => self.blocked = Some((blocker, view.now)),
             Assessment::Fine => {
-                let leaving = self.rebuilds.iter().filter(|it| it.must_leave);
-                let readers = view.others().filter(|it| replicas::is_reader(view, *it));
-                let leaving = Vec::from_iter(leaving.map(|it| it.replica).chain(readers));
+                let leaving = self.rebuilds.iter().filter(|rebuild| rebuild.must_leave);
+                let readers = view
+                    .others()
+                    .filter(|node| replicas::is_reader(view, *node));
+                let leaving = Vec::from_iter(leaving.map(|rebuild| rebuild.replica).chain(readers));
                 self.membership
                     .step(view, &mut self.observed, &leaving, effects);
                 if may_retry && !self.would_pause_in_vain(view) {
@@ -275,7 +281,7 @@ impl ServiceState {
         else {
             return false;
         };
-        let position = view.primary_status().map(|it| &it.report.position);
+        let position = view.primary_status().map(|status| &status.report.position);
         start::must_hand_over(view)
             && position == Some(&Position::Unknown)
             && view.now.since(*held_at) < PAUSE_AGAIN_AFTER
@@ -419,14 +425,14 @@ impl ServiceState {
     pub fn open_requests(&self) -> impl Iterator<Item = u64> {
         self.rebuilds
             .iter()
-            .map(|it| it.ask)
+            .map(|rebuild| rebuild.ask)
             .chain(self.open_request())
     }
 
     /// The request that has begun the present stage.
     fn open_request(&self) -> Option<u64> {
         if let Stage::RollCall(call) = &self.stage {
-            return call.vouched.as_ref().map(|it| it.ask);
+            return call.vouched.as_ref().map(|vouched| vouched.ask);
         }
         Some(self.change()?.request.as_ref()?.ask)
     }

@@ -64,7 +64,8 @@ impl Observed {
     pub fn on_heartbeat(&mut self, view: &View<'_>, member: Member) {
         self.leases.rejoined(member);
         let known = view.cluster.members.member(member);
-        let Some((known, status)) = known.zip(known.and_then(|it| it.status(view.name))) else {
+        let Some((known, status)) = known.zip(known.and_then(|known| known.status(view.name)))
+        else {
             return;
         };
         if !status.data_intact {
@@ -102,14 +103,14 @@ impl Observed {
     /// Notes the primary's position. Until the primary has confirmed, it reports the position that it had as a replica.
     pub fn note_position(&mut self, view: &View<'_>) {
         let epoch = view.assignment.epoch;
-        let is_primary = |it: &&InstanceStatus| {
-            it.primary_state.writes_in() == Some(epoch)
-                && it.report.role == Some((InstanceRole::Primary, epoch))
+        let is_primary = |status: &&InstanceStatus| {
+            status.primary_state.writes_in() == Some(epoch)
+                && status.report.role == Some((InstanceRole::Primary, epoch))
         };
         let Some(status) = view.primary_status().filter(is_primary) else {
             return;
         };
-        self.last.take_if(|it| it.epoch != epoch);
+        self.last.take_if(|last| last.epoch != epoch);
         let position = &status.report.position;
         // An agent that cannot observe its instance repeats the last position.
         let Some(offset) = position
@@ -131,11 +132,15 @@ impl Observed {
             return;
         }
         let earlier = self.last.take();
-        let is_outdated = earlier.as_ref().is_some_and(|it| it.is_outdated);
-        if earlier.as_ref().and_then(|it| it.position.history()) != position.history() {
+        let is_outdated = earlier.as_ref().is_some_and(|earlier| earlier.is_outdated);
+        if earlier
+            .as_ref()
+            .and_then(|earlier| earlier.position.history())
+            != position.history()
+        {
             self.trail.clear();
         }
-        let newest = earlier.map(|it| it.newest).unwrap_or_default();
+        let newest = earlier.map(|earlier| earlier.newest).unwrap_or_default();
         let position = continued(view, position, &newest);
         self.last = Some(LastPosition {
             epoch,
@@ -149,7 +154,7 @@ impl Observed {
             if self.trail.len() == TRAIL_MAX {
                 self.trail.pop_front();
             }
-            let heard_at = view.primary().map_or(view.now, |it| it.heard_at);
+            let heard_at = view.primary().map_or(view.now, |primary| primary.heard_at);
             self.trail.push_back((offset, heard_at));
         }
     }
@@ -161,7 +166,7 @@ impl Observed {
             return;
         };
         let mut ancestors = position.ancestry().iter();
-        if ancestors.any(|it| Some(&it.history) == last.newest.history()) {
+        if ancestors.any(|ancestor| Some(&ancestor.history) == last.newest.history()) {
             last.newest = continued(view, position, &last.newest);
         }
     }
@@ -179,11 +184,11 @@ impl Observed {
     pub fn primary_wrote_alone(&self, view: &View<'_>) -> bool {
         // Any incarnation counts, because a reboot changes nothing about those writes.
         let says_so = |node| {
-            let logged = view.instance(node).map(|it| &it.report.facts);
+            let logged = view.instance(node).map(|instance| &instance.report.facts);
             logged
                 .into_iter()
                 .chain(view.facts(node))
-                .any(|it| it.wrote_alone)
+                .any(|facts| facts.wrote_alone)
         };
         self.wrote_alone_in == Some(view.assignment.epoch)
             || view.primary_node().is_some_and(says_so)
@@ -202,10 +207,10 @@ impl Observed {
     pub fn note_writes(&mut self, view: &View<'_>) {
         let is_confirmed = view
             .primary_status()
-            .is_some_and(|it| it.writes == crate::Writes::Confirmed)
+            .is_some_and(|status| status.writes == crate::Writes::Confirmed)
             && view
                 .primary()
-                .is_some_and(|it| it.silent(view.now) < view.ctx.primary_lease());
+                .is_some_and(|primary| primary.silent(view.now) < view.ctx.primary_lease());
         self.confirmed_since = is_confirmed.then(|| self.confirmed_since.unwrap_or(view.now));
     }
 
@@ -228,31 +233,31 @@ impl Observed {
     /// The last known position that the primary reported in the current epoch.
     pub fn primary_position(&self, view: &View<'_>) -> &Position {
         self.last_in(view)
-            .map_or(&Position::Unknown, |it| &it.position)
+            .map_or(&Position::Unknown, |last| &last.position)
     }
 
     /// Whether [`Self::primary_position`] is from the last heartbeat in which the primary served.
     pub fn is_position_current(&self, view: &View<'_>) -> bool {
-        self.last_in(view).is_some_and(|it| !it.is_outdated)
+        self.last_in(view).is_some_and(|last| !last.is_outdated)
     }
 
     fn last_in(&self, view: &View<'_>) -> Option<&LastPosition> {
         self.last
             .as_ref()
-            .filter(|it| it.epoch == view.assignment.epoch)
+            .filter(|last| last.epoch == view.assignment.epoch)
     }
 }
 
 /// A position of the primary, with the ancestors that an earlier one has named.
 fn continued(view: &View<'_>, position: &Position, earlier: &Position) -> Position {
-    position.continuing(earlier, |it| links_a_replica(view, earlier, it))
+    position.continuing(earlier, |history| links_a_replica(view, earlier, history))
 }
 
 /// Whether this is the newest history that another instance has in common with the primary. The log also knows the
 /// position of an instance which is silent now.
 fn links_a_replica(view: &View<'_>, primary: &Position, history: &HistoryId) -> bool {
     let mut replicas = view.others().filter_map(|node| view.instance(node));
-    replicas.any(|it| it.report.position.newest_shared(primary) == Some(history))
+    replicas.any(|replica| replica.report.position.newest_shared(primary) == Some(history))
 }
 
 /// Promise 7: whether the leader's grants are late at every instance. That is no fault of the primary, and a successor
@@ -267,7 +272,8 @@ fn is_leader_late(view: &View<'_>) -> bool {
     };
     let mut heard = view.nodes().filter_map(|node| view.heard(node));
     // A primary that gets no grants at all is worse off than the others.
-    heard.all(|it| it.gets_grants_late(view.ctx)) && own <= slowest_other.plus(view.primary_lease())
+    heard.all(|known| known.gets_grants_late(view.ctx))
+        && own <= slowest_other.plus(view.primary_lease())
 }
 
 /// Whether the primary is the service's first one, and has not confirmed its role yet.

@@ -9,7 +9,7 @@ const RETESTED_WITHIN: Millis = Millis(4_000);
 
 fn faults<'a>(view: &View<'a>, node: NodeId) -> &'a [Fault] {
     view.heard(node)
-        .map_or(&[], |it| &it.beat.self_tests.faults)
+        .map_or(&[], |known| &known.beat.self_tests.faults)
 }
 
 /// Whether a failed test of the path to this node is news. A node that is down has a finding of its own.
@@ -25,7 +25,7 @@ fn is_up_for_long(view: &View<'_>, node: NodeId) -> bool {
 
 /// Why the instance on `from` could not follow that on `to`.
 pub(super) fn obstacle<'a>(view: &View<'a>, from: NodeId, to: NodeId) -> Option<&'a Note> {
-    let is_it = |it: &&Fault| matches!(&it.kind, FaultKind::Unreachable { service, other } if service == view.name && *other == to);
+    let is_it = |fault: &&Fault| matches!(&fault.kind, FaultKind::Unreachable { service, other } if service == view.name && *other == to);
     let fault = faults(view, from).iter().find(is_it)?;
     is_up_for_long(view, to).then_some(&fault.why)
 }
@@ -36,22 +36,23 @@ pub(super) fn problems(view: &View<'_>) -> Vec<Problem> {
         problems.extend(
             faults(view, node)
                 .iter()
-                .filter_map(|it| problem(view, node, it)),
+                .filter_map(|fault| problem(view, node, fault)),
         );
     }
     for (node, proxy) in crate::controller::findings::proxies(view.ctx, view.cluster, view.name) {
-        let replicas = view.others().filter_map(|it| view.instance(it));
-        let missed = replicas
-            .filter(|it| proxy.unreachable.contains(&it.endpoint) && is_up_for_long(view, it.node));
-        problems.extend(missed.map(|it| Problem::ProxyMissesReplica {
+        let replicas = view.others().filter_map(|other| view.instance(other));
+        let missed = replicas.filter(|replica| {
+            proxy.unreachable.contains(&replica.endpoint) && is_up_for_long(view, replica.node)
+        });
+        problems.extend(missed.map(|replica| Problem::ProxyMissesReplica {
             node: view.ctx.name_of(node),
-            replica: view.ctx.name_of(it.node),
-            address: it.endpoint.clone(),
+            replica: view.ctx.name_of(replica.node),
+            address: replica.endpoint.clone(),
         }));
     }
     if let Some(primary) = view.primary_node().filter(|_| view.allows_pledges()) {
         let members = view.assignment.acknowledgers();
-        problems.extend(members.filter_map(|it| of_pledges(view, primary, it)));
+        problems.extend(members.filter_map(|member| of_pledges(view, primary, member)));
     }
     problems
 }
@@ -83,7 +84,7 @@ fn of_pledges(view: &View<'_>, primary: NodeId, member: NodeId) -> Option<Proble
     };
     let fault = faults(view, primary)
         .iter()
-        .find(|it| it.kind == FaultKind::Pledges(member))?;
+        .find(|fault| fault.kind == FaultKind::Pledges(member))?;
     is_up_for_long(view, member).then(|| Problem::PledgesFail {
         primary: view.ctx.name_of(primary),
         node,

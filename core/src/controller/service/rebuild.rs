@@ -40,9 +40,9 @@ impl Rebuild {
         if !view.is_running(replica) {
             return Err(Blocker::NotRunning { node });
         }
-        let is_linked = |node: &NodeId| view.status(*node).is_some_and(|it| it.linked);
+        let is_linked = |node: &NodeId| view.status(*node).is_some_and(|status| status.linked);
         let in_sync = view.assignment.in_sync.iter().copied();
-        let others = in_sync.filter(|it| *it != replica).filter(is_linked);
+        let others = in_sync.filter(|node| *node != replica).filter(is_linked);
         let needed = serving::acks_needed(view);
         let must_leave = needed > 0 && is_linked(&replica);
         if must_leave && others.count() < needed {
@@ -70,15 +70,17 @@ impl Rebuild {
 
     /// The number of the order, if it is for this node and still stands.
     pub fn order_for(&self, view: &View<'_>, node: NodeId) -> Option<u64> {
-        let is_early = self.must_leave && view.assignment.acknowledgers().any(|it| it == node);
+        let is_early =
+            self.must_leave && view.assignment.acknowledgers().any(|member| member == node);
         (node == self.replica && !is_early && self.has_source(view)).then_some(self.order)
     }
 
     /// Whether the replica should stay out a little longer. If it reported the loss of its data as a member, that would
     /// block a failover for as long as the copy takes.
     fn is_giving_up(&self, view: &View<'_>) -> bool {
-        let has_given_up =
-            |it: &InstanceStatus| !it.data_intact && it.before_restart == Position::Empty;
+        let has_given_up = |status: &InstanceStatus| {
+            !status.data_intact && status.before_restart == Position::Empty
+        };
         self.must_leave
             && view.now.since(self.since) < GIVEN_UP_WITHIN
             && !view.status(self.replica).is_some_and(has_given_up)
@@ -90,8 +92,10 @@ impl Rebuild {
             let (service, node) = (view.name.clone(), view.ctx.name_of(self.source.to));
             return Some(Err(Blocker::NoSource { service, node }));
         }
-        let answer = view.status(self.replica).and_then(|it| it.rebuild.as_ref());
-        let refusal = match answer.filter(|it| it.order == self.order) {
+        let answer = view
+            .status(self.replica)
+            .and_then(|status| status.rebuild.as_ref());
+        let refusal = match answer.filter(|answer| answer.order == self.order) {
             Some(_) if self.is_giving_up(view) => return None,
             Some(answer) => answer.refusal.clone(),
             None if view.now.since(self.since) < ANSWERED_WITHIN => return None,

@@ -24,7 +24,7 @@ pub(super) fn evaluate(view: &View<'_>, observed: &Observed, node: NodeId) -> Re
 
 pub(super) fn all(view: &View<'_>, observed: &Observed) -> Vec<Replica> {
     view.others()
-        .map(|it| evaluate(view, observed, it))
+        .map(|node| evaluate(view, observed, node))
         .collect()
 }
 
@@ -36,7 +36,7 @@ pub(super) fn acknowledges(view: &View<'_>, observed: &Observed, node: NodeId) -
 
 /// The problem of a running replica whose data are older than its operator has meant them to be.
 pub(super) fn lag_problem(view: &View<'_>, observed: &Observed, node: NodeId) -> Option<Problem> {
-    let status = view.status(node).filter(|it| it.has_process())?;
+    let status = view.status(node).filter(|status| status.has_process())?;
     let (lag, limit) = (observed.lags.of(view, node), view.policy.max_lag());
     let is_late = lag.received >= Some(limit)
         || match status.report.facts.opt_out {
@@ -52,7 +52,7 @@ pub(super) fn lag_problem(view: &View<'_>, observed: &Observed, node: NodeId) ->
 
 /// The setting by which an operator keeps an instance from becoming primary.
 pub(super) fn opt_out(view: &View<'_>, node: NodeId) -> Option<PassedOver> {
-    match view.facts(node).and_then(|it| it.opt_out) {
+    match view.facts(node).and_then(|facts| facts.opt_out) {
         Some(OptOut::Delayed(by)) => Some(PassedOver::Delayed { by }),
         _ if view.instance(node)?.preference == 0 => Some(PassedOver::PreferenceZero),
         Some(OptOut::PriorityZero) => Some(PassedOver::PriorityZero),
@@ -71,12 +71,14 @@ pub(super) fn ack_control(view: &View<'_>, node: NodeId) -> Option<AckControl> {
 
 /// Whether the primary only passes its data on. An operator can let it serve by undoing the setting that forbids that.
 pub(super) fn has_interim_primary(view: &View<'_>) -> bool {
-    let Some(primary) = view.primary_node().and_then(|it| view.instance(it)) else {
+    let Some(primary) = view.primary_node().and_then(|node| view.instance(node)) else {
         return false;
     };
     // The facts of an instance that its agent cannot read say nothing.
-    let facts = view.primary_status().map(|it| &it.report.facts);
-    let is_allowed = facts.is_some_and(|it| it.ack_control.is_some() && it.opt_out.is_none());
+    let facts = view.primary_status().map(|status| &status.report.facts);
+    let is_allowed =
+        facts.is_some_and(|facts| facts.ack_control.is_some() && facts.opt_out.is_none());
     let receipt = || view.ctx.state.receipt(view.name, view.assignment.epoch);
-    !(is_allowed && primary.preference > 0) && receipt().is_some_and(|it| it.account.is_interim())
+    !(is_allowed && primary.preference > 0)
+        && receipt().is_some_and(|receipt| receipt.account.is_interim())
 }

@@ -55,9 +55,12 @@ impl<'a> Restarted<'a> {
                     || test_writes.is_some_and(|(theirs, own)| theirs > own)
             })
         };
-        let replicas = || view.nodes().filter(|it| *it != self.member.node);
-        let are_back = replicas().filter(|it| {
-            view.is_running(*it) && view.status(*it).is_some_and(|it| it.report.health.serves())
+        let replicas = || view.nodes().filter(|node| *node != self.member.node);
+        let are_back = replicas().filter(|node| {
+            view.is_running(*node)
+                && view
+                    .status(*node)
+                    .is_some_and(|status| status.report.health.serves())
         });
         let needed = super::serving::acks_needed(view)
             .max(1)
@@ -95,7 +98,7 @@ impl<'a> Restarted<'a> {
             in_sync: [node].into(),
             syncing: view
                 .nodes()
-                .filter(|it| *it != node && view.is_running(*it))
+                .filter(|other| *other != node && view.is_running(*other))
                 .collect(),
             fence: FenceProof::Exited,
             considered: vec![Considered {

@@ -94,7 +94,7 @@ pub(super) fn limit_after(
 fn has_failed_lately(view: &View<'_>) -> bool {
     view.ctx.state.receipts(view.name).any(|receipt| {
         receipt.account.is_failover()
-            && receipt.from.map(|it| it.node) == view.primary_node()
+            && receipt.from.map(|from| from.node) == view.primary_node()
             && window_left(view, receipt.stamp, view.policy.anti_flap_ms) > Millis(0)
     })
 }
@@ -173,8 +173,8 @@ pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
 pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
     let is_program = view
         .primary_node()
-        .and_then(|it| view.instance(it))
-        .is_some_and(|it| it.report.facts.program.is_some());
+        .and_then(|node| view.instance(node))
+        .is_some_and(|instance| instance.report.facts.program.is_some());
     if !view.policy.stateless || !is_program {
         return Ok(());
     }
@@ -188,7 +188,7 @@ pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
                 && !receipt.acknowledged
                 && window_left(view, receipt.stamp, CRASHES_COUNT_FOR) > Millis(0)
         });
-    let stamps = Vec::from_iter(series.map(|it| it.stamp));
+    let stamps = Vec::from_iter(series.map(|receipt| receipt.stamp));
     let crashes = count(stamps.iter()).saturating_add(1);
     let (Some(latest), Some(doublings)) = (stamps.first(), crashes.checked_sub(CRASHES_IN_A_LOOP))
     else {

@@ -80,7 +80,9 @@ pub(super) fn is_due(view: &View<'_>) -> bool {
     let is_lost = || {
         let floor = Epoch(view.ctx.state.era().floor());
         let mut heard = view.nodes().filter_map(|node| view.status(node));
-        heard.any(|it| (view.assignment.epoch.next()..floor).contains(&it.primary_state.epoch()))
+        heard.any(|status| {
+            (view.assignment.epoch.next()..floor).contains(&status.primary_state.epoch())
+        })
     };
     view.assignment.recovering.is_some()
         || (view.assignment.primary.is_none() && view.ctx.state.era() > Era(0) && is_lost())
@@ -100,7 +102,7 @@ pub(super) fn result(view: &View<'_>, absent: Absent) -> Result<MembershipRecord
     if !view.ctx.state.awaits_agents() {
         super::restraint::no_witness(view)?;
     }
-    let signed = Vec::from_iter(statuses(view).filter_map(|it| view.signed_record(it)));
+    let signed = Vec::from_iter(statuses(view).filter_map(|status| view.signed_record(status)));
     let unsigned = signed
         .is_empty()
         .then(|| unsigned_record(view, absent))
@@ -111,7 +113,7 @@ pub(super) fn result(view: &View<'_>, absent: Absent) -> Result<MembershipRecord
     // An agent may have heard of an epoch without a record that proves its primary. Only an operator can overrule it.
     let is_ahead = |node: &NodeId| {
         view.status(*node)
-            .is_some_and(|it| it.primary_state.epoch() > latest.epoch)
+            .is_some_and(|status| status.primary_state.epoch() > latest.epoch)
     };
     let ahead = view.nodes().find(is_ahead);
     let is_overruled = absent == Absent::AssumeOff && !signed.is_empty();
@@ -136,7 +138,7 @@ pub(super) fn result(view: &View<'_>, absent: Absent) -> Result<MembershipRecord
         Absent::AssumeOff => {
             let is_placed = latest
                 .primary
-                .is_some_and(|it| view.instance(it.node).is_some());
+                .is_some_and(|primary| view.instance(primary.node).is_some());
             if is_placed && knows_latest_primary {
                 return Ok(latest);
             }
@@ -152,25 +154,25 @@ pub(super) fn result(view: &View<'_>, absent: Absent) -> Result<MembershipRecord
 fn latest_of<'a>(
     records: impl Iterator<Item = &'a MembershipRecord>,
 ) -> Option<&'a MembershipRecord> {
-    records.max_by_key(|it| (it.epoch, it.modified))
+    records.max_by_key(|record| (record.epoch, record.modified))
 }
 
 /// The latest record if no agent can prove one, as after a restore without the CA's key. One node's word is not enough then:
 /// all must have answered, and most of those with a record must have the same one.
 fn unsigned_record<'a>(view: &'a View<'_>, absent: Absent) -> Option<&'a MembershipRecord> {
-    let all = Vec::from_iter(statuses(view).filter_map(|it| it.membership_record.as_ref()));
+    let all = Vec::from_iter(statuses(view).filter_map(|status| status.membership_record.as_ref()));
     let latest = latest_of(all.iter().copied())?;
-    let is_agreed = all.iter().filter(|it| **it == latest).count() > all.len() / 2;
+    let is_agreed = all.iter().filter(|record| **record == latest).count() > all.len() / 2;
     let has_all_answers =
-        absent == Absent::AssumeOff || view.nodes().all(|it| answer(view, it).is_some());
+        absent == Absent::AssumeOff || view.nodes().all(|node| answer(view, node).is_some());
     (is_agreed && has_all_answers).then_some(latest)
 }
 
 fn statuses<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a InstanceStatus> {
     let believed = view
         .members()
-        .filter(|it| view.ctx.state.believes(it.member.node));
-    believed.filter_map(|it| it.status(view.name))
+        .filter(|known| view.ctx.state.believes(known.member.node));
+    believed.filter_map(|known| known.status(view.name))
 }
 
 /// Why the service has no known primary yet.
@@ -188,9 +190,10 @@ pub(super) fn blocker(view: &View<'_>) -> Blocker {
 fn missing(view: &View<'_>, latest: &MembershipRecord) -> BTreeSet<NodeId> {
     let primary = latest
         .primary
-        .filter(|it| view.ctx.member(it.node) == Some(*it));
-    let status = primary.and_then(|it| answer(view, it.node));
-    let serves = status.is_some_and(|it| it.primary_state.writes_in() == Some(latest.epoch));
+        .filter(|primary| view.ctx.member(primary.node) == Some(*primary));
+    let status = primary.and_then(|primary| answer(view, primary.node));
+    let serves =
+        status.is_some_and(|status| status.primary_state.writes_in() == Some(latest.epoch));
     let needed = latest.members().chain(view.nodes().filter(|_| !serves));
     // A log that awaits its agents has not asked for their promises yet, so it blames only the silent ones.
     let is_missing = |node: &NodeId| match view.ctx.state.awaits_agents() {

@@ -39,14 +39,14 @@ fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
     let lacks_replicas = view.others().filter(may_confirm).count() < acks_needed(view);
     // The witnesses may be cut off from a primary whose writes the silent replicas confirm.
     let members = view.assignment.acknowledgers();
-    let is_unobserved = |it: &InstanceStatus| it.presence == Presence::Unknown;
-    let silent = members.filter(|it| view.status(*it).is_none_or(is_unobserved));
+    let is_unobserved = |status: &InstanceStatus| status.presence == Presence::Unknown;
+    let silent = members.filter(|node| view.status(*node).is_none_or(is_unobserved));
     let may_go_on = (1..=silent.count()).contains(&acks_needed(view));
     let is_gone =
         view.reaching_primary().is_empty() && !view.missing_primary().is_empty() && !may_go_on;
     // The agent may have repaired the store after its last report. Then the replicas receive writes again.
     let is_reported = view.ctx.state.unheard_health(view.name, primary) == Health::Failing
-        && !view.others().any(|it| advances(view, it));
+        && !view.others().any(|node| advances(view, node));
     match is_gone || is_reported || (lacks_replicas && view.primary().is_some()) {
         true => Writes::Failing,
         false => Writes::Unknown,
@@ -55,7 +55,7 @@ fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
 
 /// Whether the position of an instance has changed within a lease.
 fn advances(view: &View<'_>, node: NodeId) -> bool {
-    let moved_at = view.heard(node).and_then(|it| it.moved_at(view.name));
+    let moved_at = view.heard(node).and_then(|known| known.moved_at(view.name));
     moved_at.is_some_and(|at| view.now.since(at) < view.ctx.primary_lease())
 }
 

@@ -111,14 +111,16 @@ fn after_restart(
     is_blocked: bool,
     effects: &mut Effects,
 ) -> Result<Option<Stage>, Blocker> {
-    let kept = Restarted::of(view).filter(|it| it.has_kept_all(view));
+    let kept = Restarted::of(view).filter(|restarted| restarted.has_kept_all(view));
     let Some(restarted) = kept.or_else(|| assessment::may_go_on(view, observed)) else {
         return Ok(None);
     };
     let other = restraint::check_after(view, observed, failed.cause)
         .and_then(|()| choose_automatically(view, candidates::from_heartbeats(view, observed)));
     let is_detour = |to| kept.is_some() && super::replicas::opt_out(view, to).is_some();
-    if !is_blocked && other.is_ok_and(|it| it.completeness.is_lossless() && !is_detour(it.to)) {
+    if !is_blocked
+        && other.is_ok_and(|choice| choice.completeness.is_lossless() && !is_detour(choice.to))
+    {
         return Ok(None);
     }
     restraint::log_is_current(view)?;
@@ -194,8 +196,8 @@ pub(super) fn if_due(
 pub(super) fn must_hand_over(view: &View<'_>) -> bool {
     let nodes = view.ctx.state.nodes();
     let node = view.primary_node().and_then(|node| nodes.get(&node));
-    let draining =
-        node.is_some_and(|it| matches!(it.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance));
+    let draining = node
+        .is_some_and(|node| matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance));
     draining || view.primary().is_some_and(|known| known.beat.leaving)
 }
 
@@ -361,7 +363,7 @@ fn check_candidate(
         let node = view.ctx.name_of(node);
         return Err(Blocker::AlreadyPrimary { node });
     }
-    if let Some(node) = to.filter(|it| view.instance(*it).is_none()) {
+    if let Some(node) = to.filter(|node| view.instance(*node).is_none()) {
         let (service, node) = (view.name.clone(), view.ctx.state.named(node));
         return Err(Blocker::NoInstance { service, node });
     }
@@ -393,8 +395,8 @@ fn first_primary(
         let node = view.ctx.name_of(to);
         return Err(Blocker::NotRunning { node });
     };
-    let report = known.status(view.name).map(|it| &it.report);
-    if let Some(report) = report.filter(|it| !it.health.serves()) {
+    let report = known.status(view.name).map(|status| &status.report);
+    if let Some(report) = report.filter(|report| !report.health.serves()) {
         let (node, health, why) = (view.ctx.name_of(to), report.health, report.note.clone());
         return Err(Blocker::FirstIsUnhealthy { node, health, why });
     }
@@ -405,10 +407,14 @@ fn first_primary(
         };
         match report.facts.unmanaged {
             Some(unmanaged) => unmanaged.has_data,
-            None => report.position.offset().is_some_and(|it| it > 0),
+            None => report.position.offset().is_some_and(|offset| offset > 0),
         }
     };
-    let mut all = view.ctx.state.instances(view.name).map(|it| it.node);
+    let mut all = view
+        .ctx
+        .state
+        .instances(view.name)
+        .map(|instance| instance.node);
     if let Some(other) = all
         .find(has_writes)
         .filter(|_| !has_writes(&to) && !accept_loss)
@@ -437,7 +443,7 @@ fn first_primary(
 fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Blocker> {
     let Some(Unmanaged {
         attached, follows, ..
-    }) = view.facts(to).and_then(|it| it.unmanaged)
+    }) = view.facts(to).and_then(|facts| facts.unmanaged)
     else {
         return Ok(());
     };
@@ -446,13 +452,17 @@ fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), 
         return Err(Blocker::FirstFollows { node });
     }
     // The new primary would cut all links to get rid of a replica that is no member yet, and then refuse writes.
-    let serves =
-        |it: &NodeId| *it != to && view.status(*it).is_some_and(|it| it.report.health.serves());
+    let serves = |node: &NodeId| {
+        *node != to
+            && view
+                .status(*node)
+                .is_some_and(|status| status.report.health.serves())
+    };
     let heard = count(
         view.ctx
             .state
             .instances(view.name)
-            .map(|it| it.node)
+            .map(|instance| instance.node)
             .filter(serves),
     );
     match heard < view.policy.replicas.min(attached) {
@@ -471,9 +481,9 @@ fn check_recorded_epochs(view: &View<'_>, to: NodeId, accept_loss: bool) -> Resu
     let first = view.ctx.state.epoch_after(view.assignment);
     for node in std::iter::once(to).chain(view.nodes()) {
         // A replica that has yet to receive the removal of those records would count as diverged, and be copied.
-        if let Some(found) = view.facts(node).and_then(|it| it.unmanaged)
+        if let Some(found) = view.facts(node).and_then(|facts| facts.unmanaged)
             && (node == to || !accept_loss)
-            && let Some(epoch) = found.recorded_epoch.filter(|it| *it >= first)
+            && let Some(epoch) = found.recorded_epoch.filter(|epoch| *epoch >= first)
         {
             let node = view.ctx.name_of(node);
             return Err(Blocker::FirstHasEpochs { node, epoch });

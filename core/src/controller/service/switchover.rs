@@ -88,7 +88,7 @@ impl Goal {
 
 /// The position in a report, unless it is unknown. No candidate could reach an unknown position.
 fn goal_of(status: &InstanceStatus) -> Option<&Position> {
-    Some(&status.report.position).filter(|it| **it != Position::Unknown)
+    Some(&status.report.position).filter(|position| **position != Position::Unknown)
 }
 
 /// No candidate has to catch up with a stateless primary, but it may take the rest of its lease to stop.
@@ -155,7 +155,7 @@ impl Switchover {
         }
         if view.policy.stateless {
             if matches!(
-                self.status(view).map(|it| it.primary_state),
+                self.status(view).map(|status| status.primary_state),
                 Some(PrimaryState::Idle(_))
             ) {
                 // The answer to this heartbeat must not renew the lease.
@@ -326,7 +326,9 @@ impl Switchover {
                 node: self.to.node,
                 position,
                 passed_over: None,
-                restarted: view.status(self.to.node).is_some_and(|it| !it.data_intact),
+                restarted: view
+                    .status(self.to.node)
+                    .is_some_and(|status| !status.data_intact),
             }],
             old_primary,
         };

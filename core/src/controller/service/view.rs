@@ -32,7 +32,9 @@ impl<'a> View<'a> {
             return None;
         };
         let assignment = ctx.state.assignment(name)?;
-        let primary = assignment.primary.and_then(|it| cluster.members.member(it));
+        let primary = assignment
+            .primary
+            .and_then(|primary| cluster.members.member(primary));
         Some(Self {
             ctx,
             now: ctx.now,
@@ -42,7 +44,7 @@ impl<'a> View<'a> {
             assignment,
             instances: ctx.state.instances.get(name),
             primary,
-            primary_status: primary.and_then(|it| it.status(name)),
+            primary_status: primary.and_then(|primary| primary.status(name)),
         })
     }
 
@@ -64,15 +66,25 @@ impl<'a> View<'a> {
     /// The nodes of the primary, and of all instances that have not left.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         let all = self.instances.into_iter().flat_map(BTreeMap::values);
-        all.filter(|it| !self.ctx.state.has_left(it) || self.primary_node() == Some(it.node))
-            .map(|it| it.node)
+        all.filter(|instance| {
+            !self.ctx.state.has_left(instance) || self.primary_node() == Some(instance.node)
+        })
+        .map(|instance| instance.node)
     }
 
     /// The nodes of all instances but the primary. If the primary's node has joined again, it is one of
     /// them. Its new process may have kept the data, and may be the only candidate.
     pub fn others(&self) -> impl Iterator<Item = NodeId> {
-        let lives = |it: &Member| self.ctx.member(it.node).is_none_or(|now| now == *it);
-        let primary = self.assignment.primary.filter(lives).map(|it| it.node);
+        let lives = |member: &Member| {
+            self.ctx
+                .member(member.node)
+                .is_none_or(|now| now == *member)
+        };
+        let primary = self
+            .assignment
+            .primary
+            .filter(lives)
+            .map(|primary| primary.node);
         self.nodes().filter(move |node| Some(*node) != primary)
     }
 
@@ -134,7 +146,7 @@ impl<'a> View<'a> {
     pub fn is_only_named(&self) -> bool {
         let has_role = |node| {
             self.instance(node)
-                .is_some_and(|it| it.report.role.is_some())
+                .is_some_and(|instance| instance.report.role.is_some())
         };
         self.assignment.epoch == Epoch(1)
             && self.assignment.acknowledgers().next().is_none()
@@ -171,8 +183,11 @@ impl<'a> View<'a> {
             let instance = self.instance(primary.node)?;
             (instance.reported_in == primary.incarnation).then_some(&instance.report)
         });
-        let report = self.primary_status().map(|it| &it.report).or(logged);
-        report.is_some_and(|it| fact(&it.facts))
+        let report = self
+            .primary_status()
+            .map(|status| &status.report)
+            .or(logged);
+        report.is_some_and(|report| fact(&report.facts))
     }
 
     /// An instance's facts, if the leader heard its node within its lease.
@@ -182,7 +197,8 @@ impl<'a> View<'a> {
 
     /// Whether the leader's grants reach a node. A silent node gets the benefit of the doubt.
     pub fn hears_grants(&self, node: NodeId) -> bool {
-        let hears = |it: &MemberState| self.now.since(it.hears_at) < it.unfitted_lease(self.ctx);
+        let hears =
+            |known: &MemberState| self.now.since(known.hears_at) < known.unfitted_lease(self.ctx);
         self.heard(node).is_none_or(hears)
     }
 
@@ -193,11 +209,11 @@ impl<'a> View<'a> {
 
     /// Whether a primary may be asking for pledges now. Its agent begins when half of the granted lease is left.
     pub fn may_depend_on_pledges(&self, primary: NodeId) -> bool {
-        let lacks_grants = |it: &MemberState| {
+        let lacks_grants = |known: &MemberState| {
             // `hears_at` begins at the first heartbeat to this leader, which confirms none of its grants.
-            it.beat.heard.0 != self.cluster.term
-                || self.now.since(it.hears_at) >= it.half_lease(self.ctx)
-                || it.gets_grants_late(self.ctx)
+            known.beat.heard.0 != self.cluster.term
+                || self.now.since(known.hears_at) >= known.half_lease(self.ctx)
+                || known.gets_grants_late(self.ctx)
         };
         self.allows_pledges()
             && match self.heard(primary) {
@@ -227,7 +243,7 @@ impl<'a> View<'a> {
     /// An instance's answer to this survey.
     pub fn answer(&self, node: NodeId, survey_id: u64) -> Option<&'a Surveyed> {
         self.latest_answer(node)
-            .filter(|it| it.survey_id == survey_id)
+            .filter(|answer| answer.survey_id == survey_id)
     }
 
     /// The replicas that say that the primary answers them.
@@ -243,11 +259,12 @@ impl<'a> View<'a> {
     /// A receipt may keep the list, so its length is bounded.
     fn replicas_that_see_primary(&self, sees_primary: Option<bool>) -> Vec<NodeName> {
         // An instance that has missed the latest failover speaks of the primary before.
-        let is_current = |it: &&InstanceStatus| it.primary_state.epoch() >= self.assignment.epoch;
+        let is_current =
+            |status: &&InstanceStatus| status.primary_state.epoch() >= self.assignment.epoch;
         let says = |node: &NodeId| {
             self.status(*node)
                 .filter(is_current)
-                .and_then(|it| it.sees_primary)
+                .and_then(|status| status.sees_primary)
                 == sees_primary
         };
         self.names(self.others().filter(says).take(CONSIDERED_MAX))

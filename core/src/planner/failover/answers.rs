@@ -53,16 +53,23 @@ enum SyncStatus {
 
 /// The answers, with the best successor first.
 pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
-    let answered = input.candidates.iter().filter(|it| it.answered);
-    let answered = answered.map(|it| (it, it.position.seen_from(&input.primary)));
+    let answered = input
+        .candidates
+        .iter()
+        .filter(|candidate| candidate.answered);
+    let answered =
+        answered.map(|candidate| (candidate, candidate.position.seen_from(&input.primary)));
     let answered: Vec<(&Candidate, Position)> = answered.collect();
     // Otherwise a member that cannot read its test write would rank below one with much older data.
-    let is_member = |it: &Candidate| standing(input, it, &it.position) != SyncStatus::NotAMember;
+    let is_member = |candidate: &Candidate| {
+        standing(input, candidate, &candidate.position) != SyncStatus::NotAMember
+    };
     let mut fit_members = answered
         .iter()
-        .filter(|(it, _)| it.unfit.is_none() && is_member(it));
-    let have_test_writes =
-        fit_members.all(|(it, position)| it.test_write.is_some() || *position == Position::Empty);
+        .filter(|(candidate, _)| candidate.unfit.is_none() && is_member(candidate));
+    let have_test_writes = fit_members.all(|(candidate, position)| {
+        candidate.test_write.is_some() || *position == Position::Empty
+    });
     let evidence = |(candidate, position): &(&Candidate, Position)| SurveyEvidence {
         test_write: candidate.test_write.filter(|_| have_test_writes),
         has_data: *position != Position::Empty,
@@ -72,7 +79,7 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
     };
     let answer = |own: &(&'a Candidate, Position)| {
         let (candidate, position) = own;
-        let covered = answered.iter().filter(|(_, it)| position.covers(it));
+        let covered = answered.iter().filter(|(_, other)| position.covers(other));
         Answer {
             candidate,
             position: position.clone(),
@@ -133,7 +140,10 @@ fn standing(input: &FailoverInput<'_>, candidate: &Candidate, position: &Positio
         || position.shared_with(&input.primary).is_some();
     if is_in_sync && has_older_writes {
         SyncStatus::Measured
-    } else if assignment.primary.is_some_and(|it| it.node == node) {
+    } else if assignment
+        .primary
+        .is_some_and(|primary| primary.node == node)
+    {
         SyncStatus::Primary
     } else if follows_primary {
         SyncStatus::Following

@@ -19,8 +19,9 @@ pub(super) fn of(input: &FailoverInput<'_>, answers: &[Answer<'_>], best: &Answe
     }
     let members: BTreeSet<NodeId> = input.assignment.acknowledgers().collect();
     let usable = answers.iter().take(PROOF_ANSWERS_MAX);
-    let usable = usable.filter(|it| it.unusable.is_none() && members.contains(&it.candidate.node));
-    let heard: BTreeSet<NodeId> = usable.clone().map(|it| it.candidate.node).collect();
+    let usable = usable
+        .filter(|answer| answer.unusable.is_none() && members.contains(&answer.candidate.node));
+    let heard: BTreeSet<NodeId> = usable.clone().map(|answer| answer.candidate.node).collect();
     if heard.len().saturating_add(acks) <= members.len() {
         return ProofGap::TooFewHeard {
             heard: heard.len(),
@@ -42,7 +43,7 @@ pub(super) fn of(input: &FailoverInput<'_>, answers: &[Answer<'_>], best: &Answe
         return ProofGap::NoneInSyncHeard { missing };
     }
     let name = best.candidate.name.clone();
-    let mut uncovered = usable.filter(|it| !best.position.covers(&it.position));
+    let mut uncovered = usable.filter(|answer| !best.position.covers(&answer.position));
     match uncovered.next() {
         Some(other) if other.position.compare(&best.position) == Comparison::Ahead => {
             ProofGap::AheadButUnfit {
@@ -65,15 +66,15 @@ fn missing(
     nodes: &BTreeSet<NodeId>,
 ) -> Vec<Missing> {
     let candidates = input.candidates.iter();
-    let candidates = candidates.filter(|it| nodes.contains(&it.node));
+    let candidates = candidates.filter(|candidate| nodes.contains(&candidate.node));
     let missing = candidates.map(|candidate| {
         let answer = answers
             .iter()
-            .find(|it| it.candidate.node == candidate.node);
+            .find(|answer| answer.candidate.node == candidate.node);
         Missing {
             node: candidate.name.clone(),
-            why: answer.map_or(Unusable::NoAnswer, |it| {
-                it.unusable.unwrap_or(Unusable::TooMany)
+            why: answer.map_or(Unusable::NoAnswer, |answer| {
+                answer.unusable.unwrap_or(Unusable::TooMany)
             }),
         }
     });

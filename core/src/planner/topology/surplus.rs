@@ -70,7 +70,9 @@ fn is_primary(state: &State, service: &ServiceName, node: NodeId) -> bool {
 
 fn is_run_by_agents(state: &State, service: &ServiceName) -> bool {
     state.has_confirmed_primary(service)
-        || state.instances(service).any(|it| serves_beside_others(it))
+        || state
+            .instances(service)
+            .any(|instance| serves_beside_others(instance))
 }
 
 /// Whether an instance is a replica, or a peer that takes requests.

@@ -243,9 +243,11 @@ fn a_primary_without_its_agent_is_critical_only_if_no_replica_can_confirm_its_wr
         let findings = bench
             .controller
             .health(bench.now, bench.wall, &bench.state.state, &service)
-            .map(|it| it.findings)
+            .map(|health| health.findings)
             .unwrap();
-        let found = findings.iter().any(|it| it.severity == Severity::Critical);
+        let found = findings
+            .iter()
+            .any(|finding| finding.severity == Severity::Critical);
         assert_eq!(found, is_critical, "{presence:?}: {findings:?}");
     }
 }
@@ -408,8 +410,9 @@ fn a_primary_whose_grants_come_late_is_said_to_need_its_pledges() {
                 .controller
                 .what_if_lost(bench.now, bench.wall, &bench.state.state, lost);
         let forecasts = forecasts.expect("a leader");
-        let mut decisions = forecasts.iter().map(|it| &it.decision);
-        let says_so = decisions.any(|it| matches!(it, Err(Blocker::PledgeNeeded { .. })));
+        let mut decisions = forecasts.iter().map(|forecast| &forecast.decision);
+        let says_so =
+            decisions.any(|decision| matches!(decision, Err(Blocker::PledgeNeeded { .. })));
         assert_eq!(says_so, needs_them, "{forecasts:?}");
     }
 }

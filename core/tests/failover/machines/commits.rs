@@ -26,7 +26,7 @@ fn proposed() -> Scene {
 
 fn latest_promotion(scene: &Scene) -> (u64, Command) {
     let mut all = scene.bench.proposed.iter();
-    all.rfind(|(_, it)| matches!(it, Command::Promote { .. }))
+    all.rfind(|(_, command)| matches!(command, Command::Promote { .. }))
         .expect("a promotion")
         .clone()
 }

@@ -17,7 +17,10 @@ fn storage_nodes_are_declared_lost_together_and_only_while_other_servers_listen(
     bench.proposed.clear();
     bench.pass(15_000, &[1, 2, 3]);
     assert_eq!(bench.lost(), [4, 5]);
-    let losing = bench.proposed.iter().filter(|it| it.may_lose_copies());
+    let losing = bench
+        .proposed
+        .iter()
+        .filter(|command| command.may_lose_copies());
     assert_eq!(losing.count(), 1, "{:?}", bench.proposed);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     assert_eq!(bench.lost(), [0; 0]);
@@ -143,7 +146,7 @@ fn a_new_leader_gives_the_same_orders_and_a_pause_ends_them() {
     bench.pass(2_000, &[2, 3, 4, 5]);
     let again = ordered(&mut bench);
     let names = |orders: &[CopyOrder]| -> BTreeSet<(OrderKind, ItemName, u64)> {
-        let name = |it: &CopyOrder| (it.kind, it.item.clone(), it.version);
+        let name = |order: &CopyOrder| (order.kind, order.item.clone(), order.version);
         orders.iter().map(name).collect()
     };
     assert!(!names(&given).is_disjoint(&names(&again)));
@@ -214,7 +217,7 @@ fn assigning_a_copy_again_cancels_its_delete_order() {
         let orders = bench.beat(node, Presence::Running, Vec::new());
         orders
             .iter()
-            .filter(|it| it.kind == OrderKind::Drop)
+            .filter(|order| order.kind == OrderKind::Drop)
             .count()
     };
     for node in &nodes {
@@ -255,8 +258,10 @@ fn an_item_without_a_fresh_copy_is_salvaged_from_a_storage_node_that_has_its_dat
     let fresh = |bench: &Bench| -> Vec<u64> {
         let catalog = bench.state.catalog(&service()).expect("the catalog exists");
         let copies = catalog.stored(&item(0)).expect("the item exists").copies;
-        let fresh = copies.into_iter().filter(|it| it.1 == CopyState::InSync);
-        fresh.map(|it| it.0.0).collect()
+        let fresh = copies
+            .into_iter()
+            .filter(|copy| copy.1 == CopyState::InSync);
+        fresh.map(|copy| copy.0.0).collect()
     };
     assert_eq!(fresh(&bench), [0; 0], "every disk was replaced");
 

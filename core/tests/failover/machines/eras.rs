@@ -100,12 +100,12 @@ fn a_take_over_without_an_outcome_is_proposed_again_after_half_a_second() {
         let take_overs = bench
             .proposed
             .drain(..)
-            .filter(|(_, it)| matches!(it, Command::TakeOver { .. }));
+            .filter(|(_, command)| matches!(command, Command::TakeOver { .. }));
         proposed_at.extend(take_overs.map(|_| bench.now));
     }
     let pauses: Vec<_> = proposed_at
         .windows(2)
-        .map(|it| it[1].since(it[0]))
+        .map(|pair| pair[1].since(pair[0]))
         .collect();
     assert_eq!(pauses, [Millis(500); 2]);
 }

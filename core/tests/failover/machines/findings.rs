@@ -24,7 +24,7 @@ fn a_lost_node_is_announced_after_a_quarter_of_its_time_away_unless_it_is_pinned
         };
         hearing
             .findings(&scene.bench.state.state)
-            .any(|it| matches!(it.what, Problem::AwayLong(_)))
+            .any(|finding| matches!(finding.what, Problem::AwayLong(_)))
     };
     let (mut setup, hour) = (strict(), 3_600_000);
     assert!(!is_announced(&Scene::elected(&setup), true, hour));
@@ -83,8 +83,11 @@ fn the_faults_that_an_agent_finds_in_itself_and_its_proxy_are_passed_on() {
     let proxy = health
         .findings
         .iter()
-        .find(|it| matches!(it.what, Problem::ProxyFails { .. }));
-    assert_eq!(proxy.map(|it| it.severity), Some(Severity::Critical));
+        .find(|finding| matches!(finding.what, Problem::ProxyFails { .. }));
+    assert_eq!(
+        proxy.map(|finding| finding.severity),
+        Some(Severity::Critical)
+    );
 }
 
 /// Without the finding, `may-stop` would let the successor go.
@@ -103,7 +106,7 @@ fn the_drain_of_a_primary_is_a_finding_before_its_switchover_begins() {
         cause: Cause::Drain,
     });
     assert!(
-        health.findings.iter().any(|it| it.what == due),
+        health.findings.iter().any(|finding| finding.what == due),
         "{health:?}"
     );
 }
@@ -119,7 +122,7 @@ fn a_lasting_blocker_is_logged_once() {
     assert!(
         !at_retry
             .iter()
-            .any(|it| matches!(it, ControllerOutput::Note(Notice::Blocked { .. })))
+            .any(|output| matches!(output, ControllerOutput::Note(Notice::Blocked { .. })))
     );
 }
 
@@ -177,7 +180,7 @@ fn a_proxy_is_not_blamed_while_the_writes_of_its_primary_fail() {
     assert!(
         !findings
             .iter()
-            .any(|it| matches!(it.what, Problem::ProxyFails { .. })),
+            .any(|finding| matches!(finding.what, Problem::ProxyFails { .. })),
         "{findings:?}"
     );
 }

@@ -177,8 +177,8 @@ fn the_primary_role_is_saved_before_the_promotion() {
     let answers = bench.beats();
     let out = bench.granted(answers, primary(4));
     let place = |which: fn(&AgentOutput) -> bool| out.iter().position(which);
-    let kept = place(|it| matches!(it, AgentOutput::Persist(_)));
-    let acted = place(|it| matches!(it, AgentOutput::Request { .. }));
+    let kept = place(|output| matches!(output, AgentOutput::Persist(_)));
+    let acted = place(|output| matches!(output, AgentOutput::Request { .. }));
     assert!(kept < acted && kept.is_some(), "{out:?}");
     let kept = bench.kept().services.into_values().next().unwrap();
     assert_eq!(
@@ -270,8 +270,8 @@ fn a_storage_node_that_a_grant_leaves_out_has_no_orders_any_more() {
         ..directive(0, DesiredRole::Peer)
     };
     let orders = |out: &[AgentOutput]| -> Vec<Vec<CopyOrder>> {
-        let of = |it: &AgentOutput| {
-            if let AgentOutput::Orders { orders, .. } = it {
+        let of = |output: &AgentOutput| {
+            if let AgentOutput::Orders { orders, .. } = output {
                 Some(orders.clone())
             } else {
                 None

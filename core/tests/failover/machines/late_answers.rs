@@ -39,7 +39,7 @@ fn the_operator_hears_of_a_promotion_whose_outcome_was_lost() {
         bench.beat(node, beat(7, 3, (5, 2), answering(asked, 0)));
     }
     let mut commands = bench.proposed.iter().map(|(_, command)| command.clone());
-    let promotion = commands.find(|it| matches!(it, Command::Promote { .. }));
+    let promotion = commands.find(|command| matches!(command, Command::Promote { .. }));
     bench.commit(promotion.unwrap());
     let answer = Ok(Moved {
         to: NodeId(2),

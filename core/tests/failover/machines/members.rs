@@ -265,7 +265,7 @@ fn with_unlinked_n3(status: InstanceStatus) -> Scene {
 
 fn is_member(scene: &Scene) -> bool {
     let assignment = scene.bench.state.assignment();
-    assignment.acknowledgers().any(|it| it == NodeId(3))
+    assignment.acknowledgers().any(|node| node == NodeId(3))
 }
 
 /// Runs until n3 joins or leaves the members. Returns how many whole seconds that took.

@@ -69,7 +69,7 @@ fn a_replica_that_may_be_detached_follows_again() {
         assert_eq!(
             bench
                 .then(replica(1))
-                .is_some_and(|it| followed_by(&it).is_some()),
+                .is_some_and(|request| followed_by(&request).is_some()),
             may_have
         );
     }
@@ -125,7 +125,7 @@ fn in_maintenance_a_stopped_replica_stays_stopped() {
     assert!(
         bench
             .then(replica(1))
-            .is_some_and(|it| followed_by(&it).is_some())
+            .is_some_and(|request| followed_by(&request).is_some())
     );
 }
 

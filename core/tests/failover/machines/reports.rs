@@ -141,5 +141,8 @@ fn a_primary_tests_its_pledgers_with_requests_that_bind_nobody() {
     bench.promoted(1);
     let tests = bench.agent.test_pledges().into_iter();
     let tests = Vec::from_iter(tests.map(|(agent, request)| (agent, request.lasting)));
-    assert_eq!(tests, ["a2", "a3"].map(|it| (endpoint(it), Millis(0))));
+    assert_eq!(
+        tests,
+        ["a2", "a3"].map(|agent| (endpoint(agent), Millis(0)))
+    );
 }

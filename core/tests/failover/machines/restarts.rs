@@ -210,7 +210,7 @@ fn waits_for_the_others(in_sync: &[u64], syncing: &[u64]) -> Option<Millis> {
 #[test]
 fn a_restarted_member_waits_a_grace_for_the_others_and_one_that_was_no_member_waits_longer() {
     let is_grace =
-        |waited: Option<Millis>| waited.is_some_and(|it| (10_000..11_000).contains(&it.0));
+        |waited: Option<Millis>| waited.is_some_and(|waited| (10_000..11_000).contains(&waited.0));
     assert!(is_grace(waits_for_the_others(&[1, 2, 3], &[])));
     assert!(is_grace(waits_for_the_others(&[1, 3], &[2])));
     assert_eq!(waits_for_the_others(&[1, 3], &[]), None);
@@ -228,7 +228,7 @@ fn without_an_answer_of_n3(span: u64) -> Vec<u64> {
         scene.run(20);
         let n3 = scene.statuses.remove(&3);
         scene.answer(0);
-        scene.statuses.extend(n3.map(|it| (3, it)));
+        scene.statuses.extend(n3.map(|status| (3, status)));
     }
     scene.bench.promotions()
 }

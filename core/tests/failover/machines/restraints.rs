@@ -190,7 +190,7 @@ fn after_four_crashes(report: fn(InstanceStatus) -> InstanceStatus) -> Scene {
 fn only_the_fifth_crash_of_a_program_waits() {
     let mut resigned = of_program(exited());
     resigned.report.facts.resigned = true;
-    let plain: fn(InstanceStatus) -> InstanceStatus = |it| it;
+    let plain: fn(InstanceStatus) -> InstanceStatus = |status| status;
     for (report, last, waits) in [
         (of_program as fn(_) -> _, of_program(exited()), true),
         (of_program, resigned, false),
@@ -334,6 +334,6 @@ fn an_instance_that_has_left_is_no_candidate_to_report() {
     scene.says(1, exited());
     scene.run(1_500);
     scene.answer(0);
-    let considered = scene.account().considered.iter().map(|it| it.node);
+    let considered = scene.account().considered.iter().map(|row| row.node);
     assert_eq!(Vec::from_iter(considered), [NodeId(2)]);
 }

@@ -47,7 +47,7 @@ fn hearing(bench: &Bench, node: u64) -> Hearing {
     let heard = bench.controller.hearing(bench.now, bench.wall, state);
     let mut heard = heard.expect("a leader").into_iter();
     heard
-        .find(|it| it.node == NodeId(node))
+        .find(|hearing| hearing.node == NodeId(node))
         .expect("the node was heard")
 }
 
@@ -85,7 +85,7 @@ fn an_agent_below_the_feature_level_gets_no_grant_and_is_named() {
             .node_findings(bench.now, bench.wall, state, &[]);
         let mut found = found.expect("a leader").into_iter();
         assert_eq!(
-            found.any(|it| matches!(it.what, Problem::AgentTooOld { .. })),
+            found.any(|finding| matches!(finding.what, Problem::AgentTooOld { .. })),
             is_refused
         );
     }

@@ -249,7 +249,7 @@ impl Bench {
     fn of_redis(&self, node: u64) -> Vec<InstanceStatus> {
         let has = |name: &ServiceName| {
             let mut instances = self.state.instances(name);
-            instances.any(|it| it.node == NodeId(node))
+            instances.any(|instance| instance.node == NodeId(node))
         };
         let said = |name: ServiceName| {
             let assigned = self.state.assignment(&name).expect("the assignment exists");

@@ -122,7 +122,7 @@ fn the_receipt_is_completed_though_the_outcome_overtook_the_state() {
     scene.bench.tell(ControllerInput::Applied);
     scene.says(2, serving(2));
     let mut proposed = scene.bench.proposed.iter();
-    assert!(proposed.any(|(_, it)| matches!(it, Command::CompleteReceipt { .. })));
+    assert!(proposed.any(|(_, command)| matches!(command, Command::CompleteReceipt { .. })));
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn the_receipt_is_completed_after_a_lost_proposal_and_by_the_next_leader() {
         }
         let completions = |scene: &Scene| {
             let all = scene.bench.proposed.iter();
-            all.filter(|(_, it)| matches!(it, Command::CompleteReceipt { .. }))
+            all.filter(|(_, command)| matches!(command, Command::CompleteReceipt { .. }))
                 .count()
         };
         scene.run(500);
@@ -349,5 +349,8 @@ fn the_time_of_a_loss_is_bounded_by_the_position_of_the_successor() {
     scene.says(1, exited());
     scene.answer(0);
     let mut evidence = scene.account().evidence.iter();
-    assert!(evidence.any(|it| matches!(it, tenure_core::decision::Evidence::Covered { .. })));
+    assert!(
+        evidence
+            .any(|evidence| matches!(evidence, tenure_core::decision::Evidence::Covered { .. }))
+    );
 }

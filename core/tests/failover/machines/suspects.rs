@@ -25,8 +25,8 @@ fn copies(bench: &Bench, of: u64, state: CopyState) -> Vec<u64> {
         .expect("it exists")
         .copies;
     all.iter()
-        .filter(|it| it.1 == state)
-        .map(|it| it.0.0)
+        .filter(|copy| copy.1 == state)
+        .map(|copy| copy.0.0)
         .collect()
 }
 
@@ -43,10 +43,10 @@ fn serve(
             let orders = bench.beat(*node, Presence::Running, Vec::new());
             let reports = orders
                 .iter()
-                .map(|it| report(it, answer(*node, it)))
+                .map(|order| report(order, answer(*node, order)))
                 .collect();
             bench.beat(*node, Presence::Running, reports);
-            all.extend(orders.into_iter().map(|it| (*node, it)));
+            all.extend(orders.into_iter().map(|order| (*node, order)));
         }
         bench.pass(200, &[]);
     }
@@ -73,8 +73,10 @@ fn write(bench: &mut Bench, version: u64, storage_nodes: &[u64]) {
 }
 
 fn of_kind(orders: &[(u64, CopyOrder)], kind: OrderKind) -> BTreeSet<(u64, String)> {
-    let orders = orders.iter().filter(|it| it.1.kind == kind);
-    orders.map(|it| (it.0, it.1.item.to_string())).collect()
+    let orders = orders.iter().filter(|order| order.1.kind == kind);
+    orders
+        .map(|order| (order.0, order.1.item.to_string()))
+        .collect()
 }
 
 #[test]
@@ -87,7 +89,7 @@ fn a_failing_storage_node_is_lost_and_its_copies_are_read_when_it_returns() {
     bench.failing = None;
     let read = of_kind(&serve(&mut bench, &ALL, 5, well), OrderKind::Verify);
     assert_eq!((read.len() as u64, bench.lacking()), (stored, 0));
-    assert!(stored > 0 && read.iter().all(|it| it.0 == 1));
+    assert!(stored > 0 && read.iter().all(|order| order.0 == 1));
 }
 
 #[test]

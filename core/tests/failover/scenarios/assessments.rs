@@ -12,7 +12,7 @@ use tenure_core::{
 #[track_caller]
 fn comes_to_say(world: &mut World, line: &str) {
     let says = world.comes(Millis(5_000), |world| {
-        world.health().iter().any(|it| it == line)
+        world.health().iter().any(|said| said == line)
     });
     assert!(says, "{line}: {:?}", world.health());
 }
@@ -33,7 +33,7 @@ fn a_restart_of_all_stores_is_critical_and_loss_is_the_last_advice() {
     world.run_until(Millis(5_000), |world| {
         world
             .blocked()
-            .is_some_and(|it| it.to_string().contains("tenure service reseed"))
+            .is_some_and(|blocker| blocker.to_string().contains("tenure service reseed"))
     });
 }
 
@@ -110,7 +110,13 @@ fn peers_count_only_while_they_report_and_take_load() {
         accept_loss: false,
     });
     comes_to_say(&mut world, "CRITICAL too_few_peers");
-    let hears = |world: &World| world.node(2).agent.as_ref().and_then(|it| it.lifecycle());
+    let hears = |world: &World| {
+        world
+            .node(2)
+            .agent
+            .as_ref()
+            .and_then(|agent| agent.lifecycle())
+    };
     world.run_until(Millis(2_000), |world| {
         hears(world) == Some(Lifecycle::Draining)
     });
@@ -138,7 +144,7 @@ fn one_witness_does_not_prove_that_a_primary_fails() {
 fn a_replica_that_hears_only_a_deposed_leader_is_no_successor() {
     let mut world = world(321);
     let deposed = world.leader().expect("a leader");
-    for other in (1..=3).filter(|it| *it != deposed) {
+    for other in (1..=3).filter(|server| *server != deposed) {
         world
             .net
             .cut_both(Place::Server(deposed), Place::Server(other));
@@ -157,7 +163,7 @@ fn grants_take_another_way_to_a_node_that_does_not_hear_the_leader() {
     world.run(Millis(25_000));
     assert_eq!((world.epoch(), world.health()), (1, Vec::new()));
     world.power_off(1);
-    world.run_until(Millis(2_000), |it| it.works(0) == Some(true));
+    world.run_until(Millis(2_000), |world| world.works(0) == Some(true));
 }
 
 #[test]
@@ -173,7 +179,7 @@ fn no_replica_may_stop_while_the_primary_lives_on_its_pledge() {
     );
     world.run(Millis(3_000));
     world.kill_server(world.leader().expect("a leader"));
-    let allows = world.comes(Millis(3_000), |it| it.may_stop(2) == Some(true));
+    let allows = world.comes(Millis(3_000), |world| world.may_stop(2) == Some(true));
     assert!(
         !allows,
         "a new leader must not assume that its grants arrive"
@@ -181,7 +187,7 @@ fn no_replica_may_stop_while_the_primary_lives_on_its_pledge() {
     assert_eq!((world.epoch(), world.works(0)), (1, Some(true)));
     assert_eq!(world.may_stop(2), Some(false));
     world.heal();
-    world.run_until(Millis(1_000), |it| it.may_stop(2) == Some(true));
+    world.run_until(Millis(1_000), |world| world.may_stop(2) == Some(true));
 }
 
 #[test]
@@ -193,7 +199,10 @@ fn a_replica_that_its_agent_does_not_see_may_be_the_one_that_confirms_the_writes
         world.run(Millis(3_000));
         assert_eq!(world.works(0), Some(true));
         assert_eq!(world.may_stop(3), Some(false));
-        let decision = world.what_if_lost(3).pop().map(|it| it.decision);
+        let decision = world
+            .what_if_lost(3)
+            .pop()
+            .map(|forecast| forecast.decision);
         assert!(
             matches!(decision, Some(Err(Blocker::TooFewLeft { left: 0, .. }))),
             "{decision:?}"
@@ -215,14 +224,14 @@ fn no_replica_may_stop_while_a_successor_approaches() {
     world.switchover(Some(3));
     world.run(Millis(1));
     assert_eq!((world.epoch(), world.works(0)), (1, Some(true)));
-    assert_eq!([2, 3].map(|it| world.may_stop(it)), [Some(false); 2]);
+    assert_eq!([2, 3].map(|node| world.may_stop(node)), [Some(false); 2]);
 }
 
 #[test]
 fn no_replica_may_stop_once_a_failover_is_ordered() {
     let mut world = world(328);
     world.failover(None, false, false);
-    assert_eq!([2, 3].map(|it| world.may_stop(it)), [Some(false); 2]);
+    assert_eq!([2, 3].map(|node| world.may_stop(node)), [Some(false); 2]);
 }
 
 #[test]
@@ -233,17 +242,17 @@ fn no_replica_may_stop_while_the_agent_of_the_primary_waits_to_hand_over() {
     (2..=3).for_each(|node| world.net.cut_both(Place::Node(1), Place::Node(node)));
     world.run(Millis(600));
     world.tell_agent(1, AgentInput::Leave);
-    world.run_until(Millis(500), |it| {
-        matches!(it.blocked(), Some(Blocker::NoCandidate { .. }))
+    world.run_until(Millis(500), |world| {
+        matches!(world.blocked(), Some(Blocker::NoCandidate { .. }))
     });
-    assert_eq!([2, 3].map(|it| world.may_stop(it)), [Some(false); 2]);
+    assert_eq!([2, 3].map(|node| world.may_stop(node)), [Some(false); 2]);
     // The hand-over has found no successor, and the leader pauses before it tries again.
     world.heal();
-    let is_linked = |it: &World| it.store(2).linked && it.store(3).linked;
+    let is_linked = |world: &World| world.store(2).linked && world.store(3).linked;
     world.run_until(Millis(300), is_linked);
     world.run(Millis(20));
     assert_eq!((world.epoch(), world.works(0)), (1, Some(true)));
-    assert_eq!([2, 3].map(|it| world.may_stop(it)), [Some(false); 2]);
+    assert_eq!([2, 3].map(|node| world.may_stop(node)), [Some(false); 2]);
 }
 
 #[test]
@@ -268,8 +277,9 @@ fn a_primary_that_may_not_ask_for_pledges_is_not_said_to_need_them() {
         (1..=3).for_each(|server| world.net.cut(Place::Server(server), Place::Node(1)));
         world.run(Millis(700));
         let forecasts = world.what_if_lost(2);
-        let mut decisions = forecasts.iter().map(|it| &it.decision);
-        let says_so = decisions.any(|it| matches!(it, Err(Blocker::PledgeNeeded { .. })));
+        let mut decisions = forecasts.iter().map(|forecast| &forecast.decision);
+        let says_so =
+            decisions.any(|decision| matches!(decision, Err(Blocker::PledgeNeeded { .. })));
         assert_eq!(says_so, needs_them, "{forecasts:?}");
     }
 }
@@ -282,8 +292,12 @@ fn each_destructive_act_stands_in_the_history_once() {
         world.store_mut(3).facts.destroyed = act.map(super::note);
         world.run(Millis(6_000));
     }
-    let said = world.state.history().values().map(|it| it.what.to_string());
-    let acts = Vec::from_iter(said.filter(|it| it.starts_with("the agent")));
+    let said = world
+        .state
+        .history()
+        .values()
+        .map(|entry| entry.what.to_string());
+    let acts = Vec::from_iter(said.filter(|line| line.starts_with("the agent")));
     let began = |act| format!("the agent of redis-server on n3 began {act}");
     assert_eq!(acts, ["one", "two"].map(began));
 }
@@ -533,10 +547,11 @@ fn a_first_primary_waits_until_it_and_its_replicas_have_no_epochs_of_an_earlier_
 #[test]
 fn a_replica_whose_writes_arrive_late_gets_no_reads_and_does_not_count() {
     let mut world = world(330);
-    let lags = |it: &World| {
-        it.state
+    let lags = |world: &World| {
+        world
+            .state
             .instance(&service(), NodeId(3))
-            .is_some_and(|it| it.report.facts.lags)
+            .is_some_and(|instance| instance.report.facts.lags)
     };
     world.run(Millis(1_000));
     assert_eq!(world.may_stop(2), Some(true));
@@ -544,7 +559,7 @@ fn a_replica_whose_writes_arrive_late_gets_no_reads_and_does_not_count() {
     world.run_until(Millis(8_000), lags);
     comes_to_say(&mut world, "WARNING replica_lags");
     assert_eq!(
-        [1, 2, 3].map(|it| world.may_stop(it)),
+        [1, 2, 3].map(|node| world.may_stop(node)),
         [false, false, true].map(Some)
     );
 
@@ -557,18 +572,18 @@ fn a_replica_whose_writes_arrive_late_gets_no_reads_and_does_not_count() {
     );
     world.kill_server(world.leader().expect("a leader"));
     assert!(
-        !world.comes(Millis(8_000), |it| !lags(it)),
+        !world.comes(Millis(8_000), |world| !lags(world)),
         "a new leader has cleared the flag"
     );
     world.store_mut(3).lag = Millis(0);
-    world.run_until(Millis(65_000), |it| !lags(it));
+    world.run_until(Millis(65_000), |world| !lags(world));
 }
 
 #[test]
 fn a_replica_that_keeps_up_comes_before_one_that_applies_late() {
     let mut world = world(331);
-    let successor = |it: &World| it.what_if_lost(1).remove(0).decision;
+    let successor = |world: &World| world.what_if_lost(1).remove(0).decision;
     assert_eq!(successor(&world), Ok(NodeId(2)));
     world.store_mut(2).facts.apply_lag = Some(Millis(3_600_000));
-    world.run_until(Millis(2_000), |it| successor(it) == Ok(NodeId(3)));
+    world.run_until(Millis(2_000), |world| successor(world) == Ok(NodeId(3)));
 }

@@ -96,8 +96,8 @@ fn a_killed_agent_gets_a_grace_period() {
         world
             .state
             .instances(&service())
-            .find(|it| it.node == NodeId(1))
-            .and_then(|it| it.report.role)
+            .find(|instance| instance.node == NodeId(1))
+            .and_then(|instance| instance.report.role)
     };
     let role = Some((InstanceRole::Primary, Epoch(1)));
     assert_eq!(message(&world), role, "clients are not sent away");
@@ -142,7 +142,7 @@ fn a_stuck_primary_is_left_alone_until_another_instance_could_take_over() {
     let fenced = world.comes(Millis(10_000), |world| world.store(1).fenced);
     assert!(!fenced, "{}", world.describe());
     assert_eq!(
-        world.blocked().map(|it| it.kind()),
+        world.blocked().map(|blocker| blocker.kind()),
         Some(BlockerKind::NoCandidate)
     );
     world.thaw_store(2);
@@ -181,7 +181,7 @@ fn a_replica_that_refuses_its_agents_login_is_passed_over() {
     world.bar_agent(2);
     let counts = |world: &World| {
         let assignment = world.state.assignment(&service());
-        assignment.is_some_and(|it| it.in_sync.contains(&NodeId(2)))
+        assignment.is_some_and(|assignment| assignment.in_sync.contains(&NodeId(2)))
     };
     world.run_until(Millis(20_000), |world| !counts(world));
     world.kill_store(1);
@@ -268,9 +268,9 @@ fn the_last_report_of_a_failure_holds_until_replicas_receive_writes() {
         let mut world = begun(&Setup::of(530, 3, available));
         let store = world.store_mut(1);
         (store.is_broken, store.fenced) = (true, true);
-        world.run_until(Millis(1_000), |it| {
-            let primary = it.state.instance(&service(), NodeId(1));
-            primary.is_some_and(|it| it.report.health == Health::Failing)
+        world.run_until(Millis(1_000), |world| {
+            let primary = world.state.instance(&service(), NodeId(1));
+            primary.is_some_and(|primary| primary.report.health == Health::Failing)
         });
         world.kill_agent(1);
         world.run(Millis(50));

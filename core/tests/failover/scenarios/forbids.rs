@@ -25,7 +25,7 @@ fn a_node_that_is_pinned_down_is_passed_over() {
         .account
         .considered
         .iter()
-        .find(|it| it.node == NodeId(2));
+        .find(|row| row.node == NodeId(2));
     let reason = note("bad fan");
     assert_eq!(
         second.unwrap().passed_over,

@@ -33,7 +33,7 @@ fn the_forecast_matches_the_real_failover() {
 #[test]
 fn the_health_follows_a_service_from_well_to_down() {
     let mut world = world(123);
-    let says = |world: &World, line: &str| world.health().iter().any(|it| it == line);
+    let says = |world: &World, line: &str| world.health().iter().any(|said| said == line);
     assert_eq!(world.health(), [""; 0]);
     world.power_off(1);
     world.run_until(Millis(5_000), |world| world.moved_to(2));
@@ -168,7 +168,7 @@ fn said_until(world: &mut World, holds: impl Fn(&World) -> bool) -> Vec<Activity
             return said;
         }
         let explained = world.explain_of(&world.services[0].clone());
-        said.extend(explained.and_then(|it| it.decision.ok()));
+        said.extend(explained.and_then(|explained| explained.decision.ok()));
         world.run(Millis(1));
     }
     panic!("the condition never became true: {}", world.describe());
@@ -198,8 +198,7 @@ fn each_step_is_explained_while_it_is_taken() {
         SwitchoverStep::CatchUp,
         SwitchoverStep::Fence,
     ] {
-        let is_at =
-            |it: &Activity| matches!(it, Activity::Switchover { step, .. } if *step == wanted);
+        let is_at = |activity: &Activity| matches!(activity, Activity::Switchover { step, .. } if *step == wanted);
         assert!(said.iter().any(is_at), "{wanted}:\n{said:?}");
     }
     done(world);

@@ -24,8 +24,8 @@ fn beside_a_slow_service(seed: u64, nodes: &[u64]) -> World {
     let mut setup = Setup::of(seed, 5, policy(LossPolicy::Never));
     setup.services[0].2.truncate(3);
     let mut world = World::new(&setup.with("slow", Policy::Primary(slow), nodes));
-    world.run_until(Millis(3_000), |it| {
-        it.serves() && it.assignment().in_sync.len() == 3
+    world.run_until(Millis(3_000), |world| {
+        world.serves() && world.assignment().in_sync.len() == 3
     });
     world.writing = true;
     let slow = world.services[1].clone();
@@ -111,10 +111,10 @@ fn a_new_member_does_not_replace_a_primary_that_has_renewed_a_long_lease_alone()
         world.heal();
         world.start_agent(2);
         world.start_agent(3);
-        world.run_until(Millis(7_000), |it| it.assignment().in_sync.len() == 3);
+        world.run_until(Millis(7_000), |world| world.assignment().in_sync.len() == 3);
         assert_eq!(world.epoch(), 1);
         world.isolate(1);
-        world.run_until(Millis(15_000), |it| it.epoch() > 1 && it.serves());
+        world.run_until(Millis(15_000), |world| world.epoch() > 1 && world.serves());
         done(world);
     }
 }
@@ -142,7 +142,9 @@ fn a_restore_from_before_the_lease_was_set_keeps_one_primary() {
     let backup = world.state.clone();
     lengthen(&mut world, &service());
     world.restore(backup);
-    world.run_until(Millis(5_000), |it| it.state.era().0 == 1 && it.is_whole());
+    world.run_until(Millis(5_000), |world| {
+        world.state.era().0 == 1 && world.is_whole()
+    });
     world.isolate(1);
     world.run_until(Millis(10_000), |world| world.epoch() > 1 && world.serves());
     done(world);
@@ -189,7 +191,7 @@ fn a_service_on_the_same_node_shares_the_lease_despite_its_objective() {
     assert!(
         facts
             .iter()
-            .any(|it| matches!(it, Fact::Objective { met: false, .. }))
+            .any(|fact| matches!(fact, Fact::Objective { met: false, .. }))
     );
     world.isolate(1);
     is_replaced_late(world);
@@ -290,7 +292,7 @@ fn a_slow_return_to_restarted_servers_moves_no_primary() {
         }
         world.run(Millis(2_000));
         (1..=3).for_each(|id| world.start_server(id));
-        world.run_until(Millis(5_000), |it| it.leader().is_some());
+        world.run_until(Millis(5_000), |world| world.leader().is_some());
         world.run(late);
         world.heal();
         world.cut_from_servers(1);
@@ -325,15 +327,15 @@ fn disturb_servers(world: &mut World) {
     let (node, server) = (1 + world.dice.below(3), 1 + world.dice.below(3));
     match world.dice.below(9) {
         0 => world.kill_server(server),
-        1 => (1..=3).for_each(|it| world.kill_server(it)),
+        1 => (1..=3).for_each(|server| world.kill_server(server)),
         2 => world.cut_server(server),
         3 => world.cut_from_servers(node),
-        4 => (1..=3).for_each(|it| world.cut_from_servers(it)),
-        5 => (1..=3).for_each(|it| world.net.cut(Place::Server(it), Place::Node(node))),
+        4 => (1..=3).for_each(|node| world.cut_from_servers(node)),
+        5 => (1..=3).for_each(|server| world.net.cut(Place::Server(server), Place::Node(node))),
         6 => start_servers(world),
         _ => {
             let node = Place::Node(node);
-            world.net.cuts.retain(|it| it.0 != node && it.1 != node);
+            world.net.cuts.retain(|cut| cut.0 != node && cut.1 != node);
         }
     }
 }

@@ -223,7 +223,7 @@ fn has_kept_the_later_epoch(world: &World) -> bool {
         world
             .acked()
             .iter()
-            .any(|it| it.number == *number && it.epoch.0 == 2)
+            .any(|write| write.number == *number && write.epoch.0 == 2)
     };
     world.store(world.primary()).log.iter().any(is_of_epoch_2)
 }
@@ -324,7 +324,7 @@ fn a_stuck_primary_gets_some_time_before_a_stale_replica_replaces_it() {
     world.run(Millis(8_000));
     assert_eq!(world.epoch(), 1);
     assert_eq!(
-        world.blocked().map(|it| it.kind()),
+        world.blocked().map(|blocker| blocker.kind()),
         Some(BlockerKind::NotProven)
     );
 
@@ -376,8 +376,7 @@ fn the_position_of_a_frozen_primary_bounds_no_loss_for_a_new_leader() {
     world.kill_store(1);
     world.run_until(Millis(5_000), |world| world.moved_to(2));
     let evidence = world.receipt().account.evidence;
-    let is_too_short =
-        |it: &Evidence| matches!(it, Evidence::Covered { within, .. } if *within < Millis(7_000));
+    let is_too_short = |evidence: &Evidence| matches!(evidence, Evidence::Covered { within, .. } if *within < Millis(7_000));
     assert!(!evidence.iter().any(is_too_short), "{evidence:?}");
 }
 

@@ -81,7 +81,9 @@ fn assert_missing(world: &World, node: &str, why: Unusable) {
     };
     let node = crate::fixture::node_name(node);
     assert!(
-        missing.iter().any(|it| it.node == node && it.why == why),
+        missing
+            .iter()
+            .any(|missing| missing.node == node && missing.why == why),
         "{missing:?}"
     );
 }

@@ -73,7 +73,7 @@ fn one_change_at_a_time() {
 fn a_node_that_leaves_hands_over_first() {
     let mut world = world(18);
     world.tell_agent(1, AgentInput::Leave);
-    let left = |world: &World| world.notes.iter().any(|it| it.ends_with("n1 left"));
+    let left = |world: &World| world.notes.iter().any(|note| note.ends_with("n1 left"));
     world.run_until(Millis(500), |world| left(world) && world.moved_to(2));
     assert_eq!(world.cause(), Cause::Drain);
     done(world);
@@ -102,7 +102,7 @@ fn a_failover_prefers_a_node_that_stays() {
 #[test]
 fn a_node_that_leaves_is_no_spare() {
     let world = while_n2_leaves();
-    assert_eq!([1, 3].map(|it| world.may_stop(it)), [Some(false); 2]);
+    assert_eq!([1, 3].map(|node| world.may_stop(node)), [Some(false); 2]);
 }
 
 fn while_n2_leaves() -> World {

@@ -14,13 +14,13 @@ fn equals(seed: u64, nodes: u64) -> World {
 fn healthy(world: &World) -> usize {
     let instances = world.state.instances(&world.services[0]);
     instances
-        .filter(|it| it.report.health == Health::Healthy)
+        .filter(|instance| instance.report.health == Health::Healthy)
         .count()
 }
 
 fn health(world: &World, node: u64) -> Health {
     let instance = world.state.instance(&world.services[0], NodeId(node));
-    instance.map_or(Health::Unknown, |it| it.report.health)
+    instance.map_or(Health::Unknown, |instance| instance.report.health)
 }
 
 #[test]

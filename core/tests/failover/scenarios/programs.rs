@@ -32,26 +32,27 @@ fn a_program_gets_its_time_to_stop_whatever_happens_to_the_others() {
     type Fault = fn(&mut World, u64);
     let faults: [(&str, Fault); 5] = [
         ("nothing", |_, _| {}),
-        ("the leader dies", |it, _| {
-            it.kill_server(it.leader().unwrap())
+        ("the leader dies", |world, _| {
+            world.kill_server(world.leader().unwrap())
         }),
-        ("all servers stall", |it, _| {
-            (1..=3).for_each(|server| it.stall_server(server, SOON))
+        ("all servers stall", |world, _| {
+            (1..=3).for_each(|server| world.stall_server(server, SOON))
         }),
         ("the successor dies", World::power_off),
-        ("the successor is pinned", |it, node| {
-            it.must(pin(node, PinKind::Down))
+        ("the successor is pinned", |world, node| {
+            world.must(pin(node, PinKind::Down))
         }),
     ];
     for (name, fault) in faults {
         let (mut world, successor) = winding_down();
         let old = world.primary();
         fault(&mut world, successor);
-        let is_fenced_early =
-            world.comes(Millis(STOP_TIME.0 - 1_100), |it| !it.store(old).is_open());
+        let is_fenced_early = world.comes(Millis(STOP_TIME.0 - 1_100), |world| {
+            !world.store(old).is_open()
+        });
         assert!(!is_fenced_early, "{name}\n{}", world.describe());
         assert!(
-            world.comes(SOON, |it| it.moved_to(2)),
+            world.comes(SOON, |world| world.moved_to(2)),
             "{name}\n{}",
             world.describe()
         );
@@ -75,7 +76,7 @@ fn a_machine_that_fails_while_its_program_stops_is_not_waited_for() {
         let (mut world, _) = winding_down();
         let old = world.primary();
         fault(&mut world, old);
-        world.run_until(SOON, |it| it.moved_to(2));
+        world.run_until(SOON, |world| world.moved_to(2));
         assert!(matches!(
             world.receipt().account.fence,
             FenceProof::LeaseOver { .. }
@@ -89,26 +90,30 @@ fn the_pauses_of_a_crash_loop_double_up_to_a_limit_and_an_acknowledgement_ends_t
     let mut world = begun(1);
     let seconds = Vec::from_iter((2..=11).map(|epoch| {
         world.restart_store(1);
-        (world.run_until(Millis(20_000), |it| it.moved_to(epoch)).0 + 100) / 1_000
+        (world
+            .run_until(Millis(20_000), |world| world.moved_to(epoch))
+            .0
+            + 100)
+            / 1_000
     }));
     assert_eq!(seconds, [0, 0, 0, 0, 1, 2, 4, 8, 15, 15]);
 
     world.restart_store(1);
-    world.run_until(SOON, |it| {
-        matches!(it.blocked(), Some(Blocker::CrashLoop { .. }))
+    world.run_until(SOON, |world| {
+        matches!(world.blocked(), Some(Blocker::CrashLoop { .. }))
     });
     world.must(Command::Acknowledge {
         service: world.services[0].clone(),
         epoch: world.assignment().epoch,
     });
-    world.run_until(SOON, |it| it.moved_to(12));
+    world.run_until(SOON, |world| world.moved_to(12));
     done(world);
 }
 
 #[test]
 fn a_silent_node_is_removed_after_five_minutes_only_if_it_is_ephemeral_and_not_pinned() {
     let mut world = begun(4);
-    let [ephemeral, pinned, lasting] = [0, 1, 2].map(|it| (world.primary() + it) % 4 + 1);
+    let [ephemeral, pinned, lasting] = [0, 1, 2].map(|offset| (world.primary() + offset) % 4 + 1);
     for node in [ephemeral, pinned] {
         world.must(Command::UpdateNode {
             node: NodeId(node).into(),
@@ -122,8 +127,8 @@ fn a_silent_node_is_removed_after_five_minutes_only_if_it_is_ephemeral_and_not_p
     for node in [ephemeral, pinned, lasting] {
         world.power_off(node);
     }
-    let is_present = |it: &World, node| it.state.nodes()[&NodeId(node)].is_present();
-    let waited = world.run_until(Millis(305_000), |it| !is_present(it, ephemeral));
+    let is_present = |world: &World, node| world.state.nodes()[&NodeId(node)].is_present();
+    let waited = world.run_until(Millis(305_000), |world| !is_present(world, ephemeral));
     assert!(waited > Millis(299_000), "{waited}");
     world.run(SOON);
     assert!(is_present(&world, pinned) && is_present(&world, lasting) && world.moved_to(1));

@@ -81,7 +81,7 @@ fn a_reseed_does_not_call_a_primary_silent_between_two_of_its_heartbeats() {
     blocked.store_mut(3).unlink();
     blocked.run(Millis(200));
     blocked.kill_store(1);
-    blocked.run_until(Millis(2_000), |it| it.epoch() == 2);
+    blocked.run_until(Millis(2_000), |world| world.epoch() == 2);
     blocked.kill_agent(2);
     blocked.kill_store(2);
     (1..=2).for_each(|node| blocked.restart_store(node));
@@ -182,6 +182,6 @@ fn a_replica_that_has_caught_up_counts_although_the_primary_could_not_tell_its_p
     world.restart_store(2);
     world.run(Millis(2_000));
     world.kill_store(1);
-    world.run_until(Millis(2_000), |it| it.epoch() > 1 && it.serves());
+    world.run_until(Millis(2_000), |world| world.epoch() > 1 && world.serves());
     done(world);
 }

@@ -11,7 +11,7 @@ use tenure_core::{
 fn backup_before_a_switchover(world: &mut World) -> State {
     let backup = world.state.clone();
     world.switchover(Some(2));
-    world.run_until(Millis(3_000), |it| it.moved_to(2) && it.is_whole());
+    world.run_until(Millis(3_000), |world| world.moved_to(2) && world.is_whole());
     world.run(Millis(500));
     world.checks.longest_gap = Millis(0);
     backup
@@ -19,11 +19,13 @@ fn backup_before_a_switchover(world: &mut World) -> State {
 
 /// The primary is n2 in epoch 2 again, and its successor gets an epoch of `era`.
 fn recovers(mut world: World, era: Era) {
-    world.run_until(Millis(5_000), |it| it.state.era() == era && it.is_whole());
+    world.run_until(Millis(5_000), |world| {
+        world.state.era() == era && world.is_whole()
+    });
     assert_eq!((world.primary(), world.epoch()), (2, 2));
     seamless(&world);
     world.power_off(2);
-    world.run_until(Millis(5_000), |it| it.moved_to(era.floor()));
+    world.run_until(Millis(5_000), |world| world.moved_to(era.floor()));
     done(world);
 }
 
@@ -46,7 +48,7 @@ fn a_backup_from_before_the_first_role_leads_to_a_roll_call() {
         world.run(Millis(1));
     }
     let primary = backup.instance(&service(), NodeId(1));
-    assert!(primary.is_some_and(|it| it.report.health.serves()));
+    assert!(primary.is_some_and(|primary| primary.report.health.serves()));
     world.run_until(Millis(3_000), World::is_whole);
     world.writing = true;
     backup_before_a_switchover(&mut world);
@@ -112,7 +114,7 @@ fn a_minority_of_the_agents_is_enough_only_by_an_operators_word() {
     world.run(Millis(10_000));
     assert!(world.state.awaits_agents());
     world.failover(None, true, true);
-    world.run_until(Millis(10_000), |it| it.epoch() == Era(1).floor());
+    world.run_until(Millis(10_000), |world| world.epoch() == Era(1).floor());
 }
 
 #[test]
@@ -126,11 +128,11 @@ fn an_agent_that_starts_only_after_the_operators_word_is_accepted() {
         era: Era(1),
         after: None,
     });
-    world.run_until(Millis(10_000), |it| !it.state.awaits_agents());
+    world.run_until(Millis(10_000), |world| !world.state.awaits_agents());
     world.start_agent(3);
     world.run(Millis(10_000));
     world.failover(None, true, true);
-    world.run_until(Millis(10_000), |it| it.epoch() == Era(1).floor());
+    world.run_until(Millis(10_000), |world| world.epoch() == Era(1).floor());
 }
 
 fn claim_a_later_era(beat: &mut Heartbeat) {
@@ -143,7 +145,10 @@ fn claim_to_be_a_later_primary(beat: &mut Heartbeat) {
         if let Some(record) = &mut status.membership_record {
             record.epoch = Epoch(50);
             record.in_sync = [NodeId(3)].into();
-            record.primary.iter_mut().for_each(|it| it.node = NodeId(3));
+            record
+                .primary
+                .iter_mut()
+                .for_each(|primary| primary.node = NodeId(3));
         }
     }
 }
@@ -183,7 +188,7 @@ fn an_epoch_without_a_signature_stops_no_failover() {
     let mut world = world(415);
     world.node_mut(3).lie = Some(claim_to_be_a_later_primary);
     world.power_off(1);
-    world.run_until(Millis(5_000), |it| it.epoch() == 2);
+    world.run_until(Millis(5_000), |world| world.epoch() == 2);
 }
 
 #[test]
@@ -196,11 +201,12 @@ fn servers_that_went_back_to_snapshots_notice_it_and_recover() {
         world.run(Millis(2_000));
         let snapshot = backup_before_a_switchover(&mut world);
         world.set_servers_back(snapshot, term);
-        let warns = |it: &World| {
-            it.state
+        let warns = |world: &World| {
+            world
+                .state
                 .findings()
                 .iter()
-                .any(|it| it.what == Problem::RecoveredByItself(Era(1)))
+                .any(|finding| finding.what == Problem::RecoveredByItself(Era(1)))
         };
         world.run_until(Millis(5_000), warns);
         let _ = world.commit(Command::ConfirmRecovery {
@@ -229,7 +235,7 @@ fn a_missing_answer_is_a_blocker_under_every_policy() {
             .answer(ask, Millis(10_000))
             .expect("it is vouched for");
         assert_eq!(moved.epoch, Epoch(Era(1).floor()));
-        world.run_until(Millis(10_000), |it| it.moved_to(Era(1).floor()));
+        world.run_until(Millis(10_000), |world| world.moved_to(Era(1).floor()));
         done(world);
     }
 }
@@ -239,12 +245,12 @@ fn nodes_remember_their_primary_across_a_reboot() {
     let mut world = begun(&Setup::new(406, LossPolicy::Available));
     let backup = world.state.clone();
     world.power_off(1);
-    world.run_until(Millis(3_000), |it| it.moved_to(2));
+    world.run_until(Millis(3_000), |world| world.moved_to(2));
     world.run(Millis(500));
     (2..=3).for_each(|node| world.power_off(node));
     world.wipe(1);
     world.restore(backup);
-    world.run_until(Millis(3_000), |it| it.leader().is_some());
+    world.run_until(Millis(3_000), |world| world.leader().is_some());
     (1..=3).for_each(|node| world.power_on(node).expect("it joins"));
     world.run_until(Millis(20_000), World::serves);
     assert_ne!(world.primary(), 1, "the empty store");
@@ -259,9 +265,11 @@ fn nodes_that_reboot_into_an_earlier_era_need_no_operator() {
     for era in [Era(1), Era(2), Era(3)] {
         (1..=3).for_each(|node| world.power_off(node));
         world.restore(backup.clone());
-        world.run_until(Millis(3_000), |it| it.leader().is_some());
+        world.run_until(Millis(3_000), |world| world.leader().is_some());
         (1..=3).for_each(|node| world.power_on(node).expect("it joins"));
-        world.run_until(Millis(20_000), |it| it.state.era() == era && it.is_whole());
+        world.run_until(Millis(20_000), |world| {
+            world.state.era() == era && world.is_whole()
+        });
         // Each node gets an incarnation of this era.
         for node in 1..=3 {
             world.power_off(node);

@@ -110,7 +110,7 @@ fn the_only_instance_serves_again_after_its_machine_was_rebooted() {
         );
         if !serves {
             assert_eq!(
-                world.blocked().map(|it| it.kind()),
+                world.blocked().map(|blocker| blocker.kind()),
                 Some(BlockerKind::NotProven)
             );
         }
@@ -169,7 +169,7 @@ fn a_return_is_noted_in_the_receipt() {
     world.heal();
     world.run_until(Millis(3_000), World::is_whole);
     assert_eq!(
-        world.receipt_of(2).returned.map(|it| it.rejoin),
+        world.receipt_of(2).returned.map(|returned| returned.rejoin),
         Some(Rejoin::Diverged)
     );
     done(world);

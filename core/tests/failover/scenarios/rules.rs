@@ -82,7 +82,12 @@ fn removing_a_replica_does_not_prove_the_others_complete() {
 #[test]
 fn a_failing_replica_is_added_only_once_it_is_healthy() {
     let mut world = world(63);
-    let counts = |world: &World| world.assignment().acknowledgers().any(|it| it == NodeId(3));
+    let counts = |world: &World| {
+        world
+            .assignment()
+            .acknowledgers()
+            .any(|node| node == NodeId(3))
+    };
     world.kill_store(3);
     world.run_until(Millis(10_000), |world| !counts(world));
     world.store_mut(3).health = Health::Failing;

@@ -24,12 +24,12 @@ fn it_starts_by_itself_and_moves_like_any_other_service() {
     let timeline = world.receipt().account.timeline;
     assert!(timeline.contains_key(&tenure_core::Phase::Confirmed));
     let first = world.primary();
-    let [second, third] = [1, 2].map(|it| (first + it - 1) % 3 + 1);
+    let [second, third] = [1, 2].map(|offset| (first + offset - 1) % 3 + 1);
     world.must(pin(second, PinKind::Down));
     assert_eq!(world.what_if_lost(first)[0].decision, Ok(NodeId(third)));
 
     world.switchover(None);
-    world.run_until(Millis(100), |it| it.moved_to(2));
+    world.run_until(Millis(100), |world| world.moved_to(2));
     let account = world.receipt().account;
     assert_eq!(
         (world.primary(), account.fence),
@@ -39,7 +39,7 @@ fn it_starts_by_itself_and_moves_like_any_other_service() {
 
     world.run_until(SOON, World::is_whole);
     world.isolate(third);
-    world.run_until(SOON, |it| it.moved_to(3));
+    world.run_until(SOON, |world| world.moved_to(3));
     assert_eq!((world.primary(), world.cause()), (first, Cause::NodeLost));
     done(world);
 }
@@ -48,7 +48,7 @@ fn it_starts_by_itself_and_moves_like_any_other_service() {
 fn each_run_of_a_lone_program_has_its_own_epoch() {
     let mut world = begun(1, PrimaryPolicy::stateless());
     world.restart_store(1);
-    world.run_until(SOON, |it| it.moved_to(2));
+    world.run_until(SOON, |world| world.moved_to(2));
     assert!(world.receipt().is_open());
     done(world);
 }
@@ -66,11 +66,11 @@ fn a_pin_or_a_pause_keeps_the_role_in_place_through_a_restart() {
         let primary = world.primary();
         world.must(keep(primary));
         world.restart_store(primary);
-        world.run_until(SOON, |it| it.moved_to(2));
+        world.run_until(SOON, |world| world.moved_to(2));
         world.power_off(primary);
-        assert!(!world.comes(SOON, |it| it.moved_to(3)));
+        assert!(!world.comes(SOON, |world| world.moved_to(3)));
         world.power_on(primary);
-        world.run_until(SOON.plus(SOON), |it| it.moved_to(3));
+        world.run_until(SOON.plus(SOON), |world| world.moved_to(3));
         assert_eq!(world.primary(), primary);
         done(world);
     }
@@ -102,7 +102,7 @@ fn a_primary_either_outlives_the_servers_or_is_replaced_without_a_witness() {
         world.run(Millis(500));
         world.isolate(primary);
         add(&mut world, other);
-        assert_eq!(world.comes(SOON, |it| it.moved_to(2)), needs_quorum);
+        assert_eq!(world.comes(SOON, |world| world.moved_to(2)), needs_quorum);
         done(world);
     }
 }
@@ -113,7 +113,7 @@ fn the_service_is_not_forgotten_while_its_primary_may_run() {
     let name = world.services[0].clone();
     let expected = world.state.services()[&name].modified;
     let remove = Command::RemoveService { name, expected };
-    for fault in [|_: &mut World| {}, |it: &mut World| it.isolate(1)] {
+    for fault in [|_: &mut World| {}, |world: &mut World| world.isolate(1)] {
         fault(&mut world);
         world.run(SOON);
         let outcome = world.commit(remove.clone());
@@ -128,7 +128,7 @@ fn the_service_is_not_forgotten_while_its_primary_may_run() {
 #[test]
 fn a_restore_that_knows_no_epoch_begins_above_the_earlier_ones() {
     let mut world = World::new(&Setup::of(1, 2, PrimaryPolicy::stateless()));
-    let epoch = |it: &World| it.state.assignment(&it.services[0]).unwrap().epoch.0;
+    let epoch = |world: &World| world.state.assignment(&world.services[0]).unwrap().epoch.0;
     assert_eq!(epoch(&world), 0);
     world.restore(world.state.clone());
     world.run_until(Millis(30_000), World::is_whole);
@@ -194,6 +194,6 @@ fn an_instance_that_outlives_its_agent_is_replaced_only_once_it_is_gone() {
     ));
 
     world.kill_store(primary);
-    world.run_until(SOON, |it| it.moved_to(2));
+    world.run_until(SOON, |world| world.moved_to(2));
     done(world);
 }

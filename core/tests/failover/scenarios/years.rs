@@ -21,7 +21,7 @@ fn with_away_max(seed: u64) -> World {
 }
 
 fn pinned(world: &World) -> Vec<u64> {
-    world.state.pins().keys().map(|it| it.0).collect()
+    world.state.pins().keys().map(|node| node.0).collect()
 }
 
 fn pin(node: u64, kind: PinKind) -> Command {
@@ -71,13 +71,13 @@ fn no_node_is_kept_out_that_its_service_waits_for_or_that_was_only_unheard() {
     type Fault = fn(&mut World);
     let cases: [(&str, Fault); 4] = [
         ("every copy is away", |world| {
-            (1..=3).for_each(|it| world.power_off(it))
+            (1..=3).for_each(|node| world.power_off(node))
         }),
         ("the failover waits for it", |world| {
-            (1..=2).for_each(|it| world.power_off(it))
+            (1..=2).for_each(|node| world.power_off(node))
         }),
         ("no leader listens", |world| {
-            (1..=3).for_each(|it| world.stall_server(it, Millis(25_000)))
+            (1..=3).for_each(|server| world.stall_server(server, Millis(25_000)))
         }),
         ("an operator has paused it", |world| {
             world.must(pause(Scope::Node(NodeId(3))));
@@ -125,9 +125,12 @@ fn a_balance_spreads_by_weight_and_never_against_an_operator() {
     ];
     for (command, wanted) in cases {
         let mut world = crowded();
-        command.clone().into_iter().for_each(|it| world.must(it));
+        command
+            .clone()
+            .into_iter()
+            .for_each(|command| world.must(command));
         let plan = balance(&world.state, |_| true);
-        let gets = |node| plan.iter().filter(|it| it.to == NodeId(node)).count();
+        let gets = |node| plan.iter().filter(|step| step.to == NodeId(node)).count();
         assert_eq!([6 - plan.len(), gets(2), gets(3)], wanted, "{command:?}");
     }
 }

@@ -58,7 +58,7 @@ fn transcript(case: &Case) -> String {
 
 #[test]
 fn transcripts_match_the_stored_files() {
-    let anew = std::env::var("TENURE_TRANSCRIPTS").is_ok_and(|it| it == "write");
+    let anew = std::env::var("TENURE_TRANSCRIPTS").is_ok_and(|mode| mode == "write");
     let mut changed = Vec::new();
     for case in cases::ALL {
         let path = directory().join(format!("{}.txt", case.name));
@@ -91,7 +91,7 @@ fn every_transcript_has_its_case() {
     for entry in std::fs::read_dir(directory()).expect("the directory exists") {
         let path = entry.expect("a readable entry").path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
-        let is_text = path.extension().is_some_and(|it| it == "txt");
+        let is_text = path.extension().is_some_and(|extension| extension == "txt");
         assert!(!is_text || known(&name), "{name}.txt has no case");
     }
 }

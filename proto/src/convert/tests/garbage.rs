@@ -166,8 +166,8 @@ proptest! {
     }
 
     #[test]
-    fn the_details_of_a_status(bytes in garbled(prop::sample::select(rejects()).prop_map(|it| {
-        let status = crate::refusal::status(tonic::Code::Aborted, crate::refusal::rejected(&it));
+    fn the_details_of_a_status(bytes in garbled(prop::sample::select(rejects()).prop_map(|reject| {
+        let status = crate::refusal::status(tonic::Code::Aborted, crate::refusal::rejected(&reject));
         status.details().to_vec()
     }).boxed())) {
         let length = bytes.len();

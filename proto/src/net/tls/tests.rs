@@ -81,7 +81,7 @@ fn a_flood_pushes_out_only_its_own_connections() {
     all.extend((0..5).map(|_| arrive(66)));
     let open = all
         .iter_mut()
-        .map(|it| it.cut.try_recv() == Err(tokio::sync::oneshot::error::TryRecvError::Empty));
+        .map(|entry| entry.cut.try_recv() == Err(tokio::sync::oneshot::error::TryRecvError::Empty));
     assert_eq!(
         open.map(u8::from).collect::<Vec<_>>(),
         [1, 0, 1, 1, 0, 0, 1, 1, 1]

@@ -28,8 +28,8 @@ impl Service {
         request: v1::InviteRequest,
     ) -> Result<String, Status> {
         let (role, services) = (role(&request.role)?, services(&request.services)?);
-        let name = parse::optional(&request.name, |it| {
-            UserName::new(it).map_err(refusal::invalid)
+        let name = parse::optional(&request.name, |name| {
+            UserName::new(name).map_err(refusal::invalid)
         })?;
         if !(1..=JOIN_TOKEN_LASTS_MAX.0).contains(&request.valid_ms) {
             return Err(refusal::invalid(
@@ -38,10 +38,10 @@ impl Service {
         }
         let ca = self.signer().await?.fingerprint();
         let mut group = self.consensus.group().servers;
-        group.sort_by_key(|it| (!it.leader, !it.voter));
+        group.sort_by_key(|server| (!server.leader, !server.voter));
         let servers = group
             .iter()
-            .filter_map(|it| Endpoint::new(&it.peer.api).ok());
+            .filter_map(|server| Endpoint::new(&server.peer.api).ok());
         let line = JoinToken::new(role, name.is_some(), ca, servers.take(ADDRESSES).collect())
             .map_err(failed)?;
         let invite = JoinTokenRecord {
@@ -91,12 +91,18 @@ impl Service {
         let keep = self
             .newest()
             .ok_or_else(|| refusal::no_quorum("the cluster has no CA yet"))?;
-        for peer in self.consensus.group().servers.into_iter().map(|it| it.peer) {
+        for peer in self
+            .consensus
+            .group()
+            .servers
+            .into_iter()
+            .map(|server| server.peer)
+        {
             let has_it = if peer.id == self.consensus.id() {
                 access.keyring.holds(keep).is_some()
             } else {
                 let answer = self.consensus.links().keys(&peer, None).await;
-                answer.is_ok_and(|it| it.cas.iter().any(|key| key[..] == keep.0))
+                answer.is_ok_and(|answer| answer.cas.iter().any(|key| key[..] == keep.0))
             };
             if !has_it {
                 return Err(refusal::membership(MembershipError::Invalid(format!(
@@ -119,7 +125,7 @@ pub(super) fn revocation(
             .access()
             .invites
             .keys()
-            .find(|it| it.to_string() == id);
+            .find(|invite| invite.to_string() == id);
         return found
             .copied()
             .map(AccessCommand::Withdraw)
@@ -175,5 +181,5 @@ fn role(text: &str) -> Result<AccessRole, Status> {
 }
 
 pub(super) fn services(names: &[String]) -> Result<BTreeSet<ServiceName>, Status> {
-    names.iter().map(|it| parse::service(it)).collect()
+    names.iter().map(|name| parse::service(name)).collect()
 }

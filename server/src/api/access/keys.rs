@@ -23,11 +23,14 @@ impl Service {
         request: v1::EnrolRequest,
     ) -> Result<v1::Issued, Status> {
         let public = public_key(&request.public_key)?;
-        let name = parse::optional(&request.node, |it| {
-            NodeName::new(it).map_err(refusal::invalid)
+        let name = parse::optional(&request.node, |name| {
+            NodeName::new(name).map_err(refusal::invalid)
         })?;
-        let address =
-            |text| parse::optional(text, |it| Endpoint::new(it).map_err(refusal::invalid));
+        let address = |text| {
+            parse::optional(text, |address| {
+                Endpoint::new(address).map_err(refusal::invalid)
+            })
+        };
         let addresses = address(&request.raft)?.zip(address(&request.api)?);
         let signer = self.signer().await?;
         let (invite, key, from) = (
@@ -47,7 +50,7 @@ impl Service {
             key,
             name,
             addresses,
-            was: Some(NodeId(request.was)).filter(|it| it.0 > 0),
+            was: Some(NodeId(request.was)).filter(|node| node.0 > 0),
         };
         let since = self
             .commit(
@@ -127,7 +130,7 @@ impl Service {
                 due: has_taken_over && is_due && identity.rights.role != AccessRole::Server,
                 next_key: identity
                     .next
-                    .map(|it| it.key.0.to_vec().into())
+                    .map(|next| next.key.0.to_vec().into())
                     .unwrap_or_default(),
             })
         };
@@ -186,7 +189,7 @@ impl Service {
                 .cas
                 .iter()
                 .rev()
-                .map(|it| it.endorsement.clone());
+                .map(|ca| ca.endorsement.clone());
             v1::Issued {
                 chain: [own]
                     .into_iter()

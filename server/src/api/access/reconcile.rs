@@ -63,8 +63,13 @@ impl Upkeep {
     }
 
     fn others(&self) -> Vec<Peer> {
-        let all = self.consensus.group().servers.into_iter().map(|it| it.peer);
-        all.filter(|it| it.id != self.consensus.id()).collect()
+        let all = self
+            .consensus
+            .group()
+            .servers
+            .into_iter()
+            .map(|server| server.peer);
+        all.filter(|peer| peer.id != self.consensus.id()).collect()
     }
 
     /// Closes the connections whose key is no longer valid. Runs after each entry in the history, and every second.
@@ -93,7 +98,7 @@ impl Upkeep {
                     let before = self
                         .others()
                         .iter()
-                        .filter(|it| it.id < self.consensus.id())
+                        .filter(|peer| peer.id < self.consensus.id())
                         .count();
                     tokio::spawn(async move {
                         sleep(ROUND * u32::try_from(before).unwrap_or(0)).await;
@@ -124,18 +129,26 @@ impl Upkeep {
                 continue;
             }
             let (all, trust) = self.read(|state| (state.access().cas.clone(), trust(state)));
-            let Some(newest) = all.last().map(|it| it.key) else {
+            let Some(newest) = all.last().map(|ca| ca.key) else {
                 continue;
             };
             // The newest key may be lost with its leader. Then fetch an older key, to endorse the next CA.
-            for wanted in all.iter().rev().filter(|it| it.trusted) {
+            for wanted in all.iter().rev().filter(|ca| ca.trusted) {
                 if self.access.keyring.holds(wanted.key).is_some() || self.fetch(wanted.key).await {
                     break;
                 }
             }
-            let signer = self.access.keyring.signer(&all).map(|it| it.fingerprint());
+            let signer = self
+                .access
+                .keyring
+                .signer(&all)
+                .map(|signer| signer.fingerprint());
             let wanted = Some((newest, signer, trust.clone()));
-            if wanted != followed && self.save(move |it| it.keyring.follow(&all, trust)).await {
+            if wanted != followed
+                && self
+                    .save(move |access| access.keyring.follow(&all, trust))
+                    .await
+            {
                 followed = wanted;
             }
         }
@@ -152,8 +165,8 @@ impl Upkeep {
             let mut keys = PrivateKey::all_in(answer.key.as_bytes())
                 .into_iter()
                 .flatten();
-            if let Some(key) = keys.find(|it| it.public().fingerprint() == wanted) {
-                return self.save(move |it| it.keyring.add(key)).await;
+            if let Some(key) = keys.find(|key| key.public().fingerprint() == wanted) {
+                return self.save(move |access| access.keyring.add(key)).await;
             }
         }
         false
@@ -176,10 +189,14 @@ impl Upkeep {
     async fn record_servers(&self) {
         loop {
             let due = (self.consensus.leads() && self.is_current()).then(|| self.unrecorded());
-            let command = due.flatten().map(|it| Command::Access(Box::new(it)));
-            let submitted = command.map(|it| self.consensus.submit_own("leader", it));
+            let command = due
+                .flatten()
+                .map(|command| Command::Access(Box::new(command)));
+            let submitted = command.map(|command| self.consensus.submit_own("leader", command));
             let is_done = match submitted {
-                Some(Ok(outcome)) => outcome.await.is_ok_and(|it| it.into_result().is_ok()),
+                Some(Ok(outcome)) => outcome
+                    .await
+                    .is_ok_and(|outcome| outcome.into_result().is_ok()),
                 Some(Err(_)) | None => false,
             };
             if !is_done {
@@ -197,7 +214,7 @@ impl Upkeep {
                 // After this entry, the cluster refuses a server without a record. So wait until every server has one.
                 group
                     .iter()
-                    .all(|it| state.servers().contains_key(&it.peer.id))
+                    .all(|server| state.servers().contains_key(&server.peer.id))
                     .then_some(())?;
                 let ca = keyring.signers().last()?.ca(None).ok()?;
                 return Some(AccessCommand::AddCa { succeeds: None, ca });
@@ -206,7 +223,7 @@ impl Upkeep {
                 state
                     .servers()
                     .get(id)
-                    .is_some_and(|it| it.status == ServerStatus::Admitted)
+                    .is_some_and(|server| server.status == ServerStatus::Admitted)
                     && !state
                         .access()
                         .identities
@@ -231,7 +248,10 @@ impl Upkeep {
             let (group, links) = (self.consensus.group().servers, self.consensus.links());
             for peer in self.read(invited_servers) {
                 let id = peer.id;
-                if group.iter().any(|it| it.peer.id == id && it.voter) {
+                if group
+                    .iter()
+                    .any(|server| server.peer.id == id && server.voter)
+                {
                     continue;
                 }
                 let added = match links.hello(id.0, &peer.raft).await {
@@ -277,14 +297,17 @@ fn invited_servers(state: &State) -> Vec<Peer> {
     let is_invited = |id| {
         state
             .identity(&Principal::Server(id), clock::wall())
-            .is_ok_and(|it| it.invite.is_some())
+            .is_ok_and(|identity| identity.invite.is_some())
     };
-    let invited = state.servers().values().filter(|it| is_invited(it.id));
+    let invited = state
+        .servers()
+        .values()
+        .filter(|server| is_invited(server.id));
     invited
-        .map(|it| Peer {
-            id: it.id,
-            raft: it.raft.to_string(),
-            api: it.api.to_string(),
+        .map(|server| Peer {
+            id: server.id,
+            raft: server.raft.to_string(),
+            api: server.api.to_string(),
         })
         .collect()
 }

@@ -19,7 +19,7 @@ pub(super) fn named(state: &State, who: &Principal) -> (&'static str, String) {
 
 pub(super) fn entries(state: &State, places: &BTreeMap<Principal, BTreeSet<String>>) -> Vec<Entry> {
     let (registry, now) = (state.access(), clock::wall());
-    let newest = registry.cas.last().map(|it| it.key);
+    let newest = registry.cas.last().map(|ca| ca.key);
     let mut entries = Vec::new();
     for (who, identity) in &registry.identities {
         // A server renews its own certificate without telling the state. So a server never counts as outdated.
@@ -34,7 +34,7 @@ pub(super) fn entries(state: &State, places: &BTreeMap<Principal, BTreeSet<Strin
         };
         entries.push(Entry {
             key_since_ms: Some(identity.key.since.0),
-            until_ms: identity.until.map(|it| it.0),
+            until_ms: identity.until.map(|until| until.0),
             connected_from: places.get(who).into_iter().flatten().cloned().collect(),
             ..entry(named(state, who), &identity.rights, standing)
         });
@@ -42,10 +42,10 @@ pub(super) fn entries(state: &State, places: &BTreeMap<Principal, BTreeSet<Strin
     let open = registry
         .invites
         .values()
-        .filter(|it| it.uses > 0 && state.invite(&it.id, now).is_ok());
-    entries.extend(open.map(|it| Entry {
-        until_ms: Some(it.until.0),
-        ..entry(("invite", it.id.to_string()), &it.rights, "valid")
+        .filter(|invite| invite.uses > 0 && state.invite(&invite.id, now).is_ok());
+    entries.extend(open.map(|invite| Entry {
+        until_ms: Some(invite.until.0),
+        ..entry(("invite", invite.id.to_string()), &invite.rights, "valid")
     }));
     entries
 }

@@ -116,7 +116,7 @@ impl Service {
             let lease = automation.longest_lease();
             let lease = lease.plus(lease);
             let usual = lease.plus(automation.survey).plus(automation.switchover);
-            match state.services().get(&service).map(|it| it.policy) {
+            match state.services().get(&service).map(|service| service.policy) {
                 Some(tenure_core::Policy::Primary(it)) if it.stateless => {
                     usual.plus(it.stop_timeout())
                 }

@@ -86,7 +86,7 @@ impl HealthRounds {
         let service = parse::optional(&request.service, parse::service)?;
         let consistency = request.consistency.filter(|_| service.is_none());
         let arrived = Instant::now();
-        let view = match consistency.and_then(|it| it.local_max_age_ms) {
+        let view = match consistency.and_then(|consistency| consistency.local_max_age_ms) {
             None => refusal::unless_leading(&self.consensus).map(|()| View::Leader)?,
             Some(_) if self.reads.age() > QUORUM_AGE => View::NoQuorum,
             Some(_) if self.consensus.leads() => View::Leader,
@@ -128,7 +128,7 @@ impl HealthRounds {
             found.ok_or_else(|| refusal::not_found(format!("there is no service {name}")))?;
         let in_sync = InSync::from([(name.clone(), count_in_sync(&health))]);
         let mut findings = health.findings;
-        findings.sort_by_key(|it| Reverse(it.severity));
+        findings.sort_by_key(|finding| Reverse(finding.severity));
         let (header, primaries) = self.reads.now(self.reads.age(), |state| {
             primaries(state, [&name].into_iter(), Some(&findings), &in_sync)
         });
@@ -151,7 +151,7 @@ impl HealthRounds {
             if let Some(health) = latest
                 .health
                 .as_ref()
-                .filter(|it| began >= arrived && it.view == view)
+                .filter(|health| began >= arrived && health.view == view)
             {
                 return Ok(health.clone());
             }
@@ -205,7 +205,7 @@ impl HealthRounds {
         let (mut asked, mut silent) = (Vec::from_iter(&group.servers), Vec::new());
         loop {
             let mut logs = Vec::new();
-            for (server, log) in join_all(asked.drain(..).map(|it| self.ask(it))).await {
+            for (server, log) in join_all(asked.drain(..).map(|server| self.ask(server))).await {
                 match log {
                     Some(log) => {
                         logs.push(log);
@@ -222,9 +222,9 @@ impl HealthRounds {
             let all = logs
                 .iter()
                 .filter(|_| leads)
-                .map(|it| log_state(it, &leaders));
+                .map(|log| log_state(log, &leaders));
             let lags: Vec<Finding> = all
-                .filter_map(|it| it.finding(LogIndex(group.committed), &own))
+                .filter_map(|log| log.finding(LogIndex(group.committed), &own))
                 .collect();
             // A server that hangs delays the first look. That time must not count against the others.
             if lags.is_empty()
@@ -264,7 +264,7 @@ impl HealthRounds {
         let names = self
             .consensus
             .reader()
-            .read(|it| Vec::from_iter(it.services().keys().cloned()));
+            .read(|state| Vec::from_iter(state.services().keys().cloned()));
         let found = self.control.query_each(&names, Controller::health).await?;
         let mut findings = Vec::new();
         for (name, health) in names.into_iter().zip(found) {
@@ -273,7 +273,8 @@ impl HealthRounds {
             findings.extend(health.findings);
         }
         // A pause has its own finding. A pause of the cluster would otherwise be repeated for each service.
-        findings.retain(|it| !matches!(it.what, Problem::Unguarded(Blocker::Paused { .. })));
+        findings
+            .retain(|finding| !matches!(finding.what, Problem::Unguarded(Blocker::Paused { .. })));
         drop_repeated_disks(&mut findings);
         let own = Subject::Server(self.consensus.id());
         for (hook, why) in self.consensus.meters().failing_hooks() {
@@ -286,8 +287,9 @@ impl HealthRounds {
                 .then(|| Problem::NotFinalized(level).of(Subject::Cluster, Severity::Warning))
         }));
         let servers = self.consensus.group().servers.into_iter();
-        let answering = servers.filter(|it| logs.iter().any(|log| log.server == it.peer.id.0));
-        let answering = Vec::from_iter(answering.map(|it| it.peer.api));
+        let answering =
+            servers.filter(|server| logs.iter().any(|log| log.server == server.peer.id.0));
+        let answering = Vec::from_iter(answering.map(|server| server.peer.api));
         // This question comes last, because it fails if the server has stopped leading meanwhile.
         let of_nodes = self.control.query(move |controller, now, wall, state| {
             controller.node_findings(now, wall, state, &answering)
@@ -315,10 +317,16 @@ impl HealthRounds {
             None => {}
         }
         let group = self.consensus.group();
-        let members = Vec::from_iter(group.servers.iter().map(|it| (it.peer.id, it.voter)));
+        let members = Vec::from_iter(
+            group
+                .servers
+                .iter()
+                .map(|server| (server.peer.id, server.voter)),
+        );
         findings.extend(state.server_findings(&members));
-        findings.sort_by_key(|it| Reverse(it.severity));
-        let is_blind = |it: &Finding| matches!(it.what, Problem::Incomplete | Problem::NoQuorum);
+        findings.sort_by_key(|finding| Reverse(finding.severity));
+        let is_blind =
+            |finding: &Finding| matches!(finding.what, Problem::Incomplete | Problem::NoQuorum);
         let seen = (!findings.iter().any(is_blind)).then_some(findings.as_slice());
         v1::StatusResponse {
             cluster: self.consensus.cluster().to_owned(),
@@ -327,7 +335,11 @@ impl HealthRounds {
             term: group.term,
             servers: group.servers.into_iter().map(server_state).collect(),
             primaries: primaries(state, state.services().keys(), seen, in_sync),
-            nodes: state.nodes().values().filter(|it| it.is_present()).count() as u64,
+            nodes: state
+                .nodes()
+                .values()
+                .filter(|node| node.is_present())
+                .count() as u64,
             services: state.services().len() as u64,
             instances: state.instance_count() as u64,
             ..v1::StatusResponse::default()
@@ -384,9 +396,9 @@ fn link_findings(logs: &[v1::RaftStatusResponse]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for to in logs
         .iter()
-        .filter(|it| Millis(it.uptime_ms) >= RECONNECTED_WITHIN)
+        .filter(|log| Millis(log.uptime_ms) >= RECONNECTED_WITHIN)
     {
-        for from in logs.iter().filter(|it| it.unreached.contains(&to.server)) {
+        for from in logs.iter().filter(|log| log.unreached.contains(&to.server)) {
             let problem = Problem::NoLinkTo(ServerId(to.server));
             findings.push(problem.of(Subject::Server(ServerId(from.server)), Severity::Warning));
         }
@@ -404,7 +416,7 @@ fn settings_findings(log: &v1::RaftStatusResponse) -> impl Iterator<Item = Findi
 
 fn count_in_sync(health: &ServiceHealth) -> u32 {
     let all = health.replicas.iter();
-    all.map(|it| u32::from(it.state == ReplicaState::InSync))
+    all.map(|replica| u32::from(replica.state == ReplicaState::InSync))
         .sum()
 }
 
@@ -414,15 +426,15 @@ fn primary(
     writes: &str,
     replicas_in_sync: u32,
 ) -> v1::PrimaryStatus {
-    let node = now.primary.map(|it| it.node);
+    let node = now.primary.map(|primary| primary.node);
     let instance = node.and_then(|node| state.instance(&now.service, node));
     v1::PrimaryStatus {
         service: now.service.to_string(),
         node: node
-            .map(|it| state.named(it).to_string())
+            .map(|node| state.named(node).to_string())
             .unwrap_or_default(),
         endpoint: instance
-            .map(|it| it.endpoint.to_string())
+            .map(|instance| instance.endpoint.to_string())
             .unwrap_or_default(),
         epoch: now.epoch.0,
         writes: writes.to_owned(),
@@ -431,10 +443,13 @@ fn primary(
 }
 
 fn log_state(log: &v1::RaftStatusResponse, leaders: &v1::RaftStatusResponse) -> LogState {
-    let known = leaders.servers.iter().find(|it| it.id == log.server);
-    let lag = known.and_then(|it| it.lag);
+    let known = leaders
+        .servers
+        .iter()
+        .find(|server| server.id == log.server);
+    let lag = known.and_then(|server| server.lag);
     LogState {
-        durable: lag.map(|it| LogIndex(leaders.last_log.saturating_sub(it))),
+        durable: lag.map(|lag| LogIndex(leaders.last_log.saturating_sub(lag))),
         server: ServerId(log.server),
         term: log.term,
         last: LogIndex(log.last_log),
@@ -480,10 +495,10 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
         servers: group.servers.into_iter().map(server_state).collect(),
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        checkpoint_ms: written.and_then(|it| it.as_millis().try_into().ok()),
-        free_bytes: disk.map_or(0, |it| it.free),
-        total_bytes: disk.map_or(0, |it| it.total),
-        sync_ms: disk.map_or(0, |it| it.sync.0),
+        checkpoint_ms: written.and_then(|duration| duration.as_millis().try_into().ok()),
+        free_bytes: disk.map_or(0, |disk| disk.free),
+        total_bytes: disk.map_or(0, |disk| disk.total),
+        sync_ms: disk.map_or(0, |disk| disk.sync.0),
         directory_lost,
         settings_off: consensus.own_settings().off(),
         disk_error: consensus.disk_error().unwrap_or_default(),
@@ -491,9 +506,9 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
         unreached: consensus.links().unreached(),
         uptime_ms: Millis::from(consensus.links().started.elapsed()).0,
         clock_ms: clock::wall().0,
-        late_backup_ms: late.map(|it| it.0),
+        late_backup_ms: late.map(|late| late.0),
         backup_error: backup_error.unwrap_or_default(),
-        sync_p99_us: sync.and_then(|it| it.as_micros().try_into().ok()),
+        sync_p99_us: sync.and_then(|sync| sync.as_micros().try_into().ok()),
     }
 }
 

@@ -86,7 +86,7 @@ impl Authorizer {
         self.check(caller, None, what).await?;
         if !caller
             .presented()
-            .is_some_and(|it| matches!(it.principal, Principal::Server(_)))
+            .is_some_and(|presented| matches!(presented.principal, Principal::Server(_)))
         {
             let (from, who) = (caller.address(), Subject::Caller);
             return Err(refusal::denied(

@@ -24,17 +24,21 @@ type Answer = Result<Located, CopiesRefusal>;
 fn storage_node_at(state: &State, service: &ServiceName, node: NodeId) -> v1::StorageNode {
     let record = state.nodes().get(&node);
     let instance = state.instance(service, node);
-    let storage_node = state.catalog(service).and_then(|it| it.storage_node(node));
+    let storage_node = state
+        .catalog(service)
+        .and_then(|catalog| catalog.storage_node(node));
     v1::StorageNode {
         node: node.0,
-        directory: storage_node.map_or(0, |it| it.directory()),
-        name: record.map(|it| it.name.to_string()).unwrap_or_default(),
+        directory: storage_node.map_or(0, |storage_node| storage_node.directory()),
+        name: record
+            .map(|record| record.name.to_string())
+            .unwrap_or_default(),
         zone: record
-            .and_then(|it| it.zone.as_ref())
+            .and_then(|record| record.zone.as_ref())
             .map(ToString::to_string)
             .unwrap_or_default(),
         endpoint: instance
-            .map(|it| it.endpoint.to_string())
+            .map(|instance| instance.endpoint.to_string())
             .unwrap_or_default(),
     }
 }

@@ -106,17 +106,18 @@ impl Listing {
         let kind = state.services().get(name)?.kind();
         let entries = state
             .instances(name)
-            .filter_map(|it| entry(state, kind, it));
+            .filter_map(|instance| entry(state, kind, instance));
         let mut others: Vec<Entry> = entries.collect();
-        let place =
-            |node: &NodeName, epoch| Some((others.iter().position(|it| it.node == *node)?, epoch));
+        let place = |node: &NodeName, epoch| {
+            Some((others.iter().position(|entry| entry.node == *node)?, epoch))
+        };
         let assigned = assigned(state, name);
         let serves = assigned.is_some_and(|(_, _, serves)| serves);
         let last = before
-            .and_then(|it| it.primary.as_ref())
+            .and_then(|before| before.primary.as_ref())
             .filter(|_| !serves);
         let last = last.and_then(|(entry, epoch)| place(&entry.node, *epoch));
-        let standing = match before.map(|it| it.standing) {
+        let standing = match before.map(|before| before.standing) {
             _ if serves => Standing::Serves,
             Some(Standing::Serves) if last.is_some() => Standing::Changing(now),
             Some(Standing::Serves) | None => Standing::Down(now),
@@ -148,7 +149,7 @@ impl Listing {
                 primary.map(|(entry, _)| entry).collect()
             }
             (Group::Replicas, true) | (Group::Default, false) => {
-                self.others.iter().filter(|it| it.usable).collect()
+                self.others.iter().filter(|entry| entry.usable).collect()
             }
             (Group::Primary | Group::Replicas, false) => Vec::new(),
         }
@@ -159,8 +160,8 @@ impl Listing {
 fn published(state: &State, name: &ServiceName, mut entry: Entry) -> Entry {
     let instance = state
         .instances(name)
-        .find(|it| it.endpoint == entry.endpoint);
-    if let Some(address) = instance.and_then(|it| it.report.facts.published.clone()) {
+        .find(|instance| instance.endpoint == entry.endpoint);
+    if let Some(address) = instance.and_then(|instance| instance.report.facts.published.clone()) {
         entry.endpoint = address;
     }
     entry
@@ -172,7 +173,9 @@ fn assigned<'a>(state: &'a State, name: &ServiceName) -> Option<(&'a NodeName, E
     let (member, epoch) = (assignment.primary?, assignment.epoch);
     let instance = state.instance(name, member.node)?;
     let has_agents = state.receipts(name).next().is_some()
-        || state.instances(name).any(|it| it.report.role.is_some());
+        || state
+            .instances(name)
+            .any(|instance| instance.report.role.is_some());
     let serves = if has_agents {
         instance.reported_in == member.incarnation
             && instance.report.role == Some((InstanceRole::Primary, epoch))
@@ -210,7 +213,7 @@ fn is_replica(state: &State, instance: &Instance) -> bool {
         // Replicas detach during a failover, but reads must go on. So an in-sync instance without a role counts.
         None => state
             .assignment(&instance.service)
-            .is_some_and(|it| it.in_sync.contains(&instance.node)),
+            .is_some_and(|assignment| assignment.in_sync.contains(&instance.node)),
     }
 }
 

@@ -70,21 +70,30 @@ impl View {
 
     /// An empty page if this server does not lead, or if its controller does not answer.
     pub(super) async fn page(&mut self) -> Page {
-        let Some(term) = self.asker.consensus.leader_status().map(|it| it.term) else {
+        let Some(term) = self
+            .asker
+            .consensus
+            .leader_status()
+            .map(|status| status.term)
+        else {
             return Page::default();
         };
         if self.asking.as_ref().is_some_and(JoinHandle::is_finished) {
             self.collect().await;
         }
         self.latest
-            .take_if(|it| it.term != term || it.began.elapsed() > AGE_MAX);
-        let is_due = |it: &Answers| it.began.elapsed() >= (it.took * REUSE_FACTOR).min(REUSE_MAX);
+            .take_if(|answers| answers.term != term || answers.began.elapsed() > AGE_MAX);
+        let is_due = |answers: &Answers| {
+            answers.began.elapsed() >= (answers.took * REUSE_FACTOR).min(REUSE_MAX)
+        };
         if self.asking.is_none() && self.latest.as_ref().is_none_or(is_due) {
             self.asking = Some(tokio::spawn(self.asker.clone().answers(term)));
         }
         let _late = timeout(ANSWERED_WITHIN, self.collect()).await;
         let latest = self.latest.as_ref();
-        latest.map(|it| it.page.clone()).unwrap_or_default()
+        latest
+            .map(|answers| answers.page.clone())
+            .unwrap_or_default()
     }
 
     async fn collect(&mut self) {
@@ -102,7 +111,10 @@ impl Asker {
         let findings = self.health_rounds.findings().await.ok()?;
         let asked = Instant::now();
         let (mut page, took) = (self.ask().await.ok()?, asked.elapsed());
-        let services = self.consensus.reader().read(|it| it.services().clone());
+        let services = self
+            .consensus
+            .reader()
+            .read(|state| state.services().clone());
         write_health(&mut page, services.keys(), &findings);
         Some(Answers {
             page,
@@ -115,10 +127,13 @@ impl Asker {
     async fn ask(&self) -> Result<Page, ControlError> {
         let mut page = Page::default();
         self.nodes(&mut page).await?;
-        let services = self.consensus.reader().read(|it| it.services().clone());
+        let services = self
+            .consensus
+            .reader()
+            .read(|state| state.services().clone());
         let of_kind = |kind: ServiceKind| -> Vec<ServiceName> {
-            let services = services.values().filter(|it| it.kind() == kind);
-            services.map(|it| it.name.clone()).collect()
+            let services = services.values().filter(|service| service.kind() == kind);
+            services.map(|service| service.name.clone()).collect()
         };
         let primaries = of_kind(ServiceKind::Primary);
         let forecasts = self
@@ -145,7 +160,8 @@ impl Asker {
     async fn nodes(&self, page: &mut Page) -> Result<(), ControlError> {
         let (_, heard) = self.control.hearing().await?;
         let reader = self.consensus.reader();
-        let (nodes, automation) = reader.read(|it| (it.nodes().clone(), **it.automation()));
+        let (nodes, automation) =
+            reader.read(|state| (state.nodes().clone(), **state.automation()));
         let longest = automation.slow_lease.max(automation.fast_lease);
         for hearing in heard {
             // The leader never declares a node lost while it is in maintenance. So a long silence counts as down too.
@@ -182,7 +198,9 @@ fn write_health<'a>(
     for ((severity, subject, code), count) in counts {
         page.put(names::FINDINGS, &[&severity, subject, &code], count);
     }
-    let is_blind = findings.iter().any(|it| it.what == Problem::Incomplete);
+    let is_blind = findings
+        .iter()
+        .any(|finding| finding.what == Problem::Incomplete);
     let otherwise = if is_blind {
         Severity::Unknown
     } else {
@@ -191,7 +209,7 @@ fn write_health<'a>(
     for service in services {
         let severity = worst
             .get(&Subject::from(service))
-            .map_or(otherwise, |it| otherwise.max(*it));
+            .map_or(otherwise, |severity| otherwise.max(*severity));
         page.put(names::SERVICE_STATUS, &[service], severity.code());
     }
 }
@@ -215,7 +233,12 @@ fn write_forecast(page: &mut Page, service: &ServiceName, forecast: &ServiceFore
 }
 
 fn write_replicas(page: &mut Page, service: &ServiceName, replicas: &[Replica]) {
-    let count = |state| replicas.iter().filter(|it| it.state == state).count();
+    let count = |state| {
+        replicas
+            .iter()
+            .filter(|replica| replica.state == state)
+            .count()
+    };
     let (in_sync, syncing) = (count(ReplicaState::InSync), count(ReplicaState::Syncing));
     let out = replicas.len() - in_sync - syncing;
     for (state, count) in [("in_sync", in_sync), ("syncing", syncing), ("out", out)] {

@@ -32,7 +32,7 @@ pub(in crate::api) async fn count(
     let (path, status, headers) = (uri.path(), response.status(), response.headers());
     let is_grpc = headers
         .get("content-type")
-        .is_some_and(|it| it == "application/grpc");
+        .is_some_and(|content_type| content_type == "application/grpc");
     let (surface, method, code, exists) = if is_grpc {
         // A refusal has its code in the headers. Any other answer has it in the trailers.
         let code = headers.get("grpc-status");

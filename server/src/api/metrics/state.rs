@@ -21,7 +21,7 @@ pub(super) async fn write(page: &mut Page, consensus: &Consensus, hub: &Heartbea
         page.put(names::LIFECYCLE, &[&node.name, &node.lifecycle], 1);
         consume_budget().await;
     }
-    let name_of = |node: NodeId| nodes.get(&node).map(|it| it.name.as_str());
+    let name_of = |node: NodeId| nodes.get(&node).map(|node| node.name.as_str());
     for scope in reader.read(|state| state.pauses().clone()).keys() {
         let (kind, name) = match scope {
             Scope::Cluster => ("cluster", consensus.cluster()),
@@ -37,13 +37,18 @@ pub(super) async fn write(page: &mut Page, consensus: &Consensus, hub: &Heartbea
         let healths: Vec<_> = reader.read(|state| {
             write_service(page, state, &service);
             let instances = state.instances(&name);
-            instances.map(|it| (it.node, state.health(it))).collect()
+            instances
+                .map(|instance| (instance.node, state.health(instance)))
+                .collect()
         });
         let disks = hub.disks.of(&name);
         for (id, health) in healths {
             let Some(node) = name_of(id) else { continue };
             page.put(names::HEALTH, &[&name, &node, &health], 1);
-            if let Some((free, total)) = disks.get(&id).and_then(|it| Some((it.free?, it.total))) {
+            if let Some((free, total)) = disks
+                .get(&id)
+                .and_then(|disk| Some((disk.free?, disk.total)))
+            {
                 page.put(names::SPACE, &[&name, &node, &"free"], free);
                 if let Some(used) = total.map(|total| total.saturating_sub(free)) {
                     page.put(names::SPACE, &[&name, &node, &"used"], used);
@@ -75,7 +80,7 @@ fn write_assignment(page: &mut Page, state: &State, name: &ServiceName) {
     page.put(names::LOSS, &[name], assignment.loss.0);
     let primary = assignment
         .primary
-        .and_then(|it| state.nodes().get(&it.node));
+        .and_then(|primary| state.nodes().get(&primary.node));
     if let Some(node) = primary
         && let Some(instance) = state.instance(name, node.id)
     {
@@ -84,7 +89,10 @@ fn write_assignment(page: &mut Page, state: &State, name: &ServiceName) {
 }
 
 fn write_receipts(page: &mut Page, state: &State, name: &ServiceName) {
-    let open = state.receipts(name).filter(|it| it.is_open()).count();
+    let open = state
+        .receipts(name)
+        .filter(|receipt| receipt.is_open())
+        .count();
     page.put(names::UNACKNOWLEDGED, &[name], open);
     let Some(last) = state.receipts(name).next_back() else {
         return;

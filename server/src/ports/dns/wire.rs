@@ -65,7 +65,7 @@ fn fit(mut reply: Packet<'_>, most: u16) -> Option<Vec<u8>> {
         reply
             .build_bytes_vec_compressed()
             .ok()
-            .filter(|it| it.len() <= usize::from(most))
+            .filter(|bytes| bytes.len() <= usize::from(most))
     };
     encode(&reply)
         .or_else(|| {

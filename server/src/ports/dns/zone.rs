@@ -56,7 +56,10 @@ impl<'a> Zone<'a> {
     fn find<'l>(&self, labels: &[&'l str]) -> Option<(&'l str, Vec<&'a Entry>)> {
         let listings = self.listings;
         // Many clients of SRV put `_PROTOCOL._tcp` before the name.
-        let prefixes = labels.iter().take_while(|it| it.starts_with('_')).count();
+        let prefixes = labels
+            .iter()
+            .take_while(|label| label.starts_with('_'))
+            .count();
         match labels[prefixes..] {
             // A resolver may read NXDOMAIN as "no name below exists either". So parent names get an empty answer.
             [] | ["service" | "instance"] => Some(("", Vec::new())),
@@ -70,9 +73,12 @@ impl<'a> Zone<'a> {
                 let mut all = listing
                     .primary
                     .iter()
-                    .map(|it| &it.0)
+                    .map(|primary| &primary.0)
                     .chain(&listing.others);
-                Some((service, vec![all.find(|it| it.node.as_str() == node)?]))
+                Some((
+                    service,
+                    vec![all.find(|entry| entry.node.as_str() == node)?],
+                ))
             }
             _ => None,
         }
@@ -88,7 +94,7 @@ impl<'a> Zone<'a> {
         let record = |data| self.record(question.qname.clone(), data);
         let mut targets = entries
             .iter()
-            .filter_map(|it| Some((it, self.target(service, it)?)));
+            .filter_map(|entry| Some((entry, self.target(service, entry)?)));
         if question.qtype == QTYPE::TYPE(TYPE::SRV) {
             for (entry, target) in targets.take(ENTRIES_MAX) {
                 let additional = entry
@@ -102,19 +108,19 @@ impl<'a> Zone<'a> {
                     target,
                 })));
             }
-        } else if entries.iter().all(|it| it.ip().is_none()) {
+        } else if entries.iter().all(|entry| entry.ip().is_none()) {
             let alias = targets.next().map(|(_, host)| RData::CNAME(CNAME(host)));
             reply.answers.extend(alias.map(record));
         } else {
             let mut seen = BTreeSet::new();
             let ips = entries
                 .iter()
-                .filter_map(|it| it.ip())
+                .filter_map(|entry| entry.ip())
                 .filter(|ip| seen.insert(*ip));
             let asked = ips
                 .map(address)
                 .map(record)
-                .filter(|it| it.match_qtype(question.qtype));
+                .filter(|record| record.match_qtype(question.qtype));
             reply.answers.extend(asked.take(ENTRIES_MAX));
         }
     }

@@ -119,8 +119,9 @@ fn acceptor(files: &SentinelTls) -> Result<TlsAcceptor, String> {
         .map_err(|why| unusable("tls.key_file", &files.key_file, &why))?;
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .and_then(|it| {
-            it.with_client_cert_verifier(clients)
+        .and_then(|builder| {
+            builder
+                .with_client_cert_verifier(clients)
                 .with_single_cert(chain, key)
         })
         .map_err(|why| unusable("tls.cert_file", &files.cert_file, &why))?;

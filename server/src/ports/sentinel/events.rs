@@ -38,7 +38,10 @@ pub(super) async fn publish(port: Arc<Port>) {
                 listing
             };
             let mut events = difference(&name, &before, &now, quorum);
-            for (id, at) in servers.iter().filter(|it| !announced_servers.contains(it)) {
+            for (id, at) in servers
+                .iter()
+                .filter(|server| !announced_servers.contains(server))
+            {
                 let (at, primary) = (spaced(at), spaced(endpoint(&now)));
                 events.push((
                     "+sentinel",
@@ -86,11 +89,11 @@ fn difference(name: &str, before: &Arc<Listing>, now: &Arc<Listing>, quorum: usi
         let known = before
             .others
             .iter()
-            .find(|it| !moved && it.endpoint == entry.endpoint);
+            .find(|other| !moved && other.endpoint == entry.endpoint);
         if known.is_none() {
             events.push(("+slave", replica.clone()));
         }
-        if known.is_none_or(|it| it.usable) != entry.usable {
+        if known.is_none_or(|known| known.usable) != entry.usable {
             health.push((if entry.usable { "-sdown" } else { "+sdown" }, replica));
         }
     }

@@ -33,7 +33,9 @@ pub(super) async fn switch_over(
     let unreachable = |why| format!("ERR cannot reach {leader}: {why}");
     let endpoint = Endpoint::from_shared(format!("http://{}", leader.api)).map_err(unreachable)?;
     let access = port.listings.consensus.access();
-    let security = access.map(|it| it.to_server(leader.id)).unwrap_or_default();
+    let security = access
+        .map(|access| access.to_server(leader.id))
+        .unwrap_or_default();
     let endpoint = endpoint.connect_timeout(CONNECT_WITHIN);
     // A lazy channel puts the handshakes under the time limit of the call.
     let channel = security.connect_lazy(&endpoint);
@@ -53,7 +55,7 @@ pub(super) async fn switch_over(
 }
 
 fn code(status: &Status) -> &'static str {
-    match refusal::refusal(status).and_then(|it| it.blocker) {
+    match refusal::refusal(status).and_then(|refusal| refusal.blocker) {
         Some(blocker) if blocker.code == BlockerKind::Busy as u32 => "INPROG",
         Some(blocker) if blocker.code == BlockerKind::NoCandidate as u32 => "NOGOODSLAVE",
         Some(_) | None => "ERR",

@@ -30,8 +30,8 @@ async fn settle(port: &Port, service: Option<&ServiceName>, within: Duration) {
     }
     // A client that gets the old primary fails and sleeps. The new primary is often only milliseconds away.
     let settled = |listings: &Listings| {
-        let listing = service.and_then(|it| listings.services.get(it));
-        listing.is_none_or(|it| !it.is_changing())
+        let listing = service.and_then(|service| listings.services.get(service));
+        listing.is_none_or(|listing| !listing.is_changing())
     };
     let mut listings = port.listings.listings();
     drop(timeout_at(began + within, listings.wait_for(settled)).await);
@@ -58,7 +58,7 @@ pub(super) fn counts(port: &Port) -> Counts {
     let servers = port.listings.consensus.group().servers;
     Counts {
         others: servers.len().saturating_sub(1),
-        quorum: servers.iter().filter(|it| it.voter).count() / 2 + 1,
+        quorum: servers.iter().filter(|server| server.voter).count() / 2 + 1,
     }
 }
 
@@ -76,7 +76,11 @@ pub(super) fn own_id(port: &Port) -> String {
 /// The id and the endpoint of each other server.
 pub(super) fn other_servers(port: &Port) -> Vec<(String, String)> {
     let (consensus, config) = (&port.listings.consensus, &port.config);
-    let peers = consensus.group().servers.into_iter().map(|it| it.peer);
+    let peers = consensus
+        .group()
+        .servers
+        .into_iter()
+        .map(|server| server.peer);
     let others = peers.filter(|peer| peer.id != consensus.id()).map(|peer| {
         let (host, _) = peer.api.rsplit_once(':').unwrap_or_default();
         let usual = format!("{host}:{}", config.listen.port());
@@ -106,7 +110,7 @@ pub(super) async fn primaries(port: &Port) -> Reply {
     Reply::Array(
         listed
             .iter()
-            .map(|(name, it)| records::primary(name, it, counts))
+            .map(|(name, listing)| records::primary(name, listing, counts))
             .collect(),
     )
 }
@@ -132,7 +136,7 @@ pub(super) async fn about(
             let down = port.down.borrow().clone();
             let record = |(own, at): (String, String)| {
                 let since = down.iter().find(|(server, _)| id(port, **server) == own);
-                records::server(&listing, &own, &at, since.map(|(_, it)| it.elapsed()))
+                records::server(&listing, &own, &at, since.map(|(_, since)| since.elapsed()))
             };
             Ok(Reply::Array(
                 other_servers(port).into_iter().map(record).collect(),
@@ -169,7 +173,7 @@ pub(super) fn reset(port: &Port, pattern: &[u8]) -> Reply {
     let names = listed(port).into_iter().map(|(name, _)| name);
     Reply::Number(
         names
-            .filter(|it| glob::matches(pattern, it.as_bytes()))
+            .filter(|name| glob::matches(pattern, name.as_bytes()))
             .count(),
     )
 }
@@ -178,7 +182,7 @@ pub(super) fn info(port: &Port, asked: &[Word]) -> Reply {
     let is_asked = |name: &str| {
         asked
             .iter()
-            .any(|it| it.eq_ignore_ascii_case(name.as_bytes()))
+            .any(|word| word.eq_ignore_ascii_case(name.as_bytes()))
     };
     let all = asked.is_empty() || ["all", "default", "everything"].into_iter().any(is_asked);
     let mut sections = Vec::new();
@@ -236,7 +240,11 @@ pub(super) fn config(arguments: &[Word]) -> Result<Reply, String> {
         ("sentinel-user", ""),
         ("sentinel-pass", ""),
     ];
-    let is_asked = |name: &str| patterns.iter().any(|it| glob::matches(it, name.as_bytes()));
+    let is_asked = |name: &str| {
+        patterns
+            .iter()
+            .any(|pattern| glob::matches(pattern, name.as_bytes()))
+    };
     let asked = settings.into_iter().filter(|(name, _)| is_asked(name));
     Ok(Reply::Map(
         asked.map(|(name, value)| (name, text(value))).collect(),

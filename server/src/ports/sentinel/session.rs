@@ -172,7 +172,7 @@ impl Session {
 
     async fn hello(&mut self, mut arguments: &[Word]) -> Result<Reply, String> {
         let version = arguments.split_off_first();
-        let resp3 = match version.map(|it| String::from_utf8_lossy(it).parse::<i64>()) {
+        let resp3 = match version.map(|version| String::from_utf8_lossy(version).parse::<i64>()) {
             None => self.resp3,
             Some(Ok(version @ (2 | 3))) => version == 3,
             Some(Ok(_)) => return Err("NOPROTO unsupported protocol version".into()),

@@ -60,8 +60,8 @@ impl Subscriptions {
             names.extend(
                 self.names
                     .iter()
-                    .filter(|it| it.0 == topic)
-                    .map(|it| it.1.clone()),
+                    .filter(|subscription| subscription.0 == topic)
+                    .map(|subscription| subscription.1.clone()),
             );
         }
         if names.is_empty() {

@@ -118,7 +118,7 @@ pub(super) fn find<'a>(
             let unknown = || {
                 let quoted = rest
                     .iter()
-                    .map(|it| format!("'{}' ", String::from_utf8_lossy(it)));
+                    .map(|word| format!("'{}' ", String::from_utf8_lossy(word)));
                 let quoted = quoted.collect::<Vec<_>>().concat();
                 format!(
                     "ERR unknown command '{first:.128}', with args beginning with: {quoted:.128}"

@@ -172,7 +172,8 @@ impl Run<'_> {
     /// How many attempts to restore have written to a real server. Drills do not count.
     pub(super) fn restores(&self) -> u64 {
         let all = self.probes.iter().map(|probe| &probe.restores);
-        all.map(|it| it.finished.get() + it.killed.get()).sum()
+        all.map(|restores| restores.finished.get() + restores.killed.get())
+            .sum()
     }
 
     /// Ends the processes of servers that are out. Only a restore may put a real server out: no lie, drill or clock may.

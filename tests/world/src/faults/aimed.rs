@@ -23,7 +23,7 @@ enum Trigger {
 /// Replaces the primary while a replica lags, and injects another fault at an event of that change.
 pub fn two_faults(world: &mut World) {
     let (primary, epoch) = (world.primary(), world.epoch());
-    let others = world.node_ids().filter(|it| *it != primary);
+    let others = world.node_ids().filter(|node| *node != primary);
     let Some(lagging) = world.dice.pick(others).filter(|_| primary > 0) else {
         return;
     };
@@ -48,9 +48,15 @@ pub fn two_faults(world: &mut World) {
         world.epoch() > epoch
             && match trigger {
                 Trigger::Decision => true,
-                Trigger::FirstWrite => world.acked().last().is_some_and(|it| it.epoch.0 > epoch),
+                Trigger::FirstWrite => world
+                    .acked()
+                    .last()
+                    .is_some_and(|write| write.epoch.0 > epoch),
                 Trigger::Attach => {
-                    store.linked && store.follows.is_some_and(|it| it.0 == world.primary())
+                    store.linked
+                        && store
+                            .follows
+                            .is_some_and(|source| source.0 == world.primary())
                 }
                 Trigger::Copy => store.log.is_empty(),
             }

@@ -12,7 +12,7 @@ use std::{
 /// How many seeds run at a time.
 pub fn threads() -> usize {
     let cores = || thread::available_parallelism().map_or(1, NonZero::get);
-    number("TENURE_FAULTS_THREADS").map_or_else(cores, |it| it.max(1) as usize)
+    number("TENURE_FAULTS_THREADS").map_or_else(cores, |threads| threads.max(1) as usize)
 }
 
 /// The result of one run or of many.

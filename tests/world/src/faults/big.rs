@@ -80,7 +80,7 @@ pub fn hand_over(world: &mut World, server: u64) {
     let old = world
         .leader()
         .filter(|old| *old != server && has_leader(world));
-    let third = (1..=3).find(|it| Some(*it) != old && *it != server);
+    let third = (1..=3).find(|other| Some(*other) != old && *other != server);
     let talk = third.is_some_and(|third| {
         let (a, b) = (Place::Server(server), Place::Server(third));
         world.net.talk(a, b) && world.is_awake(third)
@@ -108,7 +108,7 @@ pub fn pause(world: &mut World, node: u64) {
     ];
     let scope = world.dice.pick(scopes).expect("not empty");
     if has_leader(world) {
-        let expected = world.state.pauses().get(&scope).map(|it| it.modified);
+        let expected = world.state.pauses().get(&scope).map(|pause| pause.modified);
         let _ = world.commit(Command::SetPause {
             scope,
             expected,
@@ -124,7 +124,7 @@ pub fn resume(world: &mut World) {
     }
     let known = world.state.pauses().iter();
     let known: Vec<_> = known
-        .map(|(it, pause)| (it.clone(), pause.modified))
+        .map(|(scope, pause)| (scope.clone(), pause.modified))
         .collect();
     for (scope, expected) in known {
         let _ = world.commit(Command::RemovePause { scope, expected });
@@ -166,8 +166,9 @@ pub fn change_service_lease(world: &mut World) {
         return;
     }
     let services = world.state.services().values();
-    let with_primary = services.filter(|it| it.kind() == tenure_core::ServiceKind::Primary);
-    let names: Vec<_> = with_primary.map(|it| it.name.clone()).collect();
+    let with_primary =
+        services.filter(|service| service.kind() == tenure_core::ServiceKind::Primary);
+    let names: Vec<_> = with_primary.map(|service| service.name.clone()).collect();
     let service = world.dice.pick(names).expect("not empty");
     let lease = world
         .dice

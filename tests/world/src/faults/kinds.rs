@@ -195,7 +195,7 @@ pub const FAULTS: &[FaultKind] = &[
     }),
     (3, "agent's login refused", |world, node, _| {
         // Stores are fenced so briefly that a random choice would hardly ever meet one.
-        let fenced = world.node_ids().find(|it| world.store(*it).fenced);
+        let fenced = world.node_ids().find(|node| world.store(*node).fenced);
         world.bar_agent(fenced.unwrap_or(node));
     }),
     (7, "stores repaired", |world, _, _| repair_stores(world)),
@@ -317,7 +317,11 @@ fn pin(world: &mut World, node: u64, kind: Option<PinKind>) {
     if !has_leader(world) {
         return;
     }
-    let expected = world.state.pins().get(&NodeId(node)).map(|it| it.modified);
+    let expected = world
+        .state
+        .pins()
+        .get(&NodeId(node))
+        .map(|pin| pin.modified);
     let node = NodeRef::Id(NodeId(node));
     let command = match (kind, expected) {
         (Some(kind), expected) => Command::SetPin {

@@ -60,7 +60,10 @@ fn plan(seed: u64) -> Plan {
     match text("TENURE_FAULTS_STEPS") {
         None => plan,
         Some(kept) => {
-            let kept: Vec<u64> = kept.split(',').filter_map(|it| it.parse().ok()).collect();
+            let kept: Vec<u64> = kept
+                .split(',')
+                .filter_map(|step| step.parse().ok())
+                .collect();
             plan.only(&kept)
         }
     }
@@ -102,7 +105,7 @@ fn report(plan: &Plan, finding: &Finding) -> String {
     let faults = number("TENURE_FAULTS").unwrap_or(FAULTS);
     let store = plan
         .real
-        .map(|it| format!(" --store {}", it.name))
+        .map(|store| format!(" --store {}", store.name))
         .unwrap_or_default();
     // Run the plan again and record notes for the failure message.
     let again = run(&plan, &None, true, &mut Tally::default());

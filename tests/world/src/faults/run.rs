@@ -112,7 +112,9 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
         }
         if trace.as_ref().is_some_and(|steps| steps.contains(at)) {
             println!("==> {step}");
-            world.notes[shown..].iter().for_each(|it| println!("{it}"));
+            world.notes[shown..]
+                .iter()
+                .for_each(|note| println!("{note}"));
             println!("{}", world.picture());
         }
         shown = world.notes.len();
@@ -129,7 +131,9 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
     }
     if trace.is_some() {
         println!("==> the end");
-        world.notes[shown..].iter().for_each(|it| println!("{it}"));
+        world.notes[shown..]
+            .iter()
+            .for_each(|note| println!("{note}"));
         println!("{}", world.picture());
     }
 }

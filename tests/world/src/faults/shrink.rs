@@ -36,7 +36,7 @@ pub fn shortest(all: &[u64], fails: impl Fn(&[u64]) -> bool) -> Vec<u64> {
 #[test]
 fn shrinking_keeps_only_the_steps_that_cause_the_failure() {
     let all: Vec<u64> = (1..=100).collect();
-    let fails = |list: &[u64]| [7, 8, 60].iter().all(|it| list.contains(it));
+    let fails = |list: &[u64]| [7, 8, 60].iter().all(|step| list.contains(step));
     assert_eq!(shortest(&all, fails), [7, 8, 60]);
     assert_eq!(shortest(&all, |list| list.contains(&100)), [100]);
     assert_eq!(shortest(&[1, 2], |_| true).len(), 1);

@@ -45,7 +45,7 @@ pub fn lost_as_another_is_left_out(world: &mut World, node: u64) {
     let grace = world.state.automation().replica_grace;
     let counts = |world: &World| {
         let counted = world.assignment().acknowledgers();
-        counted.into_iter().any(|it| it.0 == replica)
+        counted.into_iter().any(|node| node.0 == replica)
     };
     let left_out = world.comes(grace.plus(Millis(700)), |world| !counts(world));
     if !left_out || world.primary() != primary {

@@ -99,13 +99,17 @@ impl World {
         let heard = controller
             .hearing(now, self.wall(), &self.state)
             .expect("it leads");
-        let unheard = heard.iter().flat_map(|it| it.findings(&self.state));
+        let unheard = heard
+            .iter()
+            .flat_map(|hearing| hearing.findings(&self.state));
         let all = own.into_iter().chain(unheard).chain(self.state.findings());
-        all.map(|it| {
+        all.map(|finding| {
             format!(
                 "{} {}",
-                it.severity,
-                serde_json::json!(it.what)["code"].as_str().expect("a code")
+                finding.severity,
+                serde_json::json!(finding.what)["code"]
+                    .as_str()
+                    .expect("a code")
             )
         })
         .collect()
@@ -134,7 +138,9 @@ impl World {
         let Some(Blocker::NoCandidate { excluded }) = self.blocked() else {
             return false;
         };
-        let are_unfinished = excluded.iter().all(|it| it.why == PassedOver::SuspectData);
+        let are_unfinished = excluded
+            .iter()
+            .all(|exclusion| exclusion.why == PassedOver::SuspectData);
         are_unfinished && !excluded.is_empty() && !self.store(self.primary()).writable
     }
 
@@ -268,7 +274,11 @@ impl World {
 
     /// The current state of all servers and nodes.
     pub fn picture(&self) -> String {
-        let terms: Vec<_> = self.servers.values().map(|it| (it.up, it.leads)).collect();
+        let terms: Vec<_> = self
+            .servers
+            .values()
+            .map(|server| (server.up, server.leads))
+            .collect();
         let mut text = format!("at {}: servers {terms:?}\n", self.now.0 / 1_000);
         for (index, name) in self.services.iter().enumerate() {
             if let Some(now) = self.state.assignment(name) {

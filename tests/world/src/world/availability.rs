@@ -37,7 +37,7 @@ impl World {
             return;
         }
         let within = copy.serves_within();
-        let has_ended = |it: &World| it.works(0) != Some(false) || it.excuse().is_some();
+        let has_ended = |world: &World| world.works(0) != Some(false) || world.excuse().is_some();
         let ends = copy.comes(within, has_ended)
             || (copy.overrule_other_restore() && copy.comes(within, has_ended));
         if !ends {
@@ -55,8 +55,10 @@ impl World {
     /// The longest outage that the leader predicts for the loss of a node, and the time for a copy, which it cannot know.
     pub(super) fn forecast_outage(&self, node: u64) -> Millis {
         let forecasts = self.what_if_lost(node);
-        let forecast = forecasts.iter().find(|it| it.service == self.services[0]);
-        match forecast.and_then(|it| it.outage_ms) {
+        let forecast = forecasts
+            .iter()
+            .find(|forecast| forecast.service == self.services[0]);
+        match forecast.and_then(|forecast| forecast.outage_ms) {
             Some((_, longest)) => Millis(longest).plus(self.store(1).copy_time).plus(RETRIES),
             None => self.serves_within(),
         }
@@ -79,7 +81,10 @@ impl World {
 
     /// How long a planned move that is under way may wait for a program to stop.
     fn wait_for_program(&self) -> Millis {
-        match self.explain_of(&self.services[0]).map(|it| it.decision) {
+        match self
+            .explain_of(&self.services[0])
+            .map(|explanation| explanation.decision)
+        {
             Some(Ok(Activity::Switchover {
                 step: SwitchoverStep::WindDown,
                 ..
@@ -90,7 +95,7 @@ impl World {
 
     /// Why the first service need not serve now. None if it must.
     pub fn excuse(&self) -> Option<Excuse> {
-        let Some(leader) = self.leader().filter(|it| self.has_quorum(*it)) else {
+        let Some(leader) = self.leader().filter(|leader| self.has_quorum(*leader)) else {
             return Some(Excuse::NoQuorum);
         };
         if self.assignment().primary.is_none() || self.ghost.is_some() {
@@ -98,13 +103,13 @@ impl World {
         }
         let primary = self.primary();
         let is_usable = |node: &u64| self.is_usable(*node, leader);
-        let others = self.node_ids().filter(|it| *it != primary);
+        let others = self.node_ids().filter(|node| *node != primary);
         let replicas: Vec<u64> = others.filter(is_usable).collect();
         if is_usable(&primary) && self.can_keep_role(primary, &replicas) {
             return None;
         }
         let pin = self.state.pins().get(&NodeId(primary));
-        if !self.state.pauses().is_empty() || pin.is_some_and(|it| it.kind == PinKind::Up) {
+        if !self.state.pauses().is_empty() || pin.is_some_and(|pin| pin.kind == PinKind::Up) {
             return Some(Excuse::HeldByOperator);
         }
         let store = self.store(primary);
@@ -140,13 +145,13 @@ impl World {
         let store = self.store(primary);
         let reached = replicas
             .iter()
-            .filter(|it| self.net.talk(Place::Node(primary), Place::Node(**it)));
+            .filter(|replica| self.net.talk(Place::Node(primary), Place::Node(**replica)));
         // Only a replica can show that somebody has restored a backup during a restart.
         // If none was in sync yet, the unacknowledged writes of its predecessor look like the sign of such a restore.
         let is_outrun = self.assignment().in_sync.len() == 1
             && self
                 .node_ids()
-                .any(|it| self.store(it).log.last() > store.log.last());
+                .any(|node| self.store(node).log.last() > store.log.last());
         let is_checked = store.is_open() || (!replicas.is_empty() && !is_outrun);
         store.is_provably_complete()
             && !store.is_stateless
@@ -168,24 +173,26 @@ impl World {
         }
         let (witnesses, missing): (Vec<NodeId>, Vec<NodeId>) = assignment
             .acknowledgers()
-            .partition(|it| replicas.contains(&it.0) && self.can_testify(it.0));
+            .partition(|node| replicas.contains(&node.0) && self.can_testify(node.0));
         let has_recent_writes = policy.stateless || missing.len() < policy.write_acks as usize;
-        let stores = || witnesses.iter().map(|it| self.store(it.0));
+        let stores = || witnesses.iter().map(|witness| self.store(witness.0));
         let are_comparable = stores().all(|a| stores().all(|b| a.is_comparable_with(b)));
         if !has_recent_writes
             || !are_comparable
-            || !witnesses.iter().any(|it| assignment.in_sync.contains(it))
+            || !witnesses
+                .iter()
+                .any(|witness| assignment.in_sync.contains(witness))
         {
             return Some(Excuse::NotProvable);
         }
         let has_most = |node: &&NodeId| {
-            let mut others = witnesses.iter().map(|it| self.store(it.0));
+            let mut others = witnesses.iter().map(|witness| self.store(witness.0));
             others.all(|other| common(self.store(node.0), other) == other.log.len())
         };
         let is_eligible = |node: &NodeId| {
             let pin = self.state.pins().get(node);
             self.state.nodes()[node].lifecycle == Lifecycle::Active
-                && pin.is_none_or(|it| it.kind != PinKind::Down)
+                && pin.is_none_or(|pin| pin.kind != PinKind::Down)
         };
         let has_successor = witnesses.iter().filter(has_most).any(is_eligible);
         (!has_successor).then_some(Excuse::BestIsIneligible)

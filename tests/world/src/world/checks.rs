@@ -154,7 +154,7 @@ impl World {
         let now = self.clock(node);
         for service in 0..self.services.len() {
             let agent = self.node(node).agent.as_ref();
-            let standing = agent.map(|it| it.standing(&self.services[service], now));
+            let standing = agent.map(|agent| agent.standing(&self.services[service], now));
             if !matches!(standing, Some(WriteRight::Expired | WriteRight::Deposed))
                 || self.checks.clocks_broken
             {
@@ -234,8 +234,8 @@ impl World {
         let has_all_receipts = !self.checks.receipts_erased.contains(&service)
             || (is_of_this_era(from) && is_of_this_era(to));
         let since = self.state.receipts(name);
-        let mut since = since.filter(|it| it.epoch > from && it.epoch <= to);
-        has_all_receipts && since.all(|it| it.account.completeness.is_lossless())
+        let mut since = since.filter(|receipt| receipt.epoch > from && receipt.epoch <= to);
+        has_all_receipts && since.all(|receipt| receipt.account.completeness.is_lossless())
     }
 
     /// Promise 3: the acknowledged writes that the first service's primary lacks.

@@ -35,7 +35,7 @@ impl World {
         };
         let primary = self.store_of(from, service)?;
         let permitted = primary.permits.as_ref();
-        let permitted = permitted.is_none_or(|it| it.contains(&NodeId(node)));
+        let permitted = permitted.is_none_or(|permitted| permitted.contains(&NodeId(node)));
         let talk = self.net.talk(Place::Node(from), Place::Node(node));
         (up(node) && up(from) && primary.writable && permitted && talk).then_some(from)
     }
@@ -44,7 +44,7 @@ impl World {
     fn replicate_to(&mut self, node: u64, service: usize) {
         if self
             .store_of(node, service)
-            .is_none_or(|it| it.follows.is_none())
+            .is_none_or(|store| store.follows.is_none())
         {
             return;
         }

@@ -132,7 +132,7 @@ impl<M: Model> Driver<M> {
 
     fn follow_lifecycle(&mut self, world: &World, at: At) {
         let agent = world.node(at.node).agent.as_ref();
-        let maintenance = agent.map_or(Maintenance::Unknown, |it| it.maintenance());
+        let maintenance = agent.map_or(Maintenance::Unknown, |agent| agent.maintenance());
         let instance = self.instance(at);
         let before = std::mem::replace(&mut instance.maintenance, maintenance);
         if before == Maintenance::On && maintenance == Maintenance::Off {
@@ -282,7 +282,10 @@ impl<M: Model> Driver<M> {
             world.count(&format!("step: {kind}"));
             world.note(&format!("n{} takes the step {shown}", at.node));
         }
-        let intents = self.instances.get(&at.node).map(|it| &it.intents);
+        let intents = self
+            .instances
+            .get(&at.node)
+            .map(|instance| &instance.intents);
         self.model.before_step(at, intents.and_then(Intents::open));
         self.model.run(world, at, step, facts)
     }
@@ -306,7 +309,7 @@ impl<M: Model> Driver<M> {
         let agent = world.node(at.node).agent.as_ref();
         let upkeep = Upkeep {
             maintenance: self.instance(at).maintenance,
-            goal: agent.and_then(|it| it.goal_of(&world.services[at.service])),
+            goal: agent.and_then(|agent| agent.goal_of(&world.services[at.service])),
             open_intent: self.instance(at).intents.open(),
         };
         let repairs = M::repairs(&facts, upkeep);
@@ -524,7 +527,7 @@ impl World {
                 .fences
                 .insert((node, service), Fence::Running(id));
         }
-        let run = self.store_of(node, service).map_or(0, |it| it.shown);
+        let run = self.store_of(node, service).map_or(0, |store| store.shown);
         let it = self.node_mut(node);
         it.latest[service] = id;
         it.latest_by[service] = it.session;
@@ -578,7 +581,8 @@ impl World {
         if !self.runs(order.at.node) {
             return self.after_stall(order.at.node, Event::GoOn(order.clone()));
         }
-        let progress = self.with_driver(order.at.service, |it, world| it.go_on(world, order));
+        let progress =
+            self.with_driver(order.at.service, |driver, world| driver.go_on(world, order));
         self.progressed(order, progress);
     }
 

@@ -151,15 +151,15 @@ impl World {
         self.checks.elections += 1;
         let term = self.term;
         let voters: Vec<u64> = (1..=3)
-            .filter(|it| self.net.talk(Place::Server(server), Place::Server(*it)))
+            .filter(|other| self.net.talk(Place::Server(server), Place::Server(*other)))
             .collect();
-        let awake = voters.iter().filter(|it| self.is_awake(**it));
-        let contacts = awake.map(|it| self.server(*it).voter);
+        let awake = voters.iter().filter(|voter| self.is_awake(**voter));
+        let contacts = awake.map(|id| self.server(*id).voter);
         let latest = contacts
-            .map(|it| it.heard_at.max(it.started_at).max(it.led_at))
+            .map(|voter| voter.heard_at.max(voter.started_at).max(voter.led_at))
             .max();
         self.server_mut(server).voter.leaderless_since =
-            latest.filter(|it| it.0 > 0).unwrap_or(self.now);
+            latest.filter(|latest| latest.0 > 0).unwrap_or(self.now);
         for voter in voters {
             if self.is_awake(voter) {
                 let it = &mut self.server_mut(voter).voter;

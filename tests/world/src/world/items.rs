@@ -246,7 +246,7 @@ impl World {
         }
         // This disk is no excuse for an item whose last copy was dropped earlier.
         let mut kept_before = self.written();
-        kept_before.retain(|it| self.is_kept(it));
+        kept_before.retain(|item| self.is_kept(item));
 
         let directory = self.items.number();
         let local_store = self.items.local_store(node);
@@ -259,14 +259,16 @@ impl World {
         for Pending { report, .. } in &mut self.items.pending {
             let named = std::iter::zip(report.storage_nodes.clone(), report.directories.clone());
             (report.storage_nodes, report.directories) =
-                named.filter(|it| *it != (NodeId(node), 0)).unzip();
+                named.filter(|copy| *copy != (NodeId(node), 0)).unzip();
         }
         self.forget_orders(node);
         let gone: Vec<ItemName> = self
             .written()
             .into_iter()
-            .filter(|it| !self.exists(it) || (kept_before.contains(it) && !self.is_kept(it)))
-            .map(|it| it.name)
+            .filter(|item| {
+                !self.exists(item) || (kept_before.contains(item) && !self.is_kept(item))
+            })
+            .map(|item| item.name)
             .collect();
         self.items.lost.extend(gone);
     }

@@ -265,7 +265,7 @@ impl World {
     pub(super) fn is_strict_of(&self, service: &tenure_core::ServiceName) -> bool {
         let of = self.state.services().get(service);
         of.is_some_and(
-            |it| matches!(it.policy, Policy::Primary(policy) if policy.loss == LossPolicy::Never),
+            |service| matches!(service.policy, Policy::Primary(policy) if policy.loss == LossPolicy::Never),
         )
     }
 }

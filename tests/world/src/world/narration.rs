@@ -141,12 +141,17 @@ impl World {
             format!("fence: {}", account.fence),
             format!("{}", account.completeness),
         ];
-        lines.extend(account.evidence.iter().map(|it| format!("seen: {it}")));
+        lines.extend(
+            account
+                .evidence
+                .iter()
+                .map(|evidence| format!("seen: {evidence}")),
+        );
         lines.extend(
             account
                 .considered
                 .iter()
-                .map(|it| format!("n{}: {}", it.node, account.outcome_of(it))),
+                .map(|candidate| format!("n{}: {}", candidate.node, account.outcome_of(candidate))),
         );
         let steps = account
             .timeline

@@ -124,7 +124,11 @@ impl World {
             lease: self.longest_lease,
         };
         let agent = Agent::new(start, self.clock(node));
-        let reporters = self.services.iter().map(|it| agent.reporter(it)).collect();
+        let reporters = self
+            .services
+            .iter()
+            .map(|service| agent.reporter(service))
+            .collect();
         for service in 0..self.services.len() {
             self.with_driver(service, |driver, _| {
                 driver.agent_started(At { node, service })
@@ -191,7 +195,7 @@ impl World {
             self.kill_store_of(node, service);
         }
         let it = self.node_mut(node);
-        if let Some(kept) = it.kept.take().filter(|it| !it.services.is_empty()) {
+        if let Some(kept) = it.kept.take().filter(|kept| !kept.services.is_empty()) {
             it.before_boot = kept;
         }
         // Cancel the drivers' pending requests.

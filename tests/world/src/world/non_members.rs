@@ -92,7 +92,7 @@ impl World {
             member.incarnation = Incarnation(member.incarnation.0 - 1);
         }
         let servers = [server, 1 + server % 3, 1 + (server + 1) % 3];
-        let follows = |it: &u64| self.server(*it).leads.is_none() && self.is_awake(*it);
+        let follows = |server: &u64| self.server(*server).leads.is_none() && self.is_awake(*server);
         if let Some(follower) = servers.into_iter().find(follows) {
             self.server_mut(follower).seats.remove(&member);
         }
@@ -187,7 +187,7 @@ impl World {
         }
         let (now, state) = (self.server_clock(leader), self.state_of(leader));
         let heard = it.controller.hearing(now, self.wall(), state)?;
-        let heard = heard.iter().find(|it| it.node == NodeId(node))?;
+        let heard = heard.iter().find(|hearing| hearing.node == NodeId(node))?;
         heard.known.then_some(heard.silent)
     }
 

@@ -90,12 +90,13 @@ impl World {
         let runs = |node: &u64| {
             let store = self.store_of(*node, service);
             self.runs(*node)
-                && store.is_some_and(|it| it.process == Process::Running && it.health.serves())
+                && store
+                    .is_some_and(|store| store.process == Process::Running && store.health.serves())
         };
         let is_active = |node: &u64| {
             let pin = self.state.pins().get(&NodeId(*node));
             self.state.nodes()[&NodeId(*node)].lifecycle == Lifecycle::Active
-                && pin.is_none_or(|it| it.kind != PinKind::Down)
+                && pin.is_none_or(|pin| pin.kind != PinKind::Down)
         };
         match self.policy_of(service) {
             Policy::Primary(policy) => self.confirms_a_write(service, policy),
@@ -118,7 +119,9 @@ impl World {
         let node = primary.node.0;
         let store = self.store_of(node, service)?;
         let confirms = |replica: &u64| {
-            let linked = self.store_of(*replica, service).is_some_and(|it| it.linked);
+            let linked = self
+                .store_of(*replica, service)
+                .is_some_and(|store| store.linked);
             linked && self.upstream(*replica, service) == Some(node)
         };
         let needed = if policy.loss == LossPolicy::Never {
@@ -147,18 +150,18 @@ impl World {
         let Some(receipt) = self.state.receipt(&self.services[service], store.epoch) else {
             return;
         };
-        let within = receipt.account.evidence.iter().find_map(|it| {
-            let Evidence::Covered { within, .. } = it else {
+        let within = receipt.account.evidence.iter().find_map(|evidence| {
+            let Evidence::Covered { within, .. } = evidence else {
                 return None;
             };
             Some(*within)
         });
         // The receipt names this condition: a primary that its agent does not stop is not bounded.
-        let outlived = receipt.from.is_some_and(|it| {
+        let outlived = receipt.from.is_some_and(|from| {
             let mut unfenced = self.prober.unfenced.iter();
-            self.node(it.node.0).agent.is_none()
-                || taken.last().is_some_and(|it| !it.has_agent)
-                || unfenced.any(|at| (at.0, at.1, at.2.next()) == (it.node.0, service, epoch))
+            self.node(from.node.0).agent.is_none()
+                || taken.last().is_some_and(|write| !write.has_agent)
+                || unfenced.any(|at| (at.0, at.1, at.2.next()) == (from.node.0, service, epoch))
         });
         let stopped = matches!(
             receipt.account.fence,
@@ -169,10 +172,12 @@ impl World {
             return;
         };
         let has: BTreeSet<u64> = store.log.iter().copied().collect();
-        let before = taken.iter().filter(|it| it.epoch.next() == store.epoch);
+        let before = taken
+            .iter()
+            .filter(|write| write.epoch.next() == store.epoch);
         let lost: Vec<Moment> = before
-            .filter(|it| !has.contains(&it.number) && (stopped || it.has_lease))
-            .map(|it| it.when)
+            .filter(|write| !has.contains(&write.number) && (stopped || write.has_lease))
+            .map(|write| write.when)
             .collect();
         if let Some((first, last)) = lost.first().zip(lost.last()) {
             self.count("bound checked");
@@ -187,9 +192,9 @@ impl World {
 
     /// Whether the health says that the first service serves, and would survive the loss of its primary.
     fn is_said_to_survive(&self) -> bool {
-        let is_harmless = |it: &Finding| {
-            it.severity == Severity::Warning
-                && !matches!(it.what, Problem::Unguarded(_) | Problem::Moving(_))
+        let is_harmless = |finding: &Finding| {
+            finding.severity == Severity::Warning
+                && !matches!(finding.what, Problem::Unguarded(_) | Problem::Moving(_))
         };
         self.findings_of(0)
             .is_some_and(|all| all.iter().all(is_harmless))
@@ -197,10 +202,10 @@ impl World {
 
     /// The leader's health of a service. None without a leader that has a quorum.
     pub fn findings_of(&self, service: usize) -> Option<Vec<Finding>> {
-        let leader = self.leader().filter(|it| self.has_quorum(*it))?;
+        let leader = self.leader().filter(|leader| self.has_quorum(*leader))?;
         let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
         let health = controller.health(now, self.wall(), &self.state, &self.services[service]);
-        health.map(|it| it.findings)
+        health.map(|health| health.findings)
     }
 
     /// Lets a copy of this world settle without further faults, and checks there what takes time to show.
@@ -268,10 +273,12 @@ impl World {
             let (epoch, within) = (copy.epoch(), copy.forecast_outage(node));
             copy.power_off(node);
             copy.heal_unmodelled();
-            copy.comes(within, |it| it.epoch() > epoch && it.works(0) == Some(true))
+            copy.comes(within, |world| {
+                world.epoch() > epoch && world.works(0) == Some(true)
+            })
         } else {
             copy.power_off(node);
-            !copy.comes(Millis(1_500), |it| it.works(0) == Some(false))
+            !copy.comes(Millis(1_500), |world| world.works(0) == Some(false))
         };
         self.count("stop tried");
         if !goes_on {
@@ -292,7 +299,7 @@ impl World {
         let within = copy.forecast_outage(primary);
         copy.power_off(primary);
         copy.heal_unmodelled();
-        let serves = |it: &World| it.epoch() > epoch && it.works(0) == Some(true);
+        let serves = |world: &World| world.epoch() > epoch && world.works(0) == Some(true);
         let survived = copy.comes(within, serves);
         self.count("forecast tried");
         // Before it notices the loss, the leader may let a broken replica try again. The health had named that replica.

@@ -21,7 +21,7 @@ pub struct Ghost {
 impl World {
     /// The present leader lives on apart, and reaches these nodes.
     pub fn leave_ghost(&mut self, reaches: BTreeSet<u64>) {
-        let leader = self.leader().filter(|it| self.server(*it).settled);
+        let leader = self.leader().filter(|leader| self.server(*leader).settled);
         self.ghost = leader.map(|server| Ghost {
             server,
             controller: self.server(server).controller.clone(),
@@ -75,8 +75,8 @@ impl World {
             let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
             controller.node_findings(now, self.wall(), &self.state, &[])
         });
-        let others = findings.into_iter().flatten().filter_map(|it| {
-            let Problem::FollowsOtherRestore(other) = it.what else {
+        let others = findings.into_iter().flatten().filter_map(|finding| {
+            let Problem::FollowsOtherRestore(other) = finding.what else {
                 return None;
             };
             Some(other)
@@ -86,7 +86,9 @@ impl World {
         let followed = others.into_iter().max();
         let followed = followed.filter(|other| *other > era || is_divided);
         // The agent of a node that has only joined a later restore gives the same advice in its log.
-        let joined = self.node_ids().map(|it| self.member(it).incarnation.era());
+        let joined = self
+            .node_ids()
+            .map(|node| self.member(node).incarnation.era());
         let after = followed.max(joined.filter(|other| *other > era).max());
         if after.is_some() {
             self.must(Command::ConfirmRecovery { era, after });
@@ -98,7 +100,7 @@ impl World {
     /// Each agent that the log does not know says so, as the client's registrar does.
     pub(super) fn return_nodes(&mut self) {
         let leader = self.leader().filter(|_| self.state.era() > Era(0));
-        let Some(leader) = leader.filter(|it| self.has_quorum(*it)) else {
+        let Some(leader) = leader.filter(|leader| self.has_quorum(*leader)) else {
             return;
         };
         for node in self.node_ids() {
@@ -116,7 +118,7 @@ impl World {
     }
 
     pub(super) fn tick_ghost(&mut self) {
-        let Some(server) = self.ghost.as_ref().map(|it| it.server) else {
+        let Some(server) = self.ghost.as_ref().map(|ghost| ghost.server) else {
             return;
         };
         self.tell_ghost(ControllerInput::Quorum(self.server_clock(server)));
@@ -128,7 +130,7 @@ impl World {
         if let Some(ghost) = self
             .ghost
             .as_ref()
-            .filter(|it| it.reaches.contains(&member.node.0))
+            .filter(|ghost| ghost.reaches.contains(&member.node.0))
         {
             let (via, beat) = (ServerId(ghost.server), beat.clone());
             self.tell_ghost(ControllerInput::Heartbeat { via, member, beat });

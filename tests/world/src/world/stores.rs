@@ -8,7 +8,7 @@ use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, Rejoin, ServiceName
 
 impl World {
     pub fn index(&self, service: &ServiceName) -> usize {
-        let found = self.services.iter().position(|it| it == service);
+        let found = self.services.iter().position(|name| name == service);
         found.expect("the service exists")
     }
 
@@ -29,7 +29,11 @@ impl World {
 
     /// Makes the instances of the first service, which is stateless, programs that take this long to stop.
     pub fn run_programs(&mut self, stop_time: Millis) {
-        for store in self.nodes.iter_mut().filter_map(|it| it.stores[0].as_mut()) {
+        for store in self
+            .nodes
+            .iter_mut()
+            .filter_map(|node| node.stores[0].as_mut())
+        {
             store.facts.program = Some(tenure_core::ProgramLease::Released);
             store.stop_time = stop_time;
         }
@@ -93,7 +97,7 @@ impl World {
         self.next_history += 1;
         let is_plain = self
             .store_of(node, service)
-            .is_none_or(|it| it.flavor == Flavor::Plain);
+            .is_none_or(|store| store.flavor == Flavor::Plain);
         let has_append_only_file = !is_plain && self.dice.percent(40);
         let loads_for = Millis(if is_plain { 0 } else { self.dice.below(200) });
         if let Some(store) = &mut self.node_mut(node).stores[service] {
@@ -164,7 +168,7 @@ impl World {
         let store = self.store_of(target.0, at.service);
         self.net.talk(Place::Node(at.node), Place::Node(target.0))
             && self.runs(target.0)
-            && store.is_some_and(|it| it.process == Process::Running)
+            && store.is_some_and(|store| store.process == Process::Running)
     }
 
     /// Lets a store take writes, which wait for `acks` replicas. Checks that it has all that it must have.
@@ -202,7 +206,9 @@ impl World {
     /// Points a store at a primary. If it was a primary itself, this returns how their histories compare.
     pub fn follow(&mut self, at: At, primary: &Endpoint) -> Option<Rejoin> {
         let primary = node_of(primary);
-        let own = self.store_of(at.node, at.service).filter(|it| it.writable);
+        let own = self
+            .store_of(at.node, at.service)
+            .filter(|store| store.writable);
         let both = own.zip(self.store_of(primary.0, at.service));
         let rejoin = both.map(|(own, theirs)| compare(own, theirs));
         self.store_at(at).follow(primary);
@@ -218,7 +224,11 @@ impl World {
             return;
         }
         let permits = store.permits.clone();
-        let known = |node: u64| permits.as_ref().is_none_or(|it| it.contains(&NodeId(node)));
+        let known = |node: u64| {
+            permits
+                .as_ref()
+                .is_none_or(|permits| permits.contains(&NodeId(node)))
+        };
         store.acks.retain(|node, _| known(*node));
         for node in self.node_ids() {
             if let Some(other) = &mut self.node_mut(node).stores[service]

@@ -51,7 +51,7 @@ impl Gateway {
         let mut peers = list.peers;
         let turn = random()? as usize % peers.len().max(1);
         peers.rotate_left(turn);
-        peers.sort_by_key(|it| list.serving.contains(&it.node));
+        peers.sort_by_key(|peer| list.serving.contains(&peer.node));
         let probe =
             |peer: Peer| async move { self.probe(&peer, NEEDED_WITHIN).await.map(|()| peer) };
         let mut pending = FuturesUnordered::new();
@@ -119,7 +119,7 @@ impl Gateway {
         };
         let path = path
             .strip_prefix('\'')
-            .and_then(|it| it.strip_suffix('\''))
+            .and_then(|rest| rest.strip_suffix('\''))
             .unwrap_or(path);
         let path = path.replace(r"'\''", "'").replace(r"'\!'", "!");
         let name = self.name(ItemKind::Git, path.trim_matches('/'))?;

@@ -183,7 +183,8 @@ impl Gateway {
         let id = id_of(&answer)?;
         let is_confirmed = !answer.headers().contains_key(UNCONFIRMED_HEADER);
         let content_length = answer.headers().get("content-length");
-        let size: Option<u64> = content_length.and_then(|it| it.to_str().ok()?.parse().ok());
+        let size: Option<u64> =
+            content_length.and_then(|length| length.to_str().ok()?.parse().ok());
         let mut body = answer.into_body().into_data_stream();
         let mut hasher = blake3::Hasher::new();
         while let Some(chunk) = stream::next(&mut body, NEEDED_WITHIN).await? {
@@ -215,7 +216,10 @@ impl Gateway {
         mut progress: impl FnMut(u64, u64),
     ) -> Result<Fetched, Error> {
         // A rename would replace a device, such as /dev/null, or a link.
-        if path.symlink_metadata().is_ok_and(|it| !it.is_file()) {
+        if path
+            .symlink_metadata()
+            .is_ok_and(|metadata| !metadata.is_file())
+        {
             let mut file = tokio::fs::File::create(path).await.map_err(at(path))?;
             return self.get(name, &mut file, progress).await;
         }
@@ -227,7 +231,10 @@ impl Gateway {
                 .map_err(at(path))?;
             let outcome = self.get(name, &mut file, &mut progress).await;
             downloads += 1;
-            let has_begun = file.metadata().await.is_ok_and(|it| it.len() > 0);
+            let has_begun = file
+                .metadata()
+                .await
+                .is_ok_and(|metadata| metadata.len() > 0);
             if outcome.is_ok() || !has_begun || downloads >= TRANSFERS_MAX {
                 break outcome;
             }
@@ -290,7 +297,7 @@ impl Gateway {
         source: &Path,
         existing: Option<VersionId>,
     ) -> Result<Option<Written>, Error> {
-        let is_regular = |file: &File| file.metadata().is_ok_and(|it| it.is_file());
+        let is_regular = |file: &File| file.metadata().is_ok_and(|metadata| metadata.is_file());
         let Some(file) = open_without_links(source)?.filter(is_regular) else {
             return Err(ErrorKind::Invalid.error(
                 "only regular files can be stored, and this is a symbolic link or a special file. \

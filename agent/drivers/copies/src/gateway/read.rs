@@ -94,7 +94,7 @@ impl Gateway {
             .await;
         if answer
             .as_ref()
-            .is_err_and(|it| it.kind == ErrorKind::Absent)
+            .is_err_and(|error| error.kind == ErrorKind::Absent)
         {
             for effort in [Effort::Usual, Effort::LastResort] {
                 let request = PeerRequest::Item(name.clone(), request(None, effort));
@@ -123,7 +123,7 @@ impl Gateway {
         };
         let own_node = self.own_node();
         // The copy in this process comes first.
-        peers.sort_by_key(|it| Some(it.node) != own_node);
+        peers.sort_by_key(|peer| Some(peer.node) != own_node);
         let mut last_error = none_available();
         for peer in &peers {
             match timeout(within, self.peer_client.send(peer, request, body())).await {
@@ -173,15 +173,15 @@ impl Gateway {
         let request = PeerRequest::Item(name.clone(), ItemRequest::CurrentVersion);
         let pending = self.ask_all::<VersionId>(&self.peers(), &request, &Bytes::new());
         let replies = gather(pending, 1, SPARE_WITHIN).await.replies;
-        let Some(id) = replies.iter().map(|it| it.value).max() else {
+        let Some(id) = replies.iter().map(|reply| reply.value).max() else {
             return Err(ErrorKind::Unavailable.error(format!("{name} cannot be read, because no quorum of Tenure's \
                 servers is reachable, and no reachable storage node has a copy. Check the servers with `tenure \
                 status`")));
         };
-        let with_highest = replies.into_iter().filter(|it| it.value == id);
+        let with_highest = replies.into_iter().filter(|reply| reply.value == id);
         Ok(ReadTarget {
             id,
-            peers: with_highest.map(|it| it.peer).collect(),
+            peers: with_highest.map(|reply| reply.peer).collect(),
             is_confirmed: false,
         })
     }

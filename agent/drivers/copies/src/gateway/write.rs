@@ -66,11 +66,16 @@ impl Gateway {
         let accepted = outcome.as_ref().ok();
         let commit = ItemRequest::Commit {
             write_id,
-            id: accepted.map(|it| it.stored.id),
+            id: accepted.map(|accepted| accepted.stored.id),
         };
         let request = PeerRequest::Item(name.clone(), commit);
         let commits = self.ask_all::<()>(&placement.writable, &request, &Bytes::new());
-        gather(commits, accepted.map_or(1, |it| it.copies), SPARE_WITHIN).await;
+        gather(
+            commits,
+            accepted.map_or(1, |accepted| accepted.copies),
+            SPARE_WITHIN,
+        )
+        .await;
 
         match outcome {
             Ok(AcceptedWrite { stored, copies }) => {
@@ -144,7 +149,7 @@ impl Gateway {
         self.ensure_enough_nodes(name, replies.len(), error)?;
         Ok(Upload {
             write_id,
-            peers: replies.into_iter().map(|it| it.peer).collect(),
+            peers: replies.into_iter().map(|reply| reply.peer).collect(),
             step_timeout,
         })
     }
@@ -164,7 +169,7 @@ impl Gateway {
             let placement = self.place(name).await?;
             condition.check(name, Some(&placement))?;
             let mut peers = upload.peers.clone();
-            peers.retain(|it| placement.writable.contains(it));
+            peers.retain(|peer| placement.writable.contains(peer));
             let needed = self.ensure_enough_nodes(name, peers.len(), None)?;
             let request = PeerRequest::Item(
                 name.clone(),
@@ -196,7 +201,7 @@ impl Gateway {
     ) -> Result<AcceptedWrite, Error> {
         let Gathered { mut replies, error } = staged;
         let winner = most_common_id(&replies);
-        replies.retain(|it| Some(it.value.id) == winner);
+        replies.retain(|reply| Some(reply.value.id) == winner);
         self.ensure_enough_nodes(name, replies.len(), error)?;
         // A write needs at least one storage node.
         let stored = replies[0].value;
@@ -206,8 +211,8 @@ impl Gateway {
             version: stored.id.version,
             checksum: stored.id.checksum(),
             size: stored.size,
-            storage_nodes: replies.iter().map(|it| it.peer.node).collect(),
-            directories: replies.iter().map(|it| it.value.directory).collect(),
+            storage_nodes: replies.iter().map(|reply| reply.peer.node).collect(),
+            directories: replies.iter().map(|reply| reply.value.directory).collect(),
         };
         match self.copies.report(&[reported]).await?.pop() {
             Some(Ok(accepted)) => Ok(AcceptedWrite {
@@ -298,7 +303,7 @@ impl Placement {
         WriteAttempt {
             write_id,
             base: self.id,
-            fresh: self.fresh.iter().map(|it| it.node).collect(),
+            fresh: self.fresh.iter().map(|peer| peer.node).collect(),
             version: self.next_version,
         }
     }
@@ -307,8 +312,8 @@ impl Placement {
 impl Condition {
     pub(crate) fn check(self, name: &ItemName, placement: Option<&Placement>) -> Result<(), Error> {
         let current = placement
-            .filter(|it| it.has_data())
-            .map(|it| it.located.version);
+            .filter(|placement| placement.has_data())
+            .map(|placement| placement.located.version);
         match (self, current) {
             (Self::Any, _) | (Self::Absent, None) | (Self::Present, Some(_)) => Ok(()),
             (Self::Version(wanted), Some(current)) if wanted == current => Ok(()),

@@ -29,8 +29,8 @@ impl ForeignRepository {
             return Err(ErrorKind::Invalid.error("this is a symbolic link, so it was skipped. Adopt the directory that it points into"));
         };
         let own = rustix::process::geteuid();
-        let owner =
-            Some(directory.metadata().map_err(at(path))?.uid()).filter(|it| *it != own.as_raw());
+        let owner = Some(directory.metadata().map_err(at(path))?.uid())
+            .filter(|owner| *owner != own.as_raw());
         if let Some(owner) = owner.filter(|_| !own.is_root()) {
             return Err(ErrorKind::Denied.error(format!(
                 "the repository belongs to another user (uid {owner}), so git does not trust it. Run the command as that user, or as root"

@@ -36,7 +36,7 @@ pub(crate) fn check_objects(repository: &Path, refs: &Refs) -> Result<(), Error>
     for name in names(&packs)? {
         let has_trailer = [".pack", ".idx", ".rev", ".bitmap"]
             .iter()
-            .any(|it| name.ends_with(it));
+            .any(|extension| name.ends_with(extension));
         if name.starts_with("pack-") && has_trailer {
             check_trailer(&packs.join(name))?;
         }
@@ -46,7 +46,9 @@ pub(crate) fn check_objects(repository: &Path, refs: &Refs) -> Result<(), Error>
     }
     // Git has no exit code for a missing object, so only its words tell. Any other complaint would come from every copy.
     walk(repository, refs.all.values()).map_err(|error| {
-        let is_missing = MISSING.iter().any(|it| error.to_string().contains(it));
+        let is_missing = MISSING
+            .iter()
+            .any(|phrase| error.to_string().contains(phrase));
         if is_missing {
             error
         } else {
@@ -76,7 +78,7 @@ pub(super) fn walk(
 pub(super) fn loose_objects(repository: &Path) -> Result<Vec<(String, PathBuf)>, Error> {
     let objects = repository.join("objects");
     let mut found = Vec::new();
-    for prefix in names(&objects)?.into_iter().filter(|it| it.len() == 2) {
+    for prefix in names(&objects)?.into_iter().filter(|name| name.len() == 2) {
         for rest in names(&objects.join(&prefix))? {
             found.push((format!("{prefix}{rest}"), objects.join(&prefix).join(rest)));
         }
@@ -104,7 +106,7 @@ pub(super) fn check_loose(id: &str, path: &Path) -> Result<(), Error> {
         match sha1(flate2::read::ZlibDecoder::new(file)) {
             Ok(hash) => Ok(hash
                 .iter()
-                .map(|it| format!("{it:02x}"))
+                .map(|byte| format!("{byte:02x}"))
                 .collect::<String>()
                 == id),
             Err(of_zlib) if of_zlib.raw_os_error().is_none() => Ok(false),

@@ -66,9 +66,9 @@ impl Stderr {
         let mut stderr = Self::default();
         for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line);
-            if FULL_DISK.iter().any(|it| line.contains(it)) {
+            if FULL_DISK.iter().any(|phrase| line.contains(phrase)) {
                 stderr.machine_error = Some(ErrorKind::Full);
-            } else if MACHINE_ERRORS.iter().any(|it| line.contains(it)) {
+            } else if MACHINE_ERRORS.iter().any(|phrase| line.contains(phrase)) {
                 stderr.machine_error.get_or_insert(ErrorKind::Unavailable);
             }
             if stderr.errors.len() < Self::LENGTH_MAX {
@@ -85,8 +85,8 @@ pub(super) fn git(repository: &Path, words: &[&str]) -> Command {
     // With a bare name and a changed environment, the standard library would fork the whole agent for each call.
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
-        .map(|it| it.join("git"))
-        .find(|it| it.is_file());
+        .map(|directory| directory.join("git"))
+        .find(|program| program.is_file());
     let mut command = Command::new(found.unwrap_or_else(|| "git".into()));
     command.env_clear().env("PATH", path);
     command.env("GIT_DIR", repository).envs([
@@ -182,7 +182,7 @@ pub(crate) fn check_version() -> Result<(), Error> {
     let version = String::from_utf8_lossy(&output);
     let numbers = version
         .split([' ', '.'])
-        .filter_map(|it| it.trim().parse::<u32>().ok());
+        .filter_map(|part| part.trim().parse::<u32>().ok());
     if numbers.take(2).lt([2, 36]) {
         return Err(ErrorKind::Unavailable.error(format!(
             "{} is too old to sync its writes to disk. Install git 2.36 or later",
@@ -217,7 +217,7 @@ pub(crate) fn prepare(work: &Path, base: Option<&Path>) -> Result<(), Error> {
     for (name, text) in SKELETON {
         fs::write(work.join(name), text)?;
     }
-    let alternates = base.map(|it| format!("{}/objects\n", it.display()));
+    let alternates = base.map(|base| format!("{}/objects\n", base.display()));
     fs::write(
         work.join("objects/info/alternates"),
         alternates.unwrap_or_default(),
@@ -267,7 +267,7 @@ pub(crate) fn index_pack(
 /// Checks that the repository has all that the new refs lead to, and that each branch is a commit.
 pub(crate) fn check(work: &Path, before: Option<&Refs>, after: &Refs) -> Result<(), Error> {
     let is_new =
-        |(name, id): &(&String, &String)| before.and_then(|it| it.all.get(*name)) != Some(*id);
+        |(name, id): &(&String, &String)| before.and_then(|refs| refs.all.get(*name)) != Some(*id);
     let new = Vec::from_iter(after.all.iter().filter(is_new));
     if new.is_empty() {
         return Ok(());
@@ -286,7 +286,7 @@ pub(crate) fn check(work: &Path, before: Option<&Refs>, after: &Refs) -> Result<
             )));
         }
     }
-    let known = BTreeSet::from_iter(before.iter().flat_map(|it| it.all.values()));
+    let known = BTreeSet::from_iter(before.iter().flat_map(|refs| refs.all.values()));
     let mut revisions = tips;
     for id in known {
         revisions.push_str(&format!("^{id}\n"));
@@ -305,8 +305,8 @@ pub(crate) fn link_packs(work: &Path, repository: &Path) -> Result<(), Error> {
     let (from, to) = (work.join(PACKS), repository.join(PACKS));
     let mut all = names(&from)?;
     // Git uses a pack once it sees the index. So the index comes last.
-    all.sort_by_key(|it| it.ends_with(".idx"));
-    for name in all.iter().filter(|it| it.starts_with("pack-")) {
+    all.sort_by_key(|name| name.ends_with(".idx"));
+    for name in all.iter().filter(|name| name.starts_with("pack-")) {
         match fs::hard_link(from.join(name), to.join(name)) {
             Err(why) if why.kind() != io::ErrorKind::AlreadyExists => return Err(at(&to)(why)),
             Ok(()) | Err(_) => {}
@@ -361,7 +361,7 @@ pub(crate) fn set_refs(repository: &Path, text: &[u8]) -> Result<(), Error> {
     ] {
         let path = repository.join(name);
         let new = repository.join("tenure.new");
-        if !fs::read(&path).is_ok_and(|it| it == text.as_bytes()) {
+        if !fs::read(&path).is_ok_and(|content| content == text.as_bytes()) {
             fs::write(&new, text)
                 .and_then(|()| fs::rename(&new, &path))
                 .map_err(at(&path))?;
@@ -420,7 +420,7 @@ pub(crate) fn tips(wanted: &Refs, has: Option<&Refs>) -> String {
     let former = wanted.former_tips().map(|id| format!("?{id}\n"));
     let known = has
         .iter()
-        .flat_map(|it| it.all.values())
+        .flat_map(|refs| refs.all.values())
         .map(|id| format!("^{id}\n"));
     needed.chain(former).chain(known).collect()
 }
@@ -431,8 +431,8 @@ pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Res
     let present = |mark: char| {
         let ids = tips
             .lines()
-            .filter_map(|it| it.strip_prefix(mark))
-            .filter(|it| is_id(it));
+            .filter_map(|line| line.strip_prefix(mark))
+            .filter(|id| is_id(id));
         let cat_file = git(repository, &["cat-file", "--batch-check=%(objectname)"]);
         let found = run(
             cat_file,
@@ -442,11 +442,11 @@ pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Res
         Ok::<_, Error>(Vec::from_iter(
             String::from_utf8_lossy(&found)
                 .lines()
-                .filter(|it| is_id(it))
+                .filter(|line| is_id(line))
                 .map(str::to_owned),
         ))
     };
-    let mut revisions = Vec::from_iter(tips.lines().filter(|it| is_id(it)).map(str::to_owned));
+    let mut revisions = Vec::from_iter(tips.lines().filter(|line| is_id(line)).map(str::to_owned));
     let former = present('?')?;
     // A gap in what only the log needs must not keep the repository from being copied.
     match walk(
@@ -471,12 +471,14 @@ pub(crate) fn prune(repository: &Path, tips: &str, work: &Path) -> Result<(), Er
     let file = work.join("kept");
     pack(repository, tips, &mut fs::File::create(&file)?)?;
     index_pack(work, BufReader::new(fs::File::open(file)?))?;
-    walk(work, tips.lines().filter(|it| is_id(it)))?;
+    walk(work, tips.lines().filter(|line| is_id(line)))?;
     link_packs(work, repository)?;
     let (kept, packs) = (names(&work.join(PACKS))?, repository.join(PACKS));
-    let replaced = names(&packs)?.into_iter().filter(|it| !kept.contains(it));
+    let replaced = names(&packs)?
+        .into_iter()
+        .filter(|name| !kept.contains(name));
     let loose = loose_objects(repository)?.into_iter().map(|(_, path)| path);
-    for path in replaced.map(|it| packs.join(it)).chain(loose) {
+    for path in replaced.map(|name| packs.join(name)).chain(loose) {
         fs::remove_file(&path).map_err(at(&path))?;
     }
     sync(&packs)
@@ -514,7 +516,7 @@ pub(crate) fn upload_pack(
 /// Merges small packs, if there are many. It deletes no object.
 pub(crate) fn repack(repository: &Path) -> Result<(), Error> {
     let files = names(&repository.join(PACKS))?;
-    let packs = files.iter().filter(|it| it.ends_with(".pack")).count();
+    let packs = files.iter().filter(|name| name.ends_with(".pack")).count();
     if packs <= PACKS_MAX {
         return Ok(());
     }
@@ -537,14 +539,14 @@ pub(crate) fn size(repository: &Path) -> Result<u64, Error> {
     let directory = repository.join(PACKS);
     let all = names(&directory)?.into_iter();
     Ok(all
-        .flat_map(|it| fs::metadata(directory.join(it)))
-        .map(|it| it.len())
+        .flat_map(|name| fs::metadata(directory.join(name)))
+        .map(|metadata| metadata.len())
         .sum())
 }
 
 /// The repositories below a directory, bare or not.
 pub(crate) fn repositories(top: &Path, nested: Nested) -> Result<Vec<FoundPath>, Error> {
-    let is_bare = |it: &Path| it.join("HEAD").is_file() && it.join("objects").is_dir();
+    let is_bare = |path: &Path| path.join("HEAD").is_file() && path.join("objects").is_dir();
     let mut found = Vec::new();
     let mut to_visit = names(top)?;
     while let Some(name) = to_visit.pop() {
@@ -555,8 +557,8 @@ pub(crate) fn repositories(top: &Path, nested: Nested) -> Result<Vec<FoundPath>,
         let is_directory =
             name != OWN_DIRECTORY && name != "lost+found" && path.is_dir() && !path.is_symlink();
         if is_directory && (nested == Nested::Include || !is_repository) {
-            let inside = names(&path)?.into_iter().filter(|it| it != ".git");
-            to_visit.extend(inside.map(|it| format!("{name}/{it}")));
+            let inside = names(&path)?.into_iter().filter(|entry| entry != ".git");
+            to_visit.extend(inside.map(|entry| format!("{name}/{entry}")));
         }
         if is_repository {
             let source = if inner.exists() { inner } else { path };

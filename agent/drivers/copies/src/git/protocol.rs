@@ -17,7 +17,10 @@ impl ProtocolVersion {
     /// The version that a client asks for in the variable `GIT_PROTOCOL`, or in the header `Git-Protocol`.
     #[must_use]
     pub fn requested_by(parameters: &str) -> Self {
-        if parameters.split(':').any(|it| it == Self::V2.parameter()) {
+        if parameters
+            .split(':')
+            .any(|parameter| parameter == Self::V2.parameter())
+        {
             Self::V2
         } else {
             Self::V0
@@ -43,7 +46,7 @@ impl GitService {
     pub(crate) fn parse(name: &str) -> Option<Self> {
         [Self::UploadPack, Self::ReceivePack]
             .into_iter()
-            .find(|it| it.name() == name)
+            .find(|service| service.name() == name)
     }
 
     pub(crate) fn name(self) -> &'static str {

@@ -91,7 +91,7 @@ pub(crate) fn install_hooks(directory: &Path) -> Result<(), Error> {
     for (name, script) in HOOKS {
         let path = directory.join(name);
         let can_run = || rustix::fs::access(&path, rustix::fs::Access::EXEC_OK).is_ok();
-        if can_run() && fs::read(&path).is_ok_and(|it| it == script.as_bytes()) {
+        if can_run() && fs::read(&path).is_ok_and(|content| content == script.as_bytes()) {
             continue;
         }
         let new = directory.join("new");
@@ -115,7 +115,7 @@ impl ReceivePack {
         let mut receive = git(&self.scratch, &[]);
         let settings = SETTINGS.map(str::to_owned).into_iter();
         let settings = settings
-            .chain(HARMLESS.map(|it| format!("receive.fsck.{it}=ignore")))
+            .chain(HARMLESS.map(|check| format!("receive.fsck.{check}=ignore")))
             .chain([format!("core.hooksPath={}", self.own_hooks.display())]);
         for setting in settings {
             receive.arg("-c").arg(setting);
@@ -133,7 +133,7 @@ impl ReceivePack {
             self.operator_hooks
                 .pre_receive
                 .iter()
-                .map(|it| ("TENURE_PRE_RECEIVE", it)),
+                .map(|hook| ("TENURE_PRE_RECEIVE", hook)),
         );
         command
     }
@@ -220,7 +220,7 @@ impl ReceivePack {
         let refusal = outcome.err().map(|why| why.to_string().replace('\n', " "));
         let report = commands.iter().map(|command| {
             let name = command
-                .splitn(3, |it| *it == b' ')
+                .splitn(3, |byte| *byte == b' ')
                 .last()
                 .unwrap_or_default();
             match &refusal {
@@ -240,21 +240,24 @@ impl ReceivePack {
             return Err(ErrorKind::Invalid
                 .error("another ref was refused, and a push applies only as a whole"));
         }
-        commands.iter().map(|it| RefChange::parse(it)).collect()
+        commands
+            .iter()
+            .map(|command| RefChange::parse(command))
+            .collect()
     }
 
     /// Git measures only the new trees of a push, which may have old ones below them.
     fn check_depth(&self, changes: &[RefChange], pack: Option<&File>) -> Result<(), Error> {
         let mut objects = [0; 4];
-        pack.map(|it| it.read_exact_at(&mut objects, 8))
+        pack.map(|pack| pack.read_exact_at(&mut objects, 8))
             .transpose()?;
         if u32::from_be_bytes(objects) < DEPTH_CHECKED_FROM {
             return Ok(());
         }
         let tips: String = changes
             .iter()
-            .filter(|it| it.new != super::ZERO)
-            .map(|it| format!("{}\n", it.new))
+            .filter(|change| change.new != super::ZERO)
+            .map(|change| format!("{}\n", change.new))
             .collect();
         let commits = run(
             git(&self.scratch, &["rev-list", "--stdin", "--not", "--all"]),
@@ -286,8 +289,10 @@ impl ReceivePack {
         let directory = self.scratch.join(PACKS);
         let name = names(&directory)?
             .into_iter()
-            .find(|it| it.ends_with(".pack"));
-        Ok(name.map(|it| File::open(directory.join(it))).transpose()?)
+            .find(|name| name.ends_with(".pack"));
+        Ok(name
+            .map(|name| File::open(directory.join(name)))
+            .transpose()?)
     }
 
     /// Tells the operator's program of a push that has made this version.
@@ -296,11 +301,11 @@ impl ReceivePack {
             return Ok(());
         };
         let (deleted, updated): (Vec<_>, Vec<_>) =
-            changes.iter().partition(|it| it.new == super::ZERO);
+            changes.iter().partition(|change| change.new == super::ZERO);
         for part in [deleted, updated] {
             let updates = part
                 .iter()
-                .map(|it| format!("update {} {}\n", it.name, it.new))
+                .map(|change| format!("update {} {}\n", change.name, change.new))
                 .collect();
             run(
                 git(

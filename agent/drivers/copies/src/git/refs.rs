@@ -149,10 +149,10 @@ impl Refs {
 
     /// The objects that undoing a push of the log would need.
     pub(crate) fn former_tips(&self) -> impl Iterator<Item = &String> {
-        let changes = self.log.iter().flat_map(|it| &it.changes);
+        let changes = self.log.iter().flat_map(|push| &push.changes);
         changes
-            .map(|it| &it.old)
-            .filter(|it| is_id(it) && *it != ZERO)
+            .map(|change| &change.old)
+            .filter(|id| is_id(id) && *id != ZERO)
     }
 
     pub(crate) fn parse(text: &[u8]) -> Result<Self, Error> {
@@ -223,7 +223,7 @@ impl Refs {
         }
         for name in after.all.keys() {
             let mut directories = name.match_indices('/').map(|(at, _)| &name[..at]);
-            if let Some(other) = directories.find(|it| after.all.contains_key(*it)) {
+            if let Some(other) = directories.find(|directory| after.all.contains_key(*directory)) {
                 return invalid(format!("the refs {other} and {name} cannot both exist"));
             }
         }
@@ -236,7 +236,7 @@ impl Refs {
         let changes = Vec::from_iter(
             push.changes
                 .iter()
-                .filter(|it| self.value(&it.name) != it.new)
+                .filter(|change| self.value(&change.name) != change.new)
                 .cloned(),
         );
         for RefChange { name, new, .. } in &changes {
@@ -246,7 +246,7 @@ impl Refs {
                 _ => drop(after.all.insert(name.clone(), new.clone())),
             }
         }
-        if push.changes.iter().all(|it| it.name != HEAD) {
+        if push.changes.iter().all(|change| change.name != HEAD) {
             after.choose_head();
         }
         if push.prunes {
@@ -270,11 +270,11 @@ impl Refs {
             format!("{BRANCHES}main"),
             format!("{BRANCHES}master"),
         ];
-        let branches = self.all.keys().filter(|it| it.starts_with(BRANCHES));
+        let branches = self.all.keys().filter(|name| name.starts_with(BRANCHES));
         if let Some(existing) = usual
             .iter()
             .chain(branches)
-            .find(|it| self.all.contains_key(*it))
+            .find(|branch| self.all.contains_key(*branch))
         {
             self.head.clone_from(existing);
         }
@@ -285,7 +285,11 @@ impl Refs {
         let (mut kept, mut later_changes) = (0, 0);
         for push in self.log.iter().rev().take(LOGGED_PUSHES_MAX) {
             kept += usize::from(later_changes < LOGGED_CHANGES_MAX);
-            later_changes += push.changes.iter().filter(|it| it.old != ZERO).count();
+            later_changes += push
+                .changes
+                .iter()
+                .filter(|change| change.old != ZERO)
+                .count();
         }
         self.log.drain(..self.log.len() - kept);
     }
@@ -295,16 +299,19 @@ pub(crate) fn is_id(text: &str) -> bool {
     text.len() == ZERO.len()
         && text
             .bytes()
-            .all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
+            .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 /// The rules of `git check-ref-format`. Each part must also fit a file name, or a clone could not store the ref.
 fn is_name(text: &str) -> bool {
-    let is_part =
-        |it: &str| (1..=250).contains(&it.len()) && !it.starts_with('.') && !it.ends_with(".lock");
+    let is_part = |part: &str| {
+        (1..=250).contains(&part.len()) && !part.starts_with('.') && !part.ends_with(".lock")
+    };
     text.starts_with("refs/")
         && text.len() <= 1_000
         && text.split('/').all(is_part)
-        && !text.contains(|it: char| it.is_ascii_control() || " ~^:?*[\\".contains(it))
+        && !text.contains(|character: char| {
+            character.is_ascii_control() || " ~^:?*[\\".contains(character)
+        })
         && !(text.contains("..") || text.contains("@{") || text.ends_with('.'))
 }

@@ -35,7 +35,7 @@ fn passes(check: Result<(), Error>) -> Result<bool, Error> {
 
 /// The first of these files that exists and has the right hash.
 fn first_sound(paths: impl Iterator<Item = PathBuf>) -> Result<Option<PathBuf>, Error> {
-    for path in paths.filter(|it| it.is_file()) {
+    for path in paths.filter(|path| path.is_file()) {
         if passes(check_trailer(&path))? {
             return Ok(Some(path));
         }
@@ -50,7 +50,7 @@ impl Salvage {
         let mut packs = BTreeSet::new();
         for copy in copies {
             let files = names(&copy.join(PACKS))?.into_iter();
-            packs.extend(files.filter(|it| it.starts_with("pack-") && it.ends_with(".pack")));
+            packs.extend(files.filter(|name| name.starts_with("pack-") && name.ends_with(".pack")));
             for (id, path) in loose_objects(copy)? {
                 let directory = pool.join("objects").join(&id[..2]);
                 if !directory.join(&id[2..]).exists() && passes(check_loose(&id, &path))? {
@@ -68,8 +68,8 @@ impl Salvage {
 
     /// A pack is named after its content. So the index of any copy fits, and one sound copy makes the others needless.
     fn add_pack(&self, copies: &[PathBuf], name: &str) -> Result<(), Error> {
-        let all = || copies.iter().map(|it| it.join(PACKS).join(name));
-        let index = first_sound(all().map(|it| it.with_extension("idx")))?;
+        let all = || copies.iter().map(|copy| copy.join(PACKS).join(name));
+        let index = first_sound(all().map(|path| path.with_extension("idx")))?;
         let pack = self.pool.join(PACKS).join(name);
         let own_index = pack.with_extension("idx");
         if let Some(index) = &index {
@@ -84,7 +84,7 @@ impl Salvage {
                 run(command, String::new(), ErrorKind::Damaged).map(drop)
             }
             (None, Some(_)) => {
-                let damaged = Vec::from_iter(all().filter(|it| it.is_file()));
+                let damaged = Vec::from_iter(all().filter(|path| path.is_file()));
                 pack::join_copies(&self.pool, &own_index, &damaged)
             }
             (None, None) => Ok(()),
@@ -125,7 +125,7 @@ impl Salvage {
             // The search of the log is slow, and would be in vain if a ref itself is lost.
             self.pack(refs.all.values(), UNCOMPRESSED, &mut io::sink())?;
             let lost = self.unreadable(refs.former_tips().collect())?;
-            let readable = with_log().filter(|it| !lost.contains(it));
+            let readable = with_log().filter(|id| !lost.contains(id));
             self.pack(readable, &[], &mut File::create(&file)?)?;
         }
         prepare(work, None)?;
@@ -138,10 +138,10 @@ impl Salvage {
         let mut changes = Vec::new();
         for (name, id) in refs.all.iter().filter(|(_, id)| unreadable.contains(id)) {
             let mut new = ZERO.to_owned();
-            let logged = refs.log.iter().rev().flat_map(|it| &it.changes);
+            let logged = refs.log.iter().rev().flat_map(|push| &push.changes);
             for earlier in logged
-                .filter(|it| it.name == *name && it.old != ZERO)
-                .map(|it| &it.old)
+                .filter(|change| change.name == *name && change.old != ZERO)
+                .map(|change| &change.old)
             {
                 if !unreadable.contains(earlier) && self.unreadable([earlier].into())?.is_empty() {
                     new.clone_from(earlier);

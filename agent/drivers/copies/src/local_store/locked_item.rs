@@ -93,7 +93,7 @@ impl LockedItem<'_> {
     /// The highest version that is committed and not damaged.
     pub(crate) fn latest(&self) -> Result<Option<Version>, Error> {
         let mut versions = self.versions()?.into_iter();
-        Ok(versions.rfind(|it| it.state == VersionState::Current))
+        Ok(versions.rfind(|version| version.state == VersionState::Current))
     }
 
     pub(super) fn set_state(&self, version: Version, state: VersionState) -> Result<(), Error> {
@@ -176,7 +176,8 @@ impl LockedItem<'_> {
             return Ok(());
         };
         let (ordered, marker) = (self.refs(latest)?.pruned_at, self.root.join(PRUNED_FILE));
-        if ordered == 0 || fs::read_to_string(&marker).is_ok_and(|it| it == ordered.to_string()) {
+        if ordered == 0 || fs::read_to_string(&marker).is_ok_and(|text| text == ordered.to_string())
+        {
             return Ok(());
         }
         self.apply_refs(latest)?;
@@ -185,7 +186,7 @@ impl LockedItem<'_> {
         for version in self
             .versions()?
             .into_iter()
-            .filter(|it| *it == latest || it.id.version > latest.id.version)
+            .filter(|version| *version == latest || version.id.version > latest.id.version)
         {
             tips.push_str(&git::tips(&self.refs(version)?, None));
         }
@@ -216,7 +217,7 @@ impl LockedItem<'_> {
         if self.is_git() {
             git::size(&self.root)
         } else {
-            Ok(fs::metadata(self.path(version)).map_or(0, |it| it.len()))
+            Ok(fs::metadata(self.path(version)).map_or(0, |metadata| metadata.len()))
         }
     }
 
@@ -264,7 +265,7 @@ impl LockedItem<'_> {
         }
         if self
             .latest()?
-            .is_some_and(|it| it.id.version >= attempt.version)
+            .is_some_and(|latest| latest.id.version >= attempt.version)
         {
             return Err(ErrorKind::Raced.error(format!(
                 "concurrent writes to {} keep overtaking this one. Try again",
@@ -312,7 +313,7 @@ impl LockedItem<'_> {
         if self.is_git() {
             self.commit(id)?;
         }
-        if self.is_git() && self.latest()?.is_none_or(|it| !it.id.covers(id)) {
+        if self.is_git() && self.latest()?.is_none_or(|latest| !latest.id.covers(id)) {
             let before = self.base_refs(base)?;
             let after = Refs::parse(&fs::read(work.join(DATA_FILE))?)?;
             self.take_objects(&work, before.as_ref(), &after, id.version.saturating_add(1))?;
@@ -336,8 +337,12 @@ impl LockedItem<'_> {
         if before.is_none() {
             // A repository that is only staged may belong to a first push that is under way. Any other is a leftover,
             // whose packs nobody has verified.
-            let may_still_win = versions.iter().all(|it| it.state == VersionState::Staged)
-                && versions.iter().any(|it| it.id.version >= next_version);
+            let may_still_win = versions
+                .iter()
+                .all(|version| version.state == VersionState::Staged)
+                && versions
+                    .iter()
+                    .any(|version| version.id.version >= next_version);
             if self.root.exists() && (!may_still_win || self.has_damaged_objects()?) {
                 self.move_to_trash()?;
             }
@@ -386,7 +391,8 @@ impl LockedItem<'_> {
     ) -> Result<StoredVersion, Error> {
         let absent = || ErrorKind::Absent.error(format!("there is no copy of {}", self.name));
         let versions = self.versions()?.into_iter();
-        let best = versions.max_by_key(|it| (it.state != VersionState::Staged, it.id));
+        let best =
+            versions.max_by_key(|version| (version.state != VersionState::Staged, version.id));
         let sum = if self.is_git() {
             if !self.root.exists() {
                 return Err(absent());
@@ -419,7 +425,7 @@ impl LockedItem<'_> {
     /// The refs that the repository has now.
     fn recover_refs(&self, best: Option<Version>) -> Result<Refs, Error> {
         // A power cut may have emptied `packed-refs`. Refs that somebody has set by hand count on top of it.
-        let listed = best.and_then(|it| self.refs(it).ok());
+        let listed = best.and_then(|best| self.refs(best).ok());
         if let Some(refs) = &listed {
             git::set_refs(&self.root, &refs.text()?)?;
         }
@@ -473,7 +479,7 @@ impl LockedItem<'_> {
         disposal: Disposal,
     ) -> Result<Option<StoredVersion>, Error> {
         let versions = self.versions()?;
-        let later = versions.last().filter(|it| it.id.version > version);
+        let later = versions.last().filter(|last| last.id.version > version);
         if later.is_none() && self.versions_directory.exists() {
             match disposal {
                 Disposal::Delete => self.delete_whole_item()?,
@@ -483,14 +489,14 @@ impl LockedItem<'_> {
         }
         // The later version may be a write that was staged, and has never taken effect.
         if disposal == Disposal::Trash
-            && let Some(last) = self.latest()?.filter(|it| it.id.version <= version)
+            && let Some(last) = self.latest()?.filter(|latest| latest.id.version <= version)
         {
             self.link_into_trash(last)?;
         }
-        for old in versions.iter().filter(|it| it.id.version <= version) {
+        for old in versions.iter().filter(|old| old.id.version <= version) {
             fs::remove_file(self.path(*old))?;
         }
-        later.map(|it| self.stored(*it)).transpose()
+        later.map(|later| self.stored(*later)).transpose()
     }
 
     fn delete_whole_item(&self) -> Result<(), Error> {
@@ -512,7 +518,7 @@ pub(super) fn versions_in(directory: &Path) -> Result<Vec<Version>, Error> {
     let mut versions = Vec::from_iter(
         names(directory)?
             .iter()
-            .filter_map(|it| Version::from_file_name(it)),
+            .filter_map(|name| Version::from_file_name(name)),
     );
     versions.sort_unstable();
     Ok(versions)

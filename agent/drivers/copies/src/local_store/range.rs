@@ -25,7 +25,7 @@ impl ByteRange {
     /// None for several ranges, and for anything malformed. The whole file is a valid answer to those.
     pub(crate) fn parse(header: &str) -> Option<Self> {
         let number = |text: &str| {
-            let is_number = !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
+            let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
             is_number.then(|| text.parse().unwrap_or(u64::MAX))
         };
         match header.strip_prefix("bytes=")?.trim().split_once('-')? {
@@ -62,7 +62,7 @@ impl ChunkHashes {
         let mut all = self.0.lock();
         let known = all
             .iter()
-            .position(|(it, _)| *it == id)
+            .position(|(other, _)| *other == id)
             .and_then(|at| all.remove(at));
         let hashes = known.map(|(_, hashes)| hashes).unwrap_or_default();
         all.push_back((id, hashes.clone()));

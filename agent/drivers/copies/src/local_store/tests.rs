@@ -33,18 +33,18 @@ proptest! {
         local_store.write_marker(Era(0)).unwrap();
         let mut catalog = Vec::<(VersionId, u8)>::new();
         for (write, event) in (0..).zip(events.into_iter().chain([Event::Read])) {
-            let (base, replaced) = (catalog.last().copied(), catalog.iter().rev().nth(1).map(|it| it.0));
+            let (base, replaced) = (catalog.last().copied(), catalog.iter().rev().nth(1).map(|entry| entry.0));
             match (event, base, replaced) {
                 (Event::Write { data, wins }, ..) => {
                     local_store.receive(write, &mut [data].as_slice()).unwrap();
-                    let write = WriteAttempt { write_id: write, base: base.map(|it| it.0), fresh: Vec::new(), version: catalog.len() as u64 + 1 };
+                    let write = WriteAttempt { write_id: write, base: base.map(|base| base.0), fresh: Vec::new(), version: catalog.len() as u64 + 1 };
                     let stored = local_store.lock(&name).unwrap().stage(&write, None).unwrap();
                     catalog.extend(wins.then_some((stored.id, data)));
                 }
                 (Event::Read, Some((id, data)), _) => prop_assert_eq!(local_store.open(&name, id).unwrap().next_chunk().unwrap(), [data]),
                 (Event::Forget, ..) => {
                     let item = local_store.lock(&name).unwrap();
-                    item.latest().unwrap().into_iter().for_each(|it| item.set_state(it, VersionState::Staged).unwrap());
+                    item.latest().unwrap().into_iter().for_each(|latest| item.set_state(latest, VersionState::Staged).unwrap());
                 }
                 (Event::LateDrop, _, Some(id)) => prop_assert!(local_store.lock(&name).unwrap().drop_up_to(id.version, Disposal::Delete).unwrap().is_some()),
                 (Event::LateCommit, _, Some(id)) => local_store.lock(&name).unwrap().commit(id).unwrap(),
@@ -53,7 +53,7 @@ proptest! {
         }
         if let Some((id, _)) = catalog.last() {
             local_store.lock(&name).unwrap().drop_up_to(id.version, Disposal::Trash).unwrap();
-            prop_assert!(local_store.trash().unwrap().iter().any(|it| it.id == *id));
+            prop_assert!(local_store.trash().unwrap().iter().any(|entry| entry.id == *id));
         }
     }
 
@@ -63,7 +63,7 @@ proptest! {
         let (local_store, name) = (LocalStore::new(kind, "/srv".into()), ItemName::new(&text).unwrap());
         if let Ok(item) = local_store.lock(&name) {
             let inside = item.root.to_str().unwrap().strip_prefix("/srv/").unwrap();
-            prop_assert!(inside.split('/').all(|it| !matches!(it, "" | "." | "..")) && !inside.starts_with(".tenure/"), "{inside}");
+            prop_assert!(inside.split('/').all(|part| !matches!(part, "" | "." | "..")) && !inside.starts_with(".tenure/"), "{inside}");
         }
     }
 }

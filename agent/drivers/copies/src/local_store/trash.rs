@@ -48,7 +48,7 @@ impl LocalStore {
     /// None if the copy is damaged, or no write of it has ever taken effect.
     fn restorable_version(&self, copy: &TrashedCopy) -> Result<Option<Version>, Error> {
         let mut versions = versions_in(&self.versions_directory(&copy.root))?.into_iter();
-        Ok(versions.rfind(|it| it.state == VersionState::Current))
+        Ok(versions.rfind(|version| version.state == VersionState::Current))
     }
 
     /// The copies that can be restored.
@@ -60,9 +60,8 @@ impl LocalStore {
             };
             let size = match self.kind {
                 ItemKind::Git => git::size(&copy.root)?,
-                ItemKind::Files => {
-                    fs::metadata(copy.root.join(version.file_name())).map_or(0, |it| it.len())
-                }
+                ItemKind::Files => fs::metadata(copy.root.join(version.file_name()))
+                    .map_or(0, |metadata| metadata.len()),
             };
             entries.push(TrashEntry {
                 name: copy.name,
@@ -79,8 +78,8 @@ impl LocalStore {
         let mut copies = self
             .trashed_copies()?
             .into_iter()
-            .filter(|it| only.is_none_or(|name| it.name == *name));
-        copies.try_for_each(|it| delete(&it.bin))
+            .filter(|copy| only.is_none_or(|name| copy.name == *name));
+        copies.try_for_each(|copy| delete(&copy.bin))
     }
 }
 
@@ -138,7 +137,8 @@ impl LockedItem<'_> {
                 .join(&file_name)
         };
         let mut copies = self.local_store.trashed_copies()?.into_iter();
-        let Some(copy) = copies.find(|it| it.name == *self.name && data_of(it).exists()) else {
+        let Some(copy) = copies.find(|copy| copy.name == *self.name && data_of(copy).exists())
+        else {
             return Err(ErrorKind::Absent.error(format!(
                 "version {} of {} is not in the trash",
                 id.version, self.name

@@ -64,10 +64,10 @@ async fn get(gateway: &Gateway, name: &ItemName, head: &Parts) -> Result<Respons
     let text = |name| {
         head.headers
             .get(name)
-            .map(|it| it.to_str().unwrap_or_default())
+            .map(|header| header.to_str().unwrap_or_default())
     };
     // No file has the version 0, so a date or a weak tag in `If-Range` gets the whole file.
-    let only_of = text(header::IF_RANGE).map(|it| it.trim_matches('"').parse().unwrap_or(0));
+    let only_of = text(header::IF_RANGE).map(|tag| tag.trim_matches('"').parse().unwrap_or(0));
     let mut response = match text(header::RANGE)
         .and_then(ByteRange::parse)
         .filter(|_| head.method == Method::GET)
@@ -88,7 +88,7 @@ async fn get(gateway: &Gateway, name: &ItemName, head: &Parts) -> Result<Respons
         head.headers
             .get_all(name)
             .iter()
-            .flat_map(|it| it.to_str().unwrap_or_default().split(','))
+            .flat_map(|header| header.to_str().unwrap_or_default().split(','))
             .map(str::trim)
     };
     let is_current = |tag: &str| tag == "*" || tag.trim_matches('"').parse() == Ok(version);
@@ -97,7 +97,7 @@ async fn get(gateway: &Gateway, name: &ItemName, head: &Parts) -> Result<Respons
             "{name} is at version {version}, which `If-Match` does not name"
         )));
     }
-    if tags(header::IF_NONE_MATCH).any(|it| is_current(it.trim_start_matches("W/"))) {
+    if tags(header::IF_NONE_MATCH).any(|tag| is_current(tag.trim_start_matches("W/"))) {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
         *response.body_mut() = Body::empty();
         response.headers_mut().remove(header::CONTENT_LENGTH);
@@ -139,7 +139,7 @@ fn condition(headers: &HeaderMap) -> Result<Condition, Error> {
     }
     if let Some(name) = ["content-md5", "content-digest", "repr-digest", "digest"]
         .into_iter()
-        .find(|it| headers.contains_key(*it))
+        .find(|name| headers.contains_key(*name))
     {
         return Err(ErrorKind::Invalid.error(format!(
             "the header {name} is not checked, so nothing was changed. Leave it out, and compare the BLAKE3 checksum in the response"

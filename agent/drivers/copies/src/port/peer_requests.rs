@@ -79,11 +79,16 @@ impl Port {
             }
             PeerRequest::Inventory => json(&self.inventory().await?),
             PeerRequest::Bind => json(&self.bind_directory().await?),
-            PeerRequest::Trash => json(&self.server.in_local_store(|it| it.trash()).await?),
+            PeerRequest::Trash => json(
+                &self
+                    .server
+                    .in_local_store(|local_store| local_store.trash())
+                    .await?,
+            ),
             PeerRequest::EmptyTrash(only) => json(
                 &self
                     .server
-                    .in_local_store(move |it| it.empty_trash(only.as_ref()))
+                    .in_local_store(move |local_store| local_store.empty_trash(only.as_ref()))
                     .await?,
             ),
         }
@@ -108,7 +113,7 @@ impl Port {
             ItemRequest::Restore { id, version } => {
                 return json(
                     &server
-                        .with_item(name, move |it| it.restore(id, version))
+                        .with_item(name, move |item| item.restore(id, version))
                         .await?,
                 );
             }
@@ -130,8 +135,11 @@ impl Port {
             ItemRequest::Check(id) => self.check(name.clone(), id).await,
             ItemRequest::Read(id) => self.read(name.clone(), id, |_| None).await,
             ItemRequest::ReadRange { at, range, only_of } => {
-                let range_of =
-                    move |version| only_of.is_none_or(|it| it == version).then_some(range);
+                let range_of = move |version| {
+                    only_of
+                        .is_none_or(|wanted| wanted == version)
+                        .then_some(range)
+                };
                 self.read(name.clone(), at, range_of).await
             }
             ItemRequest::Pack(id) => self.pack(name, id, body).await,
@@ -153,8 +161,10 @@ impl Port {
                 by,
             } => {
                 let push = server.expect_push(name, at, effort, by).await;
-                push.map(|it| {
-                    Response::new(stream::produce(move |pipe| it.serve(exchange, body, pipe)))
+                push.map(|push| {
+                    Response::new(stream::produce(move |pipe| {
+                        push.serve(exchange, body, pipe)
+                    }))
                 })
             }
         };
@@ -210,7 +220,7 @@ impl Port {
         // The missing objects may be the storage node's own.
         let is_invalid = staged
             .as_ref()
-            .is_err_and(|it| it.kind == ErrorKind::Invalid);
+            .is_err_and(|error| error.kind == ErrorKind::Invalid);
         if is_invalid && has_base {
             server.spot_check(name.clone());
         }
@@ -290,7 +300,11 @@ impl Port {
 
     async fn prune(&self, name: &ItemName, version: u64) -> Result<(), Error> {
         let prune = move |item: &crate::local_store::LockedItem<'_>| {
-            if item.root.exists() && item.latest()?.is_none_or(|it| it.id.version < version) {
+            if item.root.exists()
+                && item
+                    .latest()?
+                    .is_none_or(|latest| latest.id.version < version)
+            {
                 return Err(ErrorKind::Unavailable.error("the copy is not up to date yet"));
             }
             item.prune_if_due()
@@ -308,17 +322,17 @@ impl Port {
         let item = name.clone();
         let mut reader = self
             .server
-            .in_local_store(move |it| it.open(&item, wanted))
+            .in_local_store(move |local_store| local_store.open(&item, wanted))
             .await?;
         let (id, size) = (reader.id, reader.size);
         let mut head = Response::builder()
             .header(ID_HEADER, id.to_string())
             .header(header::CONTENT_TYPE, "application/octet-stream");
-        let part = range_of(id.version).map(|it| it.within(size));
+        let part = range_of(id.version).map(|range| range.within(size));
         // The first chunk is checked before the answer begins, so that the gateway can still ask another storage node. That
         // of a range may need the whole file read.
         let is_checked_first =
-            part.as_ref().is_none_or(|it| it.is_empty()) || size <= CHECKED_AHEAD_MAX;
+            part.as_ref().is_none_or(|part| part.is_empty()) || size <= CHECKED_AHEAD_MAX;
         let (length, mut next): (u64, NextChunk) = match part {
             Some(part) => {
                 let sent = if part.is_empty() {
@@ -388,7 +402,7 @@ impl Port {
             let outcome = run(&root, pipe);
             if outcome
                 .as_ref()
-                .is_err_and(|it| it.kind == ErrorKind::Damaged)
+                .is_err_and(|error| error.kind == ErrorKind::Damaged)
             {
                 server.suspect(name);
             } else if spot_check == SpotCheck::Always || outcome.is_err() {

@@ -25,14 +25,17 @@ struct GitRequest {
 fn header<'a>(head: &'a Parts, name: &str) -> &'a str {
     head.headers
         .get(name)
-        .and_then(|it| it.to_str().ok())
+        .and_then(|header| header.to_str().ok())
         .unwrap_or_default()
 }
 
 impl GitRequest {
     fn parse(path: &str, head: &Parts) -> Result<Self, Error> {
         let (route, exchange) = if head.method == Method::GET {
-            let service = head.uri.query().and_then(|it| it.strip_prefix("service="));
+            let service = head
+                .uri
+                .query()
+                .and_then(|query| query.strip_prefix("service="));
             (
                 path.strip_suffix("/info/refs").zip(service),
                 Exchange::Advertise,

@@ -53,7 +53,9 @@ impl VerifiedBases {
     async fn lock(&self, name: &ItemName) -> OwnedMutexGuard<SoundUntil> {
         let entry = {
             let mut all = self.0.lock();
-            all.retain(|_, it| Arc::get_mut(it).is_none_or(|unused| unused.get_mut().holds()));
+            all.retain(|_, entry| {
+                Arc::get_mut(entry).is_none_or(|unused| unused.get_mut().holds())
+            });
             all.entry(name.clone()).or_default().clone()
         };
         entry.lock_owned().await
@@ -94,8 +96,8 @@ impl StorageServer {
         let Some(item) = found.items.first() else {
             return true;
         };
-        let own = item.copies.iter().find(|it| Some(it.node) == own_node);
-        match own.map(|it| it.state) {
+        let own = item.copies.iter().find(|copy| Some(copy.node) == own_node);
+        match own.map(|copy| copy.state) {
             Some(CopyState::InSync | CopyState::Leaving) => false,
             Some(CopyState::Stale) => fresh_copies >= item.wanted as usize,
             Some(CopyState::Syncing | CopyState::Dropping) | None => true,

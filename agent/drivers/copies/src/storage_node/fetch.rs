@@ -61,7 +61,7 @@ impl StorageServer {
             return Ok(());
         };
         let own_node = self.gateway.own_node();
-        let is_fresh = own_node.is_some_and(|it| attempt.fresh.contains(&it));
+        let is_fresh = own_node.is_some_and(|node| attempt.fresh.contains(&node));
         if !is_fresh
             && self.may_be_new_copy(name, attempt.fresh.len()).await
             && self.verify_base(name).await? == Base::Nothing
@@ -73,7 +73,7 @@ impl StorageServer {
         let peers = self.gateway.peers();
         let source = peers
             .iter()
-            .find(|it| Some(&it.node) == attempt.fresh.first());
+            .find(|peer| Some(&peer.node) == attempt.fresh.first());
         if !latest.id.covers(base)
             && let Some(source) = source
         {
@@ -113,15 +113,15 @@ impl StorageServer {
                 };
                 let refs = Refs::parse(&refs_text)?;
                 // The objects of a removed repository must not live on in its namesake.
-                let local = local.filter(|it| it.refs.created_at == refs.created_at);
-                let tips = git::tips(&refs, local.as_ref().map(|it| &it.refs));
+                let local = local.filter(|local| local.refs.created_at == refs.created_at);
+                let tips = git::tips(&refs, local.as_ref().map(|local| &local.refs));
                 let pack = self
                     .ask_source(source, name, ItemRequest::Pack(id), tips.into())
                     .await?;
                 Download {
                     data: Box::new(Cursor::new(refs_text)),
                     pack: Some(read_until(pack, &cancelled)),
-                    base: local.map(|it| it.id),
+                    base: local.map(|local| local.id),
                 }
             }
         };

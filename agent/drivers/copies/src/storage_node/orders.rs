@@ -26,7 +26,8 @@ impl StorageServer {
             let elsewhere = self.ensure_another_copy(name).await?;
             let drop_copy = move |item: &LockedItem<'_>| {
                 // Any other version may be that of a removed item, whose name is in use again.
-                let is_spare = elsewhere.is_some() && item.latest()?.map(|it| it.id) == elsewhere;
+                let is_spare =
+                    elsewhere.is_some() && item.latest()?.map(|latest| latest.id) == elsewhere;
                 item.drop_up_to(
                     version,
                     if is_spare {
@@ -45,7 +46,7 @@ impl StorageServer {
                 .gateway
                 .current_id(name)
                 .await?
-                .filter(|it| it.version == version),
+                .filter(|id| id.version == version),
         };
         if order.from.is_some() {
             self.yield_to_catalog(name).await?;
@@ -107,7 +108,7 @@ impl StorageServer {
         for peer in placement
             .fresh
             .iter()
-            .filter(|it| Some(it.node) != own_node)
+            .filter(|peer| Some(peer.node) != own_node)
         {
             let check = self
                 .gateway
@@ -131,7 +132,7 @@ impl StorageServer {
         };
         // The disk is read first. So a write in between cannot make it seem ahead.
         let in_catalog = self.gateway.current_id(name).await?;
-        if in_catalog.is_some_and(|it| it.version < on_disk.id.version) {
+        if in_catalog.is_some_and(|id| id.version < on_disk.id.version) {
             self.with_item(name, |item| item.move_to_trash()).await?;
         }
         Ok(())

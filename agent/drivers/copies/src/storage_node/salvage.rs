@@ -91,7 +91,7 @@ impl StorageServer {
         let mut copies = vec![self.with_item(name, |item| Ok(item.root.clone())).await?];
         let mut left_out = None;
         let peers = self.gateway.peers().into_iter();
-        for peer in peers.filter(|it| Some(it.node) != self.gateway.own_node()) {
+        for peer in peers.filter(|peer| Some(peer.node) != self.gateway.own_node()) {
             let directory = work.0.join(format!("node-{}", peer.node));
             // A disk that fails half way may still have sent what is needed.
             copies.push(directory.clone());
@@ -128,7 +128,7 @@ impl StorageServer {
         let copies = self.collect_remains(name, &work).await?.copies;
         let name = name.clone();
         self.in_local_store(move |local_store| {
-            let text = copies.iter().find_map(|it| read_list_of_refs(it, id));
+            let text = copies.iter().find_map(|copy| read_list_of_refs(copy, id));
             let text = text.ok_or_else(|| {
                 ErrorKind::Damaged.error("no storage node has an intact list of its refs")
             })?;

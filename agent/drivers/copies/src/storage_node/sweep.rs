@@ -44,10 +44,10 @@ impl StorageServer {
             let page = copies
                 .list(after.as_ref(), ITEMS_PER_PAGE, Consistency::Linearizable)
                 .await?;
-            after = page.items.last().map(|it| it.name.clone());
+            after = page.items.last().map(|item| item.name.clone());
             let mut expected = Vec::new();
             for item in page.items {
-                let Some(copy) = item.copies.iter().find(|it| Some(it.node) == own_node) else {
+                let Some(copy) = item.copies.iter().find(|copy| Some(copy.node) == own_node) else {
                     continue;
                 };
                 unplaced.remove(&item.name);

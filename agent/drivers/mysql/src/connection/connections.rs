@@ -76,7 +76,11 @@ impl Connections {
 
     /// Says goodbye on the connections that only read.
     pub(crate) async fn log_out(self) {
-        for conn in self.watching.into_iter().chain(self.other.map(|it| it.1)) {
+        for conn in self
+            .watching
+            .into_iter()
+            .chain(self.other.map(|other| other.1))
+        {
             conn.close().await;
         }
     }
@@ -282,7 +286,7 @@ impl Connections {
     /// error is an answer too.
     pub(crate) async fn answers(&mut self, other: &Endpoint) -> bool {
         let answered = timeout(SEES_WITHIN, self.query(On::Other(other), &sql::ping())).await;
-        answered.is_ok_and(|it| it.as_ref().err().is_none_or(ConnectionError::is_answer))
+        answered.is_ok_and(|answer| answer.as_ref().err().is_none_or(ConnectionError::is_answer))
     }
 
     /// Reads another instance. None if it does not answer soon. A failover waits as long.
@@ -296,7 +300,7 @@ impl Connections {
 
     /// The file with the process id of the instance that was asked last.
     pub(crate) fn other_pid_file(&self) -> Option<&str> {
-        self.other.as_ref().map(|it| it.1.pid_file.as_str())
+        self.other.as_ref().map(|other| other.1.pid_file.as_str())
     }
 }
 

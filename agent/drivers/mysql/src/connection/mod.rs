@@ -32,7 +32,11 @@ fn store_error(error: Error) -> ConnectionError {
         |why: &dyn std::fmt::Display| ConnectionError::Denied(Denial::Login(format!("TLS: {why}")));
     match error {
         // A TLS error is an answer. If it counted as silence, an expired certificate would cause a failover.
-        Error::Io(IoError::Io(why)) if why.get_ref().is_some_and(|it| it.is::<rustls::Error>()) => {
+        Error::Io(IoError::Io(why))
+            if why
+                .get_ref()
+                .is_some_and(|inner| inner.is::<rustls::Error>()) =>
+        {
             denied(&why)
         }
         Error::Io(IoError::Tls(why)) => denied(&why),
@@ -203,7 +207,7 @@ impl Connector {
         for address in self.place.addresses(until).await? {
             let secure = self.tls.as_ref();
             let opts = OptsBuilder::default()
-                .ssl_opts(secure.map(|it| tls::client_options(it, &self.place.host)))
+                .ssl_opts(secure.map(|secure| tls::client_options(secure, &self.place.host)))
                 .ip_or_hostname(address.to_string())
                 .tcp_port(self.place.port)
                 .user(Some(self.login.username.clone()))
@@ -248,7 +252,7 @@ impl Connector {
         let uptime = answers.iter().flatten().find_map(|row| row.number("value"));
         let pid_file = said.text("pid_file");
         let known = self.process.as_ref();
-        let process = known.and_then(|it| it.find(pid_file, self.place.port));
+        let process = known.and_then(|known| known.find(pid_file, self.place.port));
         let id = match (&process, known) {
             (Some(process), _) => Some(process.local.id),
             (None, Some(_)) => process::id(pid_file, self.place.port, uptime.unwrap_or(0)),

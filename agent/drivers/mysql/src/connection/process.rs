@@ -38,7 +38,7 @@ impl KnownProcess {
     pub(crate) fn find(&self, pid_file: &str, port: u16) -> Option<Process> {
         let name = pid::name(read_id(pid_file)?)?;
         let mut known = self.0.lock();
-        if known.as_ref().is_none_or(|it| it.name != name) {
+        if known.as_ref().is_none_or(|process| process.name != name) {
             *known = Process::find(pid_file, port);
         }
         known.clone()

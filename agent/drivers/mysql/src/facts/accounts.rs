@@ -154,12 +154,12 @@ pub(crate) fn replica_user(endpoint: &tenure_core::Endpoint) -> String {
 }
 
 fn wanted(found: &[Account], members: Option<&BTreeSet<String>>) -> Vec<AccountSpec> {
-    let replicas = found.iter().map(|it| it.user.clone());
+    let replicas = found.iter().map(|account| account.user.clone());
     let mut replicas: BTreeSet<String> = replicas
         .filter(|user| user.starts_with(REPLICA_PREFIX))
         .collect();
     replicas.extend(members.into_iter().flatten().cloned());
-    let is_open = |user: &String| members.map(|it| it.contains(user) || user == READER);
+    let is_open = |user: &String| members.map(|members| members.contains(user) || user == READER);
     let probe = AccountSpec {
         user: PROBE.to_owned(),
 
@@ -226,14 +226,20 @@ mod tests {
     fn each_difference_has_its_own_step() {
         type Change = fn(&mut Account);
         let table: [(Change, &str); 7] = [
-            (|it| it.needs_tls = true, "REQUIRE NONE"),
-            (|it| it.is_locked = true, "ACCOUNT UNLOCK"),
-            (|it| it.is_lasting = false, "PASSWORD EXPIRE NEVER"),
-            (|it| it.is_expired = true, "IDENTIFIED BY 'Tn1-"),
-            (|it| it.is_foreign = true, "IDENTIFIED BY 'Tn1-"),
-            (|it| it.is_granted = false, "GRANT REPLICATION SLAVE"),
+            (|account| account.needs_tls = true, "REQUIRE NONE"),
+            (|account| account.is_locked = true, "ACCOUNT UNLOCK"),
             (
-                |it| it.host = "10.%".to_owned(),
+                |account| account.is_lasting = false,
+                "PASSWORD EXPIRE NEVER",
+            ),
+            (|account| account.is_expired = true, "IDENTIFIED BY 'Tn1-"),
+            (|account| account.is_foreign = true, "IDENTIFIED BY 'Tn1-"),
+            (
+                |account| account.is_granted = false,
+                "GRANT REPLICATION SLAVE",
+            ),
+            (
+                |account| account.host = "10.%".to_owned(),
                 "DROP USER 'tenure-replica-1'@'10.%'",
             ),
         ];

@@ -110,7 +110,7 @@ fn before_unshared_epochs(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     // The agent reads only the primary's latest epochs, so older ones prove nothing.
     let unshared = own.lineage.end_of(oldest.epoch);
     let first = unshared
-        .filter(|it| it.began < oldest.began)
+        .filter(|change| change.began < oldest.began)
         .unwrap_or(oldest);
     Gtids::read(Dialect::MariaDb, &first.gtids)
 }
@@ -121,9 +121,9 @@ fn before_unshared_epochs(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
 fn by_epochs(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     let shared = own.lineage.changes().iter().map(|change| change.epoch);
     let epoch = shared.filter(|epoch| theirs.lineage.has(*epoch)).max()?;
-    let end = |it: &DataSet| match it.lineage.end_of(epoch) {
+    let end = |data_set: &DataSet| match data_set.lineage.end_of(epoch) {
         Some(change) => Gtids::read(Dialect::MariaDb, &change.gtids),
-        None => Some(it.gtids.clone()),
+        None => Some(data_set.gtids.clone()),
     };
     let ours = end(own)?;
     let others = end(theirs)?;
@@ -164,7 +164,7 @@ fn has_strays(own: &DataSet, theirs: &DataSet) -> bool {
 }
 
 fn compare_sets(own: &DataSet, theirs: &DataSet, fork: Gtids) -> Comparison {
-    let more = |it: &DataSet| it.gtids.count() > fork.count();
+    let more = |data_set: &DataSet| data_set.gtids.count() > fork.count();
     let rejoin = match (more(own), more(theirs)) {
         (false, false) => Rejoin::Identical,
         (false, true) => Rejoin::Behind,

@@ -52,7 +52,7 @@ impl ErrantTransactions {
         let strays = latest.filter(|(domain, sequence)| self.is_one(*domain, *sequence));
         Gtids::Latest(
             strays
-                .map(|(domain, it)| (domain, (self.server, it)))
+                .map(|(domain, sequence)| (domain, (self.server, sequence)))
                 .collect(),
         )
     }

@@ -98,9 +98,11 @@ pub(crate) struct DueEvents {
 impl Events {
     /// The events that ran at the former primary, and are still off here.
     fn due(&self) -> impl Iterator<Item = &Event> + Clone {
-        self.replicated
-            .iter()
-            .filter(|event| self.listed.iter().any(|it| it.contains(&event.name)))
+        self.replicated.iter().filter(|event| {
+            self.listed
+                .iter()
+                .any(|listed| listed.contains(&event.name))
+        })
     }
 
     /// At the primary: turns on the events that ran at the former primary.

@@ -107,9 +107,9 @@ impl Gtids {
         let (Self::All(own), Self::All(missing)) = (self, theirs.without(self)) else {
             return false;
         };
-        missing
-            .iter()
-            .any(|(source, missing)| own.get(source).and_then(|it| it.last()) > missing.first())
+        missing.iter().any(|(source, missing)| {
+            own.get(source).and_then(|intervals| intervals.last()) > missing.first()
+        })
     }
 
     /// The transactions that one server has written. `server` is its `server_uuid` in MySQL, and else its `server_id`.
@@ -151,7 +151,8 @@ impl Gtids {
             let numbers = intervals.iter().flat_map(|(from, to)| *from..=*to);
             numbers.map(move |number| format!("{source}:{number}"))
         });
-        (self.count() <= most && all.keys().all(|it| !it.contains(':'))).then(|| each.collect())
+        (self.count() <= most && all.keys().all(|source| !source.contains(':')))
+            .then(|| each.collect())
     }
 
     /// The union of this set and `other`. Both must belong to the same history.
@@ -272,7 +273,7 @@ impl BinlogState {
         let kept = |(domain, server): &(u32, u32), sequence: &u64| {
             let (last, upto) = end.get(domain)?;
             let before = (server != last).then(|| (*sequence).min(upto.saturating_sub(1)));
-            before.filter(|it| *it > 0 && it == sequence)
+            before.filter(|before| *before > 0 && before == sequence)
         };
         let before = self.0.iter().filter_map(|(of, sequence)| {
             let kept = kept(of, sequence)?;
@@ -319,14 +320,18 @@ fn three(text: &str) -> Option<(u32, u32, u64)> {
 fn intervals(text: &str) -> Option<Vec<(String, (u64, u64))>> {
     let mut parts = text.split(':').map(str::trim);
     let uuid = parts.next()?.to_lowercase();
-    if uuid.len() != 36 || !uuid.chars().all(|it| it == '-' || it.is_ascii_hexdigit()) {
+    if uuid.len() != 36
+        || !uuid
+            .chars()
+            .all(|character| character == '-' || character.is_ascii_hexdigit())
+    {
         return None;
     }
     let mut source = uuid.clone();
     let mut found = Vec::new();
     let mut ends_with_numbers = false;
     for part in parts {
-        ends_with_numbers = part.starts_with(|it: char| it.is_ascii_digit());
+        ends_with_numbers = part.starts_with(|character: char| character.is_ascii_digit());
         if ends_with_numbers {
             let part = part.split('#').next()?;
             let (from, to) = part.split_once('-').unwrap_or((part, part));
@@ -338,7 +343,7 @@ fn intervals(text: &str) -> Option<Vec<(String, (u64, u64))>> {
         } else if !part.is_empty()
             && part
                 .chars()
-                .all(|it| it == '_' || it.is_ascii_alphanumeric())
+                .all(|character| character == '_' || character.is_ascii_alphanumeric())
         {
             source = format!("{uuid}:{}", part.to_lowercase());
         } else {

@@ -189,14 +189,14 @@ impl Notes {
     /// The settings of the earlier process count, and the agent has corrected its `sync_binlog`. A replica has no such
     /// proof, because it acknowledges what is only in its relay log.
     pub(crate) fn is_continued_by(&self, own: &Status) -> bool {
-        let had = Gtids::read(own.dialect, &self.had).filter(|it| !it.is_empty());
+        let had = Gtids::read(own.dialect, &self.had).filter(|had| !had.is_empty());
         self.is_durable
             && self.suspicion.is_none()
             && !self.is_replacing
             // With this setting, the recovery from a crash discards transactions.
             && !own.semi.acknowledges
-            && self.primary_role().is_some_and(|it| own.lineage.has(it.epoch.0))
-            && had.is_some_and(|it| own.replication.done.has_all_of(&it))
+            && self.primary_role().is_some_and(|role| own.lineage.has(role.epoch.0))
+            && had.is_some_and(|had| own.replication.done.has_all_of(&had))
     }
 
     /// Notes whether commits are crash-safe now.
@@ -654,7 +654,7 @@ impl Facts {
     pub(crate) fn attached_to(&self, primary: &Endpoint) -> Option<&Replica> {
         let replica = self
             .replica()
-            .filter(|it| it.is_at(primary) && !self.is_misattached(it))?;
+            .filter(|replica| replica.is_at(primary) && !self.is_misattached(replica))?;
         let has_more = self.own.replication.unapplied().is_some()
             && !replica.discards_at_start(self.own.dialect);
         (replica.has_receiver() || has_more).then_some(replica)
@@ -712,9 +712,9 @@ impl Facts {
 
     /// Whether an operator's order to copy all data from the primary of this epoch is still to be carried out.
     pub(crate) fn must_rebuild(&self, epoch: Epoch) -> bool {
-        self.notes
-            .rebuild
-            .is_some_and(|it| it.epoch == epoch && (!it.is_copied || self.has_unfinished_copy()))
+        self.notes.rebuild.is_some_and(|rebuild| {
+            rebuild.epoch == epoch && (!rebuild.is_copied || self.has_unfinished_copy())
+        })
     }
 
     /// Whether a copy has produced data that the agent has not verified yet.
@@ -774,7 +774,7 @@ impl Facts {
     pub(crate) fn has_hole(&self) -> bool {
         self.source
             .as_ref()
-            .is_some_and(|it| self.own.replication.all().has_hole(&it.compared))
+            .is_some_and(|source| self.own.replication.all().has_hole(&source.compared))
     }
 
     /// The position, with all received transactions: the instance applies them before it takes writes. Unknown

@@ -238,7 +238,7 @@ mod tests {
             timeout: SEMI_TIMEOUT,
             ..SemiSync::read(&Row::of(&[("rpl_semi_sync_master_enabled", "ON")]))
         };
-        assert!(firm.former(None).is_some_and(|it| it.enabled));
+        assert!(firm.former(None).is_some_and(|former| former.enabled));
         assert_eq!(firm.former(Some(3)), None);
     }
 

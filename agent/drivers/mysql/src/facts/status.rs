@@ -116,7 +116,7 @@ impl Replica {
                 "source_ssl_cert",
             ]
             .iter()
-            .any(|it| !row.text(it).is_empty()),
+            .any(|column| !row.text(column).is_empty()),
             delay_s: row.number("sql_delay").unwrap_or(0),
             resumes_at: row
                 .number("relay_log_pos")
@@ -209,8 +209,9 @@ impl Replication {
             let name = either(row, "connection_name", "channel_name");
             Some((name.to_owned(), Replica::read(dialect, row)?))
         });
-        let (mut default, mut named): (Vec<_>, Vec<_>) = channels.partition(|it| it.0.is_empty());
-        let mut replica = default.pop().map(|it| it.1);
+        let (mut default, mut named): (Vec<_>, Vec<_>) =
+            channels.partition(|channel| channel.0.is_empty());
+        let mut replica = default.pop().map(|channel| channel.1);
         let channel = named.pop();
         let gtids = |column| {
             let text = rows(answers, 1).first().map_or("", |row| row.text(column));
@@ -322,14 +323,14 @@ impl Status {
     /// How it follows on any channel. Before an adoption the channel may have a name.
     pub(crate) fn upstream(&self) -> Option<&Replica> {
         self.replica()
-            .or(self.replication.channel.as_ref().map(|it| &it.1))
+            .or(self.replication.channel.as_ref().map(|channel| &channel.1))
     }
 
     /// Why an agent without TLS settings must not take over the replication that an operator has set up.
     pub(crate) fn loses_encryption(&self) -> Option<&'static str> {
         let by_hand = self
             .upstream()
-            .filter(|it| !it.user.starts_with("tenure-"))?;
+            .filter(|replica| !replica.user.starts_with("tenure-"))?;
         // These versions encrypt each new link by themselves.
         let is_at_least = |version| super::dialect::at_least(self.values.text("version"), version);
         let is_default = match self.dialect {

@@ -69,9 +69,12 @@ const OTHERS: [(&str, Treatment, &str); 14] = [
 ];
 
 fn of(dialect: Dialect) -> impl Iterator<Item = (&'static str, &'static Variable)> {
-    let named = VARIABLES
-        .iter()
-        .map(move |it| (it.names[usize::from(dialect == Dialect::MySql)], it));
+    let named = VARIABLES.iter().map(move |variable| {
+        (
+            variable.names[usize::from(dialect == Dialect::MySql)],
+            variable,
+        )
+    });
     named.filter(|(name, _)| !name.is_empty())
 }
 
@@ -81,42 +84,43 @@ pub(crate) fn names(dialect: Dialect) -> impl Iterator<Item = &'static str> {
 }
 
 fn wrong(own: &Status) -> impl Iterator<Item = (&'static str, &'static Variable)> {
-    of(own.dialect).filter(|(name, it)| own.values.text(name) != it.wanted)
+    of(own.dialect).filter(|(name, variable)| own.values.text(name) != variable.wanted)
 }
 
 /// Whether commits survive a crash of the process and of the machine.
 pub(crate) fn is_durable(own: &Status) -> bool {
-    wrong(own).all(|(_, it)| !it.guards_commits)
+    wrong(own).all(|(_, variable)| !variable.guards_commits)
 }
 
 /// One piece of advice for each wrong value that an operator should know of.
 pub(crate) fn advice(own: &Status) -> impl Iterator<Item = String> {
-    let named = wrong(own).filter(|(_, it)| it.guards_commits || it.treatment == Named);
-    named.map(|(name, it)| format!("set {name} = {}", it.wanted))
+    let named =
+        wrong(own).filter(|(_, variable)| variable.guards_commits || variable.treatment == Named);
+    named.map(|(name, variable)| format!("set {name} = {}", variable.wanted))
 }
 
 /// The variables that the agent does not set itself, with their right values.
 pub(crate) fn left_to_operator(own: &Status) -> impl Iterator<Item = (&'static str, &'static str)> {
     wrong(own)
-        .filter(|(_, it)| it.treatment == Named)
-        .map(|(name, it)| (name, it.wanted))
+        .filter(|(_, variable)| variable.treatment == Named)
+        .map(|(name, variable)| (name, variable.wanted))
 }
 
 /// The variables that the agent must set, with their values.
 pub(crate) fn to_repair(own: &Status) -> impl Iterator<Item = (&'static str, &'static str)> {
     wrong(own)
-        .filter(|(_, it)| it.treatment == Repaired)
-        .map(|(name, it)| (name, it.wanted))
+        .filter(|(_, variable)| variable.treatment == Repaired)
+        .map(|(name, variable)| (name, variable.wanted))
 }
 
 /// The table of these settings in `docs/guides/mysql.md`, as Markdown. It has MariaDB's name where the two differ.
 #[must_use]
 pub fn settings_table() -> String {
-    let variables = VARIABLES.iter().map(|it| {
+    let variables = VARIABLES.iter().map(|variable| {
         (
-            it.names[usize::from(it.names[0].is_empty())],
-            it.treatment,
-            it.what,
+            variable.names[usize::from(variable.names[0].is_empty())],
+            variable.treatment,
+            variable.what,
         )
     });
     settings::settings_table(

@@ -215,7 +215,7 @@ mod tests {
                 stream: Some(part),
                 left: 0,
             })
-            .map_err(|it| it.kind());
+            .map_err(|error| error.kind());
             assert_eq!(
                 read,
                 if is_whole {

@@ -139,8 +139,8 @@ impl Config {
 
     fn open(&self, path: &Path) -> io::Result<std::fs::File> {
         let Layout { datadir, logs, .. } = &self.layout;
-        let is_known =
-            path.with_extension("") == *logs || COPY_SAYS.iter().any(|it| datadir.join(it) == path);
+        let is_known = path.with_extension("") == *logs
+            || COPY_SAYS.iter().any(|name| datadir.join(name) == path);
         if !is_known {
             return Err(io::Error::other(
                 "the helper does not know this file. If you have moved the logs, run `tenure adopt` again",

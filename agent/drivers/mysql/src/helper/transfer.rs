@@ -100,7 +100,7 @@ async fn donate(
     let mut receiver = BufReader::new(receiver);
     let shown: String = timeout(ANSWER_WITHIN, read_line(&mut receiver)).await??;
     // The time of a direct comparison would give the secret away.
-    let [shown, own] = [shown, secret(&settings)].map(|it| digest(&SHA256, it.as_bytes()));
+    let [shown, own] = [shown, secret(&settings)].map(|secret| digest(&SHA256, secret.as_bytes()));
     if shown.as_ref() != own.as_ref() {
         let why = "the primary's agent refuses the backup, because the two agents have different passwords";
         return send_outcome(&Err(why.to_owned()), receiver).await;

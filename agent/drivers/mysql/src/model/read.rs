@@ -270,7 +270,7 @@ impl Sql {
                 is_prepared: memory
                     .copying
                     .as_ref()
-                    .is_some_and(|it| it.prepared.is_some()),
+                    .is_some_and(|copying| copying.prepared.is_some()),
                 ..CopyFacts::default()
             },
             room: Default::default(),
@@ -488,7 +488,10 @@ impl Sql {
         non_members.retain(|_| is_open);
         let memory = &mut self.driver(node).memory;
         let promoted_at = *memory.promoted_at.get_or_insert(now);
-        let unfenced = memory.deposing.as_ref().and_then(|it| it.retry(now));
+        let unfenced = memory
+            .deposing
+            .as_ref()
+            .and_then(|deposing| deposing.retry(now));
         let is_urgent = memory.is_fence_due || unfenced.is_some() || !non_members.is_empty();
         let is_due = now >= memory.next_upkeep;
         if !memory.is_managed || !(is_urgent || is_due) {

@@ -279,7 +279,7 @@ impl Sql {
         self.driver(node).memory.has_copy_ended = false;
         let primary = self.log_in(world, node, primary)?;
         let channel = self.server(node).channel.as_ref();
-        if channel.is_some_and(|it| it.applies || it.receiver == Receiver::Running) {
+        if channel.is_some_and(|channel| channel.applies || channel.receiver == Receiver::Running) {
             self.stop_replication(world, node);
             return Ok(());
         }

@@ -85,7 +85,7 @@ impl Sql {
             if !admitted.contains(&NodeId(node))
                 && tables
                     .account(&instance.account)
-                    .is_some_and(|it| !it.is_locked)
+                    .is_some_and(|account| !account.is_locked)
             {
                 admitted.push(NodeId(node));
             }
@@ -135,7 +135,9 @@ impl Sql {
         let own = self.store(world, node);
         let theirs = self.store(world, primary);
         let shared = common(own, theirs);
-        let empty = theirs.log[shared..].iter().filter(|it| all.is_empty(**it));
+        let empty = theirs.log[shared..]
+            .iter()
+            .filter(|entry| all.is_empty(**entry));
         let empty = Vec::from_iter(empty.map(|entry| all.gtid(*entry)));
         let has_twin = |entry: &u64| !all.is_change(*entry) && empty.contains(&all.gtid(*entry));
         own.log[shared..].iter().all(has_twin)

@@ -64,13 +64,13 @@ pub(super) struct Tables {
 impl Tables {
     fn change_epochs(&mut self, change: impl FnOnce(&mut Vec<EpochRow>)) {
         change(&mut self.epochs);
-        let mut rows = Vec::from_iter(self.epochs.iter().map(|it| it.row.clone()));
+        let mut rows = Vec::from_iter(self.epochs.iter().map(|stored| stored.row.clone()));
         rows.sort_by_key(|row| std::cmp::Reverse(row.number("epoch")));
         self.lineage = Lineage::read(&rows);
     }
 
     pub(super) fn delete_epoch(&mut self, epoch: u64) {
-        self.change_epochs(|rows| rows.retain(|it| it.row.number("epoch") != Some(epoch)));
+        self.change_epochs(|rows| rows.retain(|stored| stored.row.number("epoch") != Some(epoch)));
     }
 
     pub(super) fn account(&self, user: &str) -> Option<&Account> {
@@ -100,7 +100,11 @@ impl Tables {
             Setup::Account { user, change } => match change {
                 AccountChange::Create { is_locked } => self.create_account(user, *is_locked),
                 AccountChange::Lock | AccountChange::Unlock => {
-                    for account in self.accounts.iter_mut().filter(|it| it.user == *user) {
+                    for account in self
+                        .accounts
+                        .iter_mut()
+                        .filter(|account| account.user == *user)
+                    {
                         account.is_locked = *change == AccountChange::Lock;
                     }
                 }
@@ -187,7 +191,7 @@ impl Server {
                 self.tables.change_epochs(|rows| {
                     if rows
                         .iter()
-                        .all(|it| it.row.text("epoch") != row.text("epoch"))
+                        .all(|stored| stored.row.text("epoch") != row.text("epoch"))
                     {
                         rows.push(EpochRow { index, row });
                     }
@@ -267,7 +271,7 @@ impl Server {
         }
         self.applied = kept;
         self.tables
-            .change_epochs(|rows| rows.retain(|it| it.index < kept));
+            .change_epochs(|rows| rows.retain(|stored| stored.index < kept));
         if kept < self.binlog_start {
             self.binlog_start = kept;
             if !self.lacks_gtids {

@@ -48,12 +48,14 @@ impl Sql {
         let at = self.at(node);
         let server = &mut self.instance(node).server;
         match step {
-            Step::SetUp(changes) => changes.iter().for_each(|it| server.tables.set_up(it)),
+            Step::SetUp(changes) => changes
+                .iter()
+                .for_each(|change| server.tables.set_up(change)),
             Step::SetVariable { .. } => server.variables.has_net_timeout = true,
             Step::SetAckCount(count) => server.variables.waits_for = *count,
             Step::EndConnections(nodes) => {
                 let attached = Vec::from_iter(self.attached(world, node));
-                for replica in nodes.iter().filter(|it| attached.contains(it)) {
+                for replica in nodes.iter().filter(|replica| attached.contains(replica)) {
                     world.store_at(self.at(*replica)).unlink();
                 }
             }
@@ -81,7 +83,7 @@ impl Sql {
             Step::StopApplier => self.stop_replication(world, node),
             Step::StartApplier(_) => {
                 let replica = facts.own.replica();
-                if replica.is_some_and(|it| it.discards_at_start(facts.own.dialect)) {
+                if replica.is_some_and(|replica| replica.discards_at_start(facts.own.dialect)) {
                     self.become_replica(node, facts, true);
                 }
                 self.start_applier(world, node, facts);
@@ -183,7 +185,7 @@ impl Sql {
         if driver
             .notes
             .primary_role()
-            .is_none_or(|it| it.epoch != role.epoch)
+            .is_none_or(|noted| noted.epoch != role.epoch)
         {
             memory.members = None;
             memory.earlier.source = None;
@@ -247,7 +249,9 @@ impl Sql {
 
     pub(super) fn go_on_deposing(&mut self, world: &mut World, node: u64) {
         let deposing = &mut self.driver(node).memory.deposing;
-        let Some(mut attempt) = deposing.take_if(|it| !it.has_failed && world.now >= it.due) else {
+        let Some(mut attempt) =
+            deposing.take_if(|attempt| !attempt.has_failed && world.now >= attempt.due)
+        else {
             return;
         };
         let former = node_of(&attempt.former.endpoint).0;
@@ -271,7 +275,7 @@ impl Sql {
     fn stop_receiver(&mut self, world: &mut World, node: u64) {
         world.detach_store(self.at(node));
         let channel = self.instance(node).server.channel.as_mut();
-        if let Some(channel) = channel.filter(|it| it.receiver == Receiver::Running) {
+        if let Some(channel) = channel.filter(|channel| channel.receiver == Receiver::Running) {
             channel.receiver = Receiver::Stopped;
         }
     }
@@ -286,7 +290,8 @@ impl Sql {
     /// MariaDB discards its relay log if both threads were stopped.
     fn start_applier(&mut self, world: &mut World, node: u64, facts: &Facts) {
         let channel = self.server(node).channel.as_ref();
-        let is_stopped = channel.is_some_and(|it| !it.applies && it.receiver != Receiver::Running);
+        let is_stopped = channel
+            .is_some_and(|channel| !channel.applies && channel.receiver != Receiver::Running);
         if is_stopped && self.dialect() == Dialect::MariaDb {
             self.discard_relay_log(world, node, facts);
         }
@@ -321,7 +326,7 @@ impl Sql {
         primary: &Endpoint,
         compared: &RejoinResult,
     ) -> Result<(), RequestError> {
-        let applies = facts.own.replica().is_some_and(|it| it.applies);
+        let applies = facts.own.replica().is_some_and(|replica| replica.applies);
         self.become_replica(node, facts, !applies);
         let driver = self.driver(node);
         driver
@@ -333,7 +338,7 @@ impl Sql {
         }
         driver.forget_other_source(epoch, primary);
         let channel = self.server(node).channel.as_ref();
-        let is_receiving = channel.is_some_and(|it| it.receiver == Receiver::Running);
+        let is_receiving = channel.is_some_and(|channel| channel.receiver == Receiver::Running);
         if is_receiving || (applies && self.dialect() == Dialect::MariaDb) {
             return Err(refused("replication must be stopped first"));
         }
@@ -344,7 +349,10 @@ impl Sql {
         let now = world.now;
         world.store_at(self.at(node)).pause(now, None);
         let server = &mut self.instance(node).server;
-        let relay_start = server.channel.take().and_then(|it| it.relay_start);
+        let relay_start = server
+            .channel
+            .take()
+            .and_then(|channel| channel.relay_start);
         server.channel = Some(Channel {
             primary: node_of(primary).0,
             receiver: Receiver::Stopped,

@@ -198,7 +198,7 @@ impl Transactions {
     pub(super) fn is_empty(&self, entry: u64) -> bool {
         self.of_agents
             .get(&entry)
-            .is_some_and(|it| it.row.is_none())
+            .is_some_and(|transaction| transaction.row.is_none())
     }
 
     /// Whether a transaction changes the data of clients.

@@ -238,9 +238,9 @@ fn await_applied(facts: &Facts, attempt: &Attempt<Step>, time_limit: Duration) -
 
 fn still_applying(facts: &Facts) -> Next<Step> {
     let own = &facts.own.replication;
-    let stopped = own.replica.iter().filter(|it| !it.applies);
+    let stopped = own.replica.iter().filter(|replica| !replica.applies);
     let stopped: String = stopped
-        .map(|it| format!("; replication has stopped ({})", it.apply_error))
+        .map(|replica| format!("; replication has stopped ({})", replica.apply_error))
         .collect();
     Next::NotYet(format!(
         "the replica is applying its relay log, with {} left{stopped}",

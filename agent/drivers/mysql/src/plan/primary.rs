@@ -63,8 +63,11 @@ pub(super) fn as_primary(
     {
         return reset(epoch);
     }
-    let is_new =
-        facts.notes.role.is_none() || facts.notes.primary_role().is_some_and(|it| it.is_adopting);
+    let is_new = facts.notes.role.is_none()
+        || facts
+            .notes
+            .primary_role()
+            .is_some_and(|role| role.is_adopting);
     let primary_role = PrimaryRole {
         epoch,
         acks,
@@ -112,7 +115,8 @@ fn applying_all(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
     }
     // Without any progress in two waits, a client probably holds a lock.
     let done = own.replication.done.count();
-    let idle_waits = attempt.count(|it| matches!(it, Step::AwaitApplied(_, then) if *then == done));
+    let idle_waits =
+        attempt.count(|step| matches!(step, Step::AwaitApplied(_, then) if *then == done));
     if idle_waits == 2 && !attempt.taken.contains(&Step::EndClients) {
         return Some(take(Step::EndClients));
     }
@@ -129,7 +133,7 @@ pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next
     if !facts.setup.is_empty() {
         return take(Step::SetUp(facts.setup.clone()));
     }
-    if let Some(primary_role) = facts.notes.primary_role().filter(|it| it.is_adopting) {
+    if let Some(primary_role) = facts.notes.primary_role().filter(|role| role.is_adopting) {
         let has_gap = own.semi.gap(primary_role.acks).is_some();
         if own.pause().is_none() && (has_gap || !facts.non_members.is_empty()) {
             return take(Step::Pause(ADOPTION_PAUSE));
@@ -141,10 +145,16 @@ pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next
     if facts.non_members.is_empty() {
         return Next::Reached(Proof::at(facts.position()));
     }
-    if attempt.count(|it| matches!(it, Step::EndConnections(_))) < DETACHES_MAX {
+    if attempt.count(|step| matches!(step, Step::EndConnections(_))) < DETACHES_MAX {
         return Next::Take(ending_non_members(facts));
     }
-    let names = Vec::from_iter(facts.non_members.iter().map(|it| it.name.as_str())).join(", ");
+    let names = Vec::from_iter(
+        facts
+            .non_members
+            .iter()
+            .map(|non_member| non_member.name.as_str()),
+    )
+    .join(", ");
     Next::NotYet(format!(
         "the agent is detaching {names}, which is still attached or keeps reconnecting with another account. If this \
          lasts, stop replication there"

@@ -62,7 +62,9 @@ impl Choice<'_> {
             Some(found) => format!("up to {alone}, after {}", found.fork),
             None => format!("up to {alone}, nothing in common with the primary"),
         };
-        let rejoin = found.as_ref().map_or(Rejoin::NotCompared, |it| it.rejoin);
+        let rejoin = found
+            .as_ref()
+            .map_or(Rejoin::NotCompared, |found| found.rejoin);
         // Data of another history have no position in this one, whatever their transactions have changed.
         let is_related =
             |found: &Comparison| !found.fork.is_empty() || own.lineage.epoch().is_none();
@@ -125,7 +127,7 @@ impl Choice<'_> {
     /// Whether the instance is known to have no schema except the agent's own.
     fn has_no_data(&self) -> bool {
         let schemas = self.facts.schemas.as_ref();
-        schemas.is_some_and(|all| all.iter().all(|it| it == SCHEMA))
+        schemas.is_some_and(|all| all.iter().all(|schema| schema == SCHEMA))
     }
 
     /// Removes a difference that changes only the agent's own tables. The primary's transactions overwrite those.
@@ -133,11 +135,11 @@ impl Choice<'_> {
         let own = &self.facts.own;
         let theirs = &self.theirs.status;
         // The rows of epochs that ended before they reached a replica.
-        let oldest = theirs.lineage.changes().last().map(|it| it.epoch);
-        let epochs = own.lineage.changes().iter().map(|it| it.epoch);
+        let oldest = theirs.lineage.changes().last().map(|change| change.epoch);
+        let epochs = own.lineage.changes().iter().map(|change| change.epoch);
         if let Some(epoch) = epochs
-            .filter(|it| Some(*it) > oldest)
-            .find(|it| !theirs.lineage.has(*it))
+            .filter(|epoch| Some(*epoch) > oldest)
+            .find(|epoch| !theirs.lineage.has(*epoch))
         {
             return take(Step::DeleteEpoch(epoch));
         }
@@ -152,7 +154,10 @@ impl Choice<'_> {
         {
             return take(Step::CommitEmpty(self.primary.clone(), each));
         }
-        if let Some(replica) = own.replica().filter(|it| it.applies || it.has_receiver()) {
+        if let Some(replica) = own
+            .replica()
+            .filter(|replica| replica.applies || replica.has_receiver())
+        {
             return take(if replica.has_receiver() {
                 Step::StopReceiver
             } else {
@@ -232,7 +237,7 @@ impl Choice<'_> {
             .attempt
             .open_intent
             .as_ref()
-            .filter(|it| it.what == COPY)
+            .filter(|intent| intent.what == COPY)
         {
             Some(open) => Planned::new(StepKind::Destructive(open.clone()), step),
             None => destroy(COPY, why, self.epoch, datadir, step),
@@ -242,7 +247,11 @@ impl Choice<'_> {
 
     pub(super) fn with_purged_logs(&self) -> Next<Step> {
         // Promise 11: its old data are what a delayed replica is kept for.
-        if self.facts.replica().is_some_and(|it| it.delay_s > 0) {
+        if self
+            .facts
+            .replica()
+            .is_some_and(|replica| replica.delay_s > 0)
+        {
             return Next::Blocked(format!(
                 "the primary {} has purged binary logs that this delayed replica needs. Once you can do without its old \
                  data, run {RESEED}, and set the delay again",
@@ -266,7 +275,10 @@ impl Choice<'_> {
         }
         let facts = self.facts;
         let primary = self.primary;
-        let never_waited = facts.notes.primary_role().is_some_and(|it| it.acks == 0);
+        let never_waited = facts
+            .notes
+            .primary_role()
+            .is_some_and(|role| role.acks == 0);
         match suspicion {
             Suspicion::Filtered(filter) => {
                 self.copying(&format!("its filter {filter} left transactions out"), None)

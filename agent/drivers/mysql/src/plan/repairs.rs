@@ -45,17 +45,27 @@ fn closing(problem: &str, gently: bool, notice: String) -> Repair<Step> {
 }
 
 pub(super) fn ending_non_members(facts: &Facts) -> Planned<Step> {
-    let ids = facts.non_members.iter().map(|it| it.id).collect();
+    let ids = facts
+        .non_members
+        .iter()
+        .map(|non_member| non_member.id)
+        .collect();
     Planned::new(StepKind::Fence, Step::EndConnections(ids)).telling(detached(facts))
 }
 
 /// One sentence for each non-member. An adoption detaches the operator's own replicas, which is no news.
 fn detached(facts: &Facts) -> Vec<String> {
-    let is_adopting = facts.notes.primary_role().is_some_and(|it| it.is_adopting);
-    let names = facts.non_members.iter().map(|it| it.name.as_str());
-    let names = names.filter(|it| !is_adopting && !it.starts_with(accounts::REPLICA_PREFIX));
+    let is_adopting = facts
+        .notes
+        .primary_role()
+        .is_some_and(|role| role.is_adopting);
+    let names = facts
+        .non_members
+        .iter()
+        .map(|non_member| non_member.name.as_str());
+    let names = names.filter(|name| !is_adopting && !name.starts_with(accounts::REPLICA_PREFIX));
     // The port would make a new sentence of each reconnection.
-    let names = names.map(|it| it.rsplit_once(':').map_or(it, |it| it.0));
+    let names = names.map(|name| name.rsplit_once(':').map_or(name, |parts| parts.0));
     let advice = "If this client only reads the binary log, add its account to `readers`";
     names
         .map(|name| format!("the agent detached {name}, because only members of the service may acknowledge writes. {advice}"))
@@ -147,7 +157,8 @@ fn of_running(facts: &Facts, maintenance: Maintenance) -> Vec<Repair<Step>> {
         ));
     }
     // Let clients in only if the instance is read-only or commits wait. Otherwise a commit would succeed without a replica.
-    let is_safe = own.read_only || primary_role.is_some_and(|it| own.semi.gap(it.acks).is_none());
+    let is_safe =
+        own.read_only || primary_role.is_some_and(|role| own.semi.gap(role.acks).is_none());
     if own.offline && is_safe && upkeep.was_cut_off {
         repairs.push(of_fence(REPAIR_FAILED, Step::LetClientsIn));
     }
@@ -192,11 +203,11 @@ fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
             return vec![closing(ERROR, true, notice)];
         }
         (None, false) => {
-            let count = upkeep.count.filter(|it| *it != own.semi.count);
+            let count = upkeep.count.filter(|count| *count != own.semi.count);
             let count = count.map(|count| of_fence(REPAIR_FAILED, Step::SetAckCount(count)));
             let ending = upkeep
                 .deadlock
-                .map(|it| of_deadlock(it, own.dialect, primary_role));
+                .map(|deadlock| of_deadlock(deadlock, own.dialect, primary_role));
             return count.into_iter().chain(ending).collect();
         }
     };
@@ -283,10 +294,10 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
     let on = facts.events.turning_on();
     repairs.extend(on.map(|on| routine(on.error, Step::EnableEvents(on.events))));
     let listing = facts.events.listing(facts.upkeep.has_unlisted_events);
-    repairs.extend(listing.map(|it| {
+    repairs.extend(listing.map(|listing| {
         routine(
             "scheduled events would stay disabled after a failover",
-            Step::ListEvents(it),
+            Step::ListEvents(listing),
         )
     }));
     repairs

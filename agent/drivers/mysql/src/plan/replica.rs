@@ -40,7 +40,8 @@ pub(super) fn as_replica(
     }
     let mut next = attaching(facts, epoch, primary, attempt);
     // An operator may have stopped replication to work on the instance. Starting it again is no change of role.
-    let is_stopped = !facts.was_primary() && facts.own.replica().is_none_or(|it| !it.applies);
+    let is_stopped =
+        !facts.was_primary() && facts.own.replica().is_none_or(|replica| !replica.applies);
     if is_stopped
         && attempt.taken.is_empty()
         && let Next::Take(planned) = &mut next
@@ -58,7 +59,7 @@ fn attaching(
     attempt: &Attempt<Step>,
 ) -> Next<Step> {
     let own = &facts.own;
-    if let Some(filter) = facts.replica().and_then(|it| it.filter.as_ref()) {
+    if let Some(filter) = facts.replica().and_then(|replica| replica.filter.as_ref()) {
         return Next::Blocked(filtered(filter));
     }
     if let Some(why) = own.loses_encryption().filter(|_| !facts.settings.needs_tls) {
@@ -82,7 +83,8 @@ fn attaching(
     if !installing.is_empty() {
         return take(Step::SetUp(installing));
     }
-    let is_promoted = |it: &Primary| !it.status.read_only && it.status.lineage.epoch().is_some();
+    let is_promoted =
+        |primary: &Primary| !primary.status.read_only && primary.status.lineage.epoch().is_some();
     let attached = facts
         .attached_to(primary)
         .filter(|_| facts.notes.suspicion.is_none() && !facts.has_unfinished_copy())
@@ -125,7 +127,7 @@ fn linking(facts: &Facts, replica: &Replica, attempt: &Attempt<Step>) -> Next<St
     let has_failed =
         !replica.receives() && !replica.receive_error.is_empty() && !facts.settings.is_stuck;
     let has_time = attempt.since_step < facts.settings.link_within
-        && attempt.count(|it| *it == Step::RestartReceiver) < 4;
+        && attempt.count(|step| *step == Step::RestartReceiver) < 4;
     let is_due = is_untouched || (has_time && attempt.since_step >= RECONNECT_AFTER);
     if replica.applies && (has_failed || !replica.has_receiver()) && is_due {
         take(Step::RestartReceiver)
@@ -175,8 +177,13 @@ impl Choice<'_> {
             return self.with_empty_log();
         }
         let found = compare(own.dialect, &own.data(), &theirs.status.data());
-        let is_shared = found.as_ref().is_some_and(|it| it.own.is_empty());
-        if found.as_ref().is_some_and(|it| self.has_primary_lost(it)) {
+        let is_shared = found
+            .as_ref()
+            .is_some_and(|comparison| comparison.own.is_empty());
+        if found
+            .as_ref()
+            .is_some_and(|comparison| self.has_primary_lost(comparison))
+        {
             return Next::NotYet(format!(
                 "the primary {primary} has lost transactions that it wrote itself, so {here} keeps its data and does \
                  not replicate from it. Save those transactions from {here}, then run {RESEED}"
@@ -233,7 +240,7 @@ impl Choice<'_> {
         if let Some(off) = facts
             .events
             .turning_off()
-            .filter(|_| attempt.count(|it| matches!(it, Step::TryDisableEvents(_))) == 0)
+            .filter(|_| attempt.count(|step| matches!(step, Step::TryDisableEvents(_))) == 0)
         {
             return Some(take(Step::TryDisableEvents(off.events)));
         }
@@ -265,13 +272,15 @@ impl Choice<'_> {
         let purged = self.theirs.purged.as_ref();
         if replica.applies
             && own.replication.unapplied().is_some()
-            && purged.is_some_and(|it| {
-                !own.replication.applied().has_all_of(it) && own.replication.all().has_all_of(it)
+            && purged.is_some_and(|purged| {
+                !own.replication.applied().has_all_of(purged)
+                    && own.replication.all().has_all_of(purged)
             })
         {
             let done = own.replication.done.count();
-            let is_locked =
-                attempt.count(|it| matches!(it, Step::AwaitApplied(_, then) if *then == done)) > 0;
+            let is_locked = attempt
+                .count(|step| matches!(step, Step::AwaitApplied(_, then) if *then == done))
+                > 0;
             return Some(if is_locked && !attempt.taken.contains(&Step::EndClients) {
                 take(Step::EndClients)
             } else {
@@ -294,7 +303,11 @@ impl Choice<'_> {
 
     fn attach(&self, rejoin: Rejoin) -> Next<Step> {
         // The receiver has stopped again at once. The next observation shows why.
-        if self.attempt.count(|it| matches!(it, Step::Attach { .. })) > 0 {
+        if self
+            .attempt
+            .count(|step| matches!(step, Step::Attach { .. }))
+            > 0
+        {
             return Next::Reached(self.facts.notes.rejoin.proof());
         }
         let epoch = self.epoch;

@@ -263,7 +263,7 @@ fn check(base: fn() -> Facts, goal: &Wanted, cases: &[Case]) {
         change(&mut facts);
         let next = in_words(&first_step(&facts, goal));
         assert!(
-            wanted.split(" … ").all(|it| next.contains(it)),
+            wanted.split(" … ").all(|part| next.contains(part)),
             "{name}: {next}"
         );
     }
@@ -310,32 +310,32 @@ fn towards_a_replica() {
     #[rustfmt::skip]
     let cases: &[Case] = &[
         ("it is one", |_| (), "Reached("),
-        ("it takes writes", |it| it.own.read_only = false, "Step(Fence"),
-        ("a plug-in is missing", |it| it.own.semi.plugins.replica = None, "InstallSemiSyncPlugin"),
-        ("a filter", |it| link(it).filter = Some("x".to_owned()), "Blocked … filter"),
-        ("the primary's server id", |it| it.own.values = theirs(it).status.values.clone(), "Blocked … server-id 1"),
-        ("a twin's server id", |it| theirs(it).has_twin = true, "Blocked … another replica"),
-        ("a channel with a name", |it| it.own.replication.channel = Some(("op".to_owned(), link(it).clone())), "Destroy … RemoveChannel"),
-        ("no account", |it| theirs(it).has_account = false, "Step(CreateAccountAt"),
-        ("a stopped applier", |it| link(it).applies = false, "Step(StartApplier"),
+        ("it takes writes", |facts| facts.own.read_only = false, "Step(Fence"),
+        ("a plug-in is missing", |facts| facts.own.semi.plugins.replica = None, "InstallSemiSyncPlugin"),
+        ("a filter", |facts| link(facts).filter = Some("x".to_owned()), "Blocked … filter"),
+        ("the primary's server id", |facts| facts.own.values = theirs(facts).status.values.clone(), "Blocked … server-id 1"),
+        ("a twin's server id", |facts| theirs(facts).has_twin = true, "Blocked … another replica"),
+        ("a channel with a name", |facts| facts.own.replication.channel = Some(("op".to_owned(), link(facts).clone())), "Destroy … RemoveChannel"),
+        ("no account", |facts| theirs(facts).has_account = false, "Step(CreateAccountAt"),
+        ("a stopped applier", |facts| link(facts).applies = false, "Step(StartApplier"),
         ("a stopped receiver", stop_receiver, "Step(Attach"),
-        ("another primary", |it| link(it).host = "old".to_owned(), "Step(StopReceiver"),
-        ("it does not acknowledge", |it| it.own.semi.acknowledges = false, "Step(StopReceiver"),
-        ("the primary is not promoted", |it| { stop_receiver(it); theirs(it).status.read_only = true; }, "NotYet"),
-        ("its applier waits for a backup", |it| {
-            stop_receiver(it);
-            link(it).host = "old".to_owned();
-            it.own.replication.done = gtids("A:1-5");
+        ("another primary", |facts| link(facts).host = "old".to_owned(), "Step(StopReceiver"),
+        ("it does not acknowledge", |facts| facts.own.semi.acknowledges = false, "Step(StopReceiver"),
+        ("the primary is not promoted", |facts| { stop_receiver(facts); theirs(facts).status.read_only = true; }, "NotYet"),
+        ("its applier waits for a backup", |facts| {
+            stop_receiver(facts);
+            link(facts).host = "old".to_owned();
+            facts.own.replication.done = gtids("A:1-5");
         }, "Step(Attach"),
-        ("only its relay log has a transaction", |it| {
-            stop_receiver(it);
-            link(it).host = "old".to_owned();
-            link(it).received = gtids("A:1-11");
+        ("only its relay log has a transaction", |facts| {
+            stop_receiver(facts);
+            link(facts).host = "old".to_owned();
+            link(facts).received = gtids("A:1-11");
         }, "Step(AwaitApplied"),
-        ("data without a log", |it| it.own.replication.done = gtids(""), "Blocked … position is not known"),
-        ("a copy without GTIDs", |it| {
-            it.own.replication.done = gtids("");
-            it.copy.copied_up_to = Some(gtids("A:1-5"));
+        ("data without a log", |facts| facts.own.replication.done = gtids(""), "Blocked … position is not known"),
+        ("a copy without GTIDs", |facts| {
+            facts.own.replication.done = gtids("");
+            facts.copy.copied_up_to = Some(gtids("A:1-5"));
         }, "Step(SetPosition"),
     ];
     check(replica, &follow(), cases);
@@ -448,52 +448,52 @@ fn mariadb_discards_only_a_relay_log_that_the_primary_has() {
 fn data_are_destroyed_only_with_proof() {
     #[rustfmt::skip]
     let cases: &[Case] = &[
-        ("it has a commit that waits at the primary", |it| {
-            it.own.replication.done = gtids("A:1-11");
-            theirs(it).status.waiting = gtids("A:11");
+        ("it has a commit that waits at the primary", |facts| {
+            facts.own.replication.done = gtids("A:1-11");
+            theirs(facts).status.waiting = gtids("A:11");
         }, "Reached("),
-        ("the primary has lost its own", |it| it.own.replication.done = gtids("A:1-11"), "NotYet … keeps its data"),
-        ("an errant transaction", |it| it.own.replication.done = gtids("A:1-10,B:1"), "Step(SaveTail"),
-        ("a tail of other transactions", |it| { errant(it, 0, true); it.tail.as_mut().unwrap().0.own = gtids("B:2"); }, "Step(SaveTail"),
-        ("the replica has gone on since", |it| {
-            errant(it, 0, true);
-            it.own.replication.done = gtids("A:1-12,B:1");
-            theirs(it).status.replication.done = gtids("A:1-12");
+        ("the primary has lost its own", |facts| facts.own.replication.done = gtids("A:1-11"), "NotYet … keeps its data"),
+        ("an errant transaction", |facts| facts.own.replication.done = gtids("A:1-10,B:1"), "Step(SaveTail"),
+        ("a tail of other transactions", |facts| { errant(facts, 0, true); facts.tail.as_mut().unwrap().0.own = gtids("B:2"); }, "Step(SaveTail"),
+        ("the replica has gone on since", |facts| {
+            errant(facts, 0, true);
+            facts.own.replication.done = gtids("A:1-12,B:1");
+            theirs(facts).status.replication.done = gtids("A:1-12");
         }, "Step(CommitEmpty"),
-        ("a hole", |it| {
-            link(it).received = gtids("");
-            it.own.replication.done = gtids("A:1-4:6-10");
+        ("a hole", |facts| {
+            link(facts).received = gtids("");
+            facts.own.replication.done = gtids("A:1-4:6-10");
         }, "Step(RestartReceiver"),
-        ("a reset primary whose commits never waited", |it| {
-            it.notes.suspicion = Some(Suspicion::Shrunk);
-            it.notes.role = Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE }));
+        ("a reset primary whose commits never waited", |facts| {
+            facts.notes.suspicion = Some(Suspicion::Shrunk);
+            facts.notes.role = Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE }));
         }, "Blocked … Save what you need"),
-        ("it changed nothing", |it| errant(it, 0, true), "Step(CommitEmpty"),
-        ("the primary has used its GTIDs again", |it| begin_epoch(it, "2", &gtids("A:1-7")), "Step(SaveTail"),
-        ("no empty transaction can stand for those", |it| {
-            begin_epoch(it, "2", &gtids("A:1-7"));
-            harmless(it, "A:8-10");
+        ("it changed nothing", |facts| errant(facts, 0, true), "Step(CommitEmpty"),
+        ("the primary has used its GTIDs again", |facts| begin_epoch(facts, "2", &gtids("A:1-7")), "Step(SaveTail"),
+        ("no empty transaction can stand for those", |facts| {
+            begin_epoch(facts, "2", &gtids("A:1-7"));
+            harmless(facts, "A:8-10");
         }, "Destroy … Rewind("),
-        ("it has nothing in common, and changed nothing", |it| {
-            it.own.replication.done = gtids("B:1-3");
-            link(it).received = gtids("");
-            harmless(it, "B:1-3");
+        ("it has nothing in common, and changed nothing", |facts| {
+            facts.own.replication.done = gtids("B:1-3");
+            link(facts).received = gtids("");
+            harmless(facts, "B:1-3");
         }, "Destroy … Copy( … changed no data"),
-        ("it changed data", |it| errant(it, 1, true), "Destroy … Copy("),
-        ("the operator wants to see it", |it| { errant(it, 1, true); it.settings.may_resync = false; }, "Blocked … on_diverged"),
-        ("no log has it", |it| errant(it, 0, false), "Blocked … no longer have them"),
-        ("the old data are kept", |it| { errant(it, 0, false); it.settings.copy_method = CopyMethod::MariadbBackup; }, "Destroy … Copy("),
-        ("the primary waits for it", |it| {
-            errant(it, 0, true);
-            stop_receiver(it);
-            link(it).applies = false;
-            theirs(it).status.semi.clients = 0;
+        ("it changed data", |facts| errant(facts, 1, true), "Destroy … Copy("),
+        ("the operator wants to see it", |facts| { errant(facts, 1, true); facts.settings.may_resync = false; }, "Blocked … on_diverged"),
+        ("no log has it", |facts| errant(facts, 0, false), "Blocked … no longer have them"),
+        ("the old data are kept", |facts| { errant(facts, 0, false); facts.settings.copy_method = CopyMethod::MariadbBackup; }, "Destroy … Copy("),
+        ("the primary waits for it", |facts| {
+            errant(facts, 0, true);
+            stop_receiver(facts);
+            link(facts).applies = false;
+            theirs(facts).status.semi.clients = 0;
         }, "Destroy … Rewind("),
-        ("its set has shrunk", |it| it.notes.suspicion = Some(Suspicion::Shrunk), "Destroy … reset its GTID set"),
-        ("the primary has purged", |it| { stop_receiver(it); link(it).receive_error = "purged".to_owned(); }, "Destroy … purged"),
-        ("a broken link", |it| {
-            link(it).receiving = "Connecting".to_owned();
-            link(it).receive_error = "lost".to_owned();
+        ("its set has shrunk", |facts| facts.notes.suspicion = Some(Suspicion::Shrunk), "Destroy … reset its GTID set"),
+        ("the primary has purged", |facts| { stop_receiver(facts); link(facts).receive_error = "purged".to_owned(); }, "Destroy … purged"),
+        ("a broken link", |facts| {
+            link(facts).receiving = "Connecting".to_owned();
+            link(facts).receive_error = "lost".to_owned();
         }, "Step(RestartReceiver"),
     ];
     check(replica, &follow(), cases);
@@ -503,29 +503,29 @@ fn data_are_destroyed_only_with_proof() {
 fn an_outdated_goal_destroys_no_data() {
     #[rustfmt::skip]
     let cases: &[Case] = &[
-        ("its set has shrunk, and its goal is old", |it| { it.notes.suspicion = Some(Suspicion::Shrunk); theirs(it).status.lineage = lineage(&["3"]); }, "NotYet … a later epoch"),
-        ("the primary has purged, and the goal is old", |it| {
-            stop_receiver(it);
-            link(it).receive_error = "purged".to_owned();
-            begin_epoch(it, "3", &gtids("A:1-10"));
+        ("its set has shrunk, and its goal is old", |facts| { facts.notes.suspicion = Some(Suspicion::Shrunk); theirs(facts).status.lineage = lineage(&["3"]); }, "NotYet … a later epoch"),
+        ("the primary has purged, and the goal is old", |facts| {
+            stop_receiver(facts);
+            link(facts).receive_error = "purged".to_owned();
+            begin_epoch(facts, "3", &gtids("A:1-10"));
         }, "NotYet … a later epoch"),
-        ("it changed data, and its goal is old", |it| { errant(it, 1, true); begin_epoch(it, "3", &gtids("A:1-10")); }, "NotYet … a later epoch"),
-        ("its epochs were dropped, and its goal is old", |it| {
-            it.notes.suspicion = Some(Suspicion::Shrunk);
-            it.own.lineage = lineage(&[]);
-            it.schemas = Some(vec!["app".to_owned()]);
-            theirs(it).status.lineage = lineage(&["3"]);
+        ("it changed data, and its goal is old", |facts| { errant(facts, 1, true); begin_epoch(facts, "3", &gtids("A:1-10")); }, "NotYet … a later epoch"),
+        ("its epochs were dropped, and its goal is old", |facts| {
+            facts.notes.suspicion = Some(Suspicion::Shrunk);
+            facts.own.lineage = lineage(&[]);
+            facts.schemas = Some(vec!["app".to_owned()]);
+            theirs(facts).status.lineage = lineage(&["3"]);
         }, "NotYet … a later epoch"),
-        ("it is empty, and the primary has an epoch of another cluster", |it| {
-            it.notes.suspicion = Some(Suspicion::Shrunk);
-            it.own.lineage = lineage(&[]);
-            it.schemas = Some(Vec::new());
-            theirs(it).status.lineage = lineage(&["7", "1"]);
+        ("it is empty, and the primary has an epoch of another cluster", |facts| {
+            facts.notes.suspicion = Some(Suspicion::Shrunk);
+            facts.own.lineage = lineage(&[]);
+            facts.schemas = Some(Vec::new());
+            theirs(facts).status.lineage = lineage(&["7", "1"]);
         }, "Destroy … Copy("),
-        ("both have an epoch of another cluster", |it| {
-            errant(it, 1, true);
-            it.own.lineage = lineage(&["7", "1"]);
-            theirs(it).status.lineage = lineage(&["7", "1"]);
+        ("both have an epoch of another cluster", |facts| {
+            errant(facts, 1, true);
+            facts.own.lineage = lineage(&["7", "1"]);
+            theirs(facts).status.lineage = lineage(&["7", "1"]);
         }, "Destroy … Copy("),
     ];
     check(replica, &follow(), cases);
@@ -555,31 +555,31 @@ fn towards_a_primary() {
     let of_replica: &[Case] = &[
         ("it receives", |_| (), "Step(StopReceiver"),
         ("it has applied all", stop_receiver, "Step(Open"),
-        ("it has not", |it| { stop_receiver(it); link(it).received = gtids("A:1-11"); }, "Step(AwaitApplied"),
-        ("its applier was stopped", |it| {
-            stop_receiver(it);
-            link(it).received = gtids("A:1-11");
-            link(it).applies = false;
+        ("it has not", |facts| { stop_receiver(facts); link(facts).received = gtids("A:1-11"); }, "Step(AwaitApplied"),
+        ("its applier was stopped", |facts| {
+            stop_receiver(facts);
+            link(facts).received = gtids("A:1-11");
+            link(facts).applies = false;
         }, "Step(StartApplier"),
-        ("its applier has failed", |it| {
-            stop_receiver(it);
-            link(it).received = gtids("A:1-11");
-            link(it).applies = false;
-            link(it).apply_error = "why".to_owned();
+        ("its applier has failed", |facts| {
+            stop_receiver(facts);
+            link(facts).received = gtids("A:1-11");
+            link(facts).applies = false;
+            link(facts).apply_error = "why".to_owned();
         }, "NotYet … why"),
     ];
     check(replica, &promote(1), of_replica);
     #[rustfmt::skip]
     let of_primary: &[Case] = &[
         ("it is one", |_| (), "Reached("),
-        ("its epoch is missing", |it| it.own.lineage = lineage(&["1"]), "Step(WriteEpoch"),
-        ("its commit would wait", |it| (it.own.lineage, it.own.semi.clients) = (lineage(&["1"]), 0), "Step(Close"),
-        ("commits do not wait", |it| it.own.semi.enabled = false, "Step(WaitForReplicas"),
-        ("their wait can end", |it| it.own.semi.timeout = 10_000, "Step(WaitForReplicas"),
-        ("half a fence", |it| it.own.offline = true, "Step(Close"),
-        ("a pause", |it| it.own.values = Row::of(&[("pause", "7")]), "Step(Resume"),
-        ("its set has shrunk", |it| it.notes.suspicion = Some(Suspicion::Shrunk), "Blocked … was reset"),
-        ("it serves already", |it| (it.notes.role, it.own.semi.enabled) = (None, false), "Assume … is_adopting: true"),
+        ("its epoch is missing", |facts| facts.own.lineage = lineage(&["1"]), "Step(WriteEpoch"),
+        ("its commit would wait", |facts| (facts.own.lineage, facts.own.semi.clients) = (lineage(&["1"]), 0), "Step(Close"),
+        ("commits do not wait", |facts| facts.own.semi.enabled = false, "Step(WaitForReplicas"),
+        ("their wait can end", |facts| facts.own.semi.timeout = 10_000, "Step(WaitForReplicas"),
+        ("half a fence", |facts| facts.own.offline = true, "Step(Close"),
+        ("a pause", |facts| facts.own.values = Row::of(&[("pause", "7")]), "Step(Resume"),
+        ("its set has shrunk", |facts| facts.notes.suspicion = Some(Suspicion::Shrunk), "Blocked … was reset"),
+        ("it serves already", |facts| (facts.notes.role, facts.own.semi.enabled) = (None, false), "Assume … is_adopting: true"),
     ];
     check(primary, &promote(1), of_primary);
     check(
@@ -587,7 +587,7 @@ fn towards_a_primary() {
         &promote(2),
         &[(
             "MariaDB waits for one",
-            |it| it.own.dialect = Dialect::MariaDb,
+            |facts| facts.own.dialect = Dialect::MariaDb,
             "Step(Close",
         )],
     );
@@ -619,14 +619,14 @@ fn towards_the_other_goals() {
     #[rustfmt::skip]
     let detached: &[Case] = &[
         ("it receives", |_| (), "Step(StopReceiver"),
-        ("its relay log counts", |it| { stop_receiver(it); link(it).received = gtids("A:1-12"); }, "offset: 12"),
-        ("an errant transaction does not", |it| { stop_receiver(it); errant(it, 1, true); }, "offset: 10"),
-        ("a hole", |it| {
-            stop_receiver(it);
-            link(it).received = gtids("");
-            it.own.replication.done = gtids("A:1-4:6-10");
+        ("its relay log counts", |facts| { stop_receiver(facts); link(facts).received = gtids("A:1-12"); }, "offset: 12"),
+        ("an errant transaction does not", |facts| { stop_receiver(facts); errant(facts, 1, true); }, "offset: 10"),
+        ("a hole", |facts| {
+            stop_receiver(facts);
+            link(facts).received = gtids("");
+            facts.own.replication.done = gtids("A:1-4:6-10");
         }, "Reached(Proof { position: Unknown"),
-        ("a set that has shrunk", |it| { stop_receiver(it); it.notes.suspicion = Some(Suspicion::Shrunk); }, "Reached(Proof { position: Unknown"),
+        ("a set that has shrunk", |facts| { stop_receiver(facts); facts.notes.suspicion = Some(Suspicion::Shrunk); }, "Reached(Proof { position: Unknown"),
     ];
     let idle = Wanted {
         goal: Goal::Idle,
@@ -640,13 +640,13 @@ fn towards_the_other_goals() {
 fn only_the_restart_of_stopped_replication_is_routine() {
     #[rustfmt::skip]
     let cases: &[Case] = &[
-        ("an operator has stopped it", |it| link(it).applies = false, "as Routine"),
-        ("it has no primary", |it| it.own.replication.replica = None, "as Routine"),
-        ("it takes writes too", |it| { link(it).applies = false; it.own.read_only = false; }, "Step(Fence) as Fence"),
-        ("the primary has changed", |it| link(it).host = "old".to_owned(), "as Role"),
-        ("a former primary", |it| {
-            it.own.replication.replica = None;
-            it.notes.role = Some(Role::Primary(PRIMARY_ROLE));
+        ("an operator has stopped it", |facts| link(facts).applies = false, "as Routine"),
+        ("it has no primary", |facts| facts.own.replication.replica = None, "as Routine"),
+        ("it takes writes too", |facts| { link(facts).applies = false; facts.own.read_only = false; }, "Step(Fence) as Fence"),
+        ("the primary has changed", |facts| link(facts).host = "old".to_owned(), "as Role"),
+        ("a former primary", |facts| {
+            facts.own.replication.replica = None;
+            facts.notes.role = Some(Role::Primary(PRIMARY_ROLE));
         }, "Step(Attach … as Role"),
     ];
     check(replica, &follow(), cases);
@@ -654,16 +654,16 @@ fn only_the_restart_of_stopped_replication_is_routine() {
 
 #[test]
 fn mariadb_takes_no_writes_while_it_should_wait_for_two_replicas() {
-    let on_mariadb = |it: &mut Facts| it.own.dialect = Dialect::MariaDb;
+    let on_mariadb = |facts: &mut Facts| facts.own.dialect = Dialect::MariaDb;
     let why = "Blocked … write_acks is 2, but MariaDB's semi-synchronous replication can wait for only one replica";
     check(
         replica,
         &promote(2),
         &[("it is not promoted", on_mariadb, why)],
     );
-    let closed = |it: &mut Facts| {
-        it.own.dialect = Dialect::MariaDb;
-        it.own.read_only = true;
+    let closed = |facts: &mut Facts| {
+        facts.own.dialect = Dialect::MariaDb;
+        facts.own.read_only = true;
     };
     check(primary, &promote(2), &[("it stays closed", closed, why)]);
     check(
@@ -691,34 +691,34 @@ fn set_version(status: &mut Status, version: &str) {
 fn a_step_without_room_or_with_another_version_is_not_tried() {
     #[rustfmt::skip]
     let cases: &[Case] = &[
-        ("a tail", |it| { errant(it, 1, true); it.tail = None; it.room.for_tail = full_disk(); }, "Unmet … /full"),
-        ("a tail that is only counted", |it| {
-            errant(it, 1, true);
-            it.tail = None;
-            it.room.for_tail = full_disk();
-            it.settings.may_resync = false;
+        ("a tail", |facts| { errant(facts, 1, true); facts.tail = None; facts.room.for_tail = full_disk(); }, "Unmet … /full"),
+        ("a tail that is only counted", |facts| {
+            errant(facts, 1, true);
+            facts.tail = None;
+            facts.room.for_tail = full_disk();
+            facts.settings.may_resync = false;
         }, "Step(SaveTail"),
-        ("the logs of a rewind", |it| {
-            errant(it, 0, true);
-            stop_receiver(it);
-            link(it).applies = false;
-            theirs(it).status.semi.clients = 0;
-            it.room.for_logs = full_disk();
+        ("the logs of a rewind", |facts| {
+            errant(facts, 0, true);
+            stop_receiver(facts);
+            link(facts).applies = false;
+            theirs(facts).status.semi.clients = 0;
+            facts.room.for_logs = full_disk();
         }, "Unmet … /full"),
-        ("logs that are the only record", |it| {
-            it.notes.suspicion = Some(Suspicion::Shrunk);
-            it.notes.role = Some(Role::Primary(PRIMARY_ROLE));
-            it.room.for_logs = full_disk();
+        ("logs that are the only record", |facts| {
+            facts.notes.suspicion = Some(Suspicion::Shrunk);
+            facts.notes.role = Some(Role::Primary(PRIMARY_ROLE));
+            facts.room.for_logs = full_disk();
         }, "Unmet … /full"),
-        ("logs whose tail is saved", |it| { errant(it, 1, true); it.room.for_logs = full_disk(); }, "Destroy … Copy("),
-        ("a copy", |it| { errant(it, 1, true); it.room.for_copy = full_disk(); }, "Unmet … /full"),
-        ("a clone from a later series", |it| { errant(it, 1, true); set_version(&mut it.own, "8.0.36"); }, "Unmet … 8.4 or later at own"),
-        ("a clone from an earlier series", |it| { errant(it, 1, true); set_version(&mut it.own, "9.6.0"); }, "Unmet … 9.6 or later at primary"),
-        ("a clone within a series", |it| { errant(it, 1, true); set_version(&mut it.own, "8.4.7"); }, "Destroy … Copy("),
-        ("a program copies across series", |it| {
-            errant(it, 1, true);
-            set_version(&mut it.own, "8.0.36");
-            it.settings.copy_method = CopyMethod::Program;
+        ("logs whose tail is saved", |facts| { errant(facts, 1, true); facts.room.for_logs = full_disk(); }, "Destroy … Copy("),
+        ("a copy", |facts| { errant(facts, 1, true); facts.room.for_copy = full_disk(); }, "Unmet … /full"),
+        ("a clone from a later series", |facts| { errant(facts, 1, true); set_version(&mut facts.own, "8.0.36"); }, "Unmet … 8.4 or later at own"),
+        ("a clone from an earlier series", |facts| { errant(facts, 1, true); set_version(&mut facts.own, "9.6.0"); }, "Unmet … 9.6 or later at primary"),
+        ("a clone within a series", |facts| { errant(facts, 1, true); set_version(&mut facts.own, "8.4.7"); }, "Destroy … Copy("),
+        ("a program copies across series", |facts| {
+            errant(facts, 1, true);
+            set_version(&mut facts.own, "8.0.36");
+            facts.settings.copy_method = CopyMethod::Program;
         }, "Destroy … Copy("),
     ];
     check(replica, &follow(), cases);
@@ -747,21 +747,21 @@ fn an_interrupted_clone_is_made_again() {
     #[rustfmt::skip]
     let cases: &[Case] = &[
         ("it looks like a new server", |_| (), again),
-        ("it has kept its GTIDs", |it| it.own.replication.done = gtids("A:1-10"), again),
-        ("it has kept its epochs", |it| { it.own.lineage = lineage(&["1"]); it.own.replication.done = gtids("A:1-5"); }, again),
-        ("it has only its epochs", |it| it.own.lineage = lineage(&["1"]), again),
-        ("an operator has restored a backup", |it| { it.own.lineage = lineage(&["1"]); it.own.replication.done = gtids("A:1-3"); }, "Step(Attach"),
-        ("a program has failed with all GTIDs", |it| {
-            it.own = replica().own;
-            it.settings.copy_method = CopyMethod::Program;
-            it.notes.unverified_copy = Some(it.copy_note(&it.own, Default::default()));
+        ("it has kept its GTIDs", |facts| facts.own.replication.done = gtids("A:1-10"), again),
+        ("it has kept its epochs", |facts| { facts.own.lineage = lineage(&["1"]); facts.own.replication.done = gtids("A:1-5"); }, again),
+        ("it has only its epochs", |facts| facts.own.lineage = lineage(&["1"]), again),
+        ("an operator has restored a backup", |facts| { facts.own.lineage = lineage(&["1"]); facts.own.replication.done = gtids("A:1-3"); }, "Step(Attach"),
+        ("a program has failed with all GTIDs", |facts| {
+            facts.own = replica().own;
+            facts.settings.copy_method = CopyMethod::Program;
+            facts.notes.unverified_copy = Some(facts.copy_note(&facts.own, Default::default()));
         }, again),
-        ("it still has data, and its goal is old", |it| {
-            it.schemas = Some(vec!["app".to_owned()]);
-            theirs(it).status.lineage = lineage(&["3"]);
+        ("it still has data, and its goal is old", |facts| {
+            facts.schemas = Some(vec!["app".to_owned()]);
+            theirs(facts).status.lineage = lineage(&["3"]);
         }, "NotYet … a later epoch"),
-        ("the pause is not over", |it| it.copy.failure = Some(StoreError::Blocked("why".to_owned())), "NotYet … try again (why)"),
-        ("the primary is away", |it| { it.own.replication = replica().own.replication; it.primary = None; }, "NotYet"),
+        ("the pause is not over", |facts| facts.copy.failure = Some(StoreError::Blocked("why".to_owned())), "NotYet … try again (why)"),
+        ("the primary is away", |facts| { facts.own.replication = replica().own.replication; facts.primary = None; }, "NotYet"),
     ];
     check(emptied, &follow(), cases);
     assert_eq!(emptied().position(), Position::Unknown);
@@ -805,10 +805,10 @@ fn a_stopped_instance_is_started_unless_its_data_are_being_replaced() {
     #[rustfmt::skip]
     let cases: &[StoppedCase] = &[
         (|_| (), "starting the instance: Routine"),
-        (|it| it.start.is_due = false, ""),
-        (|it| it.is_half_swapped = true, "putting the old data directory back: Routine"),
-        (|it| { it.is_half_swapped = true; it.is_copying = true; }, ""),
-        (|it| { it.is_lingering = true; it.start.is_due = false; }, "killing the server, whose shutdown hangs: Fence"),
+        (|stopped| stopped.start.is_due = false, ""),
+        (|stopped| stopped.is_half_swapped = true, "putting the old data directory back: Routine"),
+        (|stopped| { stopped.is_half_swapped = true; stopped.is_copying = true; }, ""),
+        (|stopped| { stopped.is_lingering = true; stopped.start.is_due = false; }, "killing the server, whose shutdown hangs: Fence"),
     ];
     for (change, wanted) in cases {
         let mut stopped = Stopped {
@@ -832,14 +832,14 @@ fn each_repair_says_whether_it_belongs_to_the_fence() {
     #[rustfmt::skip]
     let cases: &[Case] = &[
         ("nothing is wrong", |_| (), ""),
-        ("few connections are left", |it| raise(it, 90), "raising max_connections: Routine"),
-        ("none is left for the fence", |it| { raise(it, 101); it.settings.is_fence_due = true; }, "raising max_connections: Fence; fencing the instance: Fence"),
-        ("it was the primary", |it| it.upkeep.has_old_clients = true, "disconnecting the former primary's clients: Fence"),
-        ("its predecessor was out of reach", |it| {
-            it.upkeep.unfenced = Some(Predecessor { endpoint: endpoint("old"), replaced_in: Epoch(2) });
+        ("few connections are left", |facts| raise(facts, 90), "raising max_connections: Routine"),
+        ("none is left for the fence", |facts| { raise(facts, 101); facts.settings.is_fence_due = true; }, "raising max_connections: Fence; fencing the instance: Fence"),
+        ("it was the primary", |facts| facts.upkeep.has_old_clients = true, "disconnecting the former primary's clients: Fence"),
+        ("its predecessor was out of reach", |facts| {
+            facts.upkeep.unfenced = Some(Predecessor { endpoint: endpoint("old"), replaced_in: Epoch(2) });
         }, "fencing the former primary old:1: Fence"),
-        ("its applier is stuck", |it| it.upkeep.retry = Some(crate::facts::Retry { account: None }), "starting the replication SQL thread: Routine"),
-        ("its GTIDs have shrunk", |it| it.upkeep.may_be_restored = true,
+        ("its applier is stuck", |facts| facts.upkeep.retry = Some(crate::facts::Retry { account: None }), "starting the replication SQL thread: Routine"),
+        ("its GTIDs have shrunk", |facts| facts.upkeep.may_be_restored = true,
             "recording that the GTID set was reset: Routine"),
     ];
     for (name, change, wanted) in cases {
@@ -882,7 +882,7 @@ fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
     let resumes = |facts: &Facts| {
         repairs_of(&running(facts))
             .iter()
-            .any(|it| it.planned.step == Step::Resume)
+            .any(|repair| repair.planned.step == Step::Resume)
     };
     assert!(!resumes(&facts));
     facts.non_members.clear();
@@ -918,7 +918,7 @@ fn shrunk_gtids_count_as_a_restore_only_in_a_known_maintenance() {
         let steps = repairs(&running(&facts), upkeep).steps;
         let is_accepted = steps
             .iter()
-            .any(|it| it.planned.step == Step::AcceptRestore);
+            .any(|repair| repair.planned.step == Step::AcceptRestore);
         assert_eq!(is_accepted, maintenance == Maintenance::On);
     }
 }
@@ -968,13 +968,17 @@ fn only_a_durable_primary_with_all_its_data_continues_its_run() {
         facts.notes.is_continued_by(&facts.own)
     };
     assert!(continues(|_| ()));
-    assert!(!continues(|it| it.notes.is_durable = false));
-    assert!(!continues(|it| it.notes.had.clear()));
-    assert!(!continues(|it| it.notes.role = Some(Role::Replica)));
-    assert!(!continues(|it| it.notes.suspicion = Some(Suspicion::Shrunk)));
-    assert!(!continues(|it| it.own.replication.done = gtids("A:1-8")));
-    assert!(!continues(|it| it.own.lineage = lineage(&["1"])));
-    assert!(!continues(|it| it.own.semi.acknowledges = true));
+    assert!(!continues(|facts| facts.notes.is_durable = false));
+    assert!(!continues(|facts| facts.notes.had.clear()));
+    assert!(!continues(|facts| facts.notes.role = Some(Role::Replica)));
+    assert!(!continues(
+        |facts| facts.notes.suspicion = Some(Suspicion::Shrunk)
+    ));
+    assert!(!continues(
+        |facts| facts.own.replication.done = gtids("A:1-8")
+    ));
+    assert!(!continues(|facts| facts.own.lineage = lineage(&["1"])));
+    assert!(!continues(|facts| facts.own.semi.acknowledges = true));
 }
 
 #[test]
@@ -989,16 +993,16 @@ fn an_operators_order_replaces_the_data_once() {
     #[rustfmt::skip]
     let cases: &[Case] = &[
         ("it looks healthy", |_| (), copy),
-        ("its tail is unreadable", |it| errant(it, 1, false), copy),
-        ("its applier has stopped", |it| link(it).applies = false, copy),
-        ("the primary is away", |it| it.primary = None, "NotYet"),
-        ("the goal is old", |it| theirs(it).status.lineage = lineage(&["3"]), "NotYet … a later epoch"),
-        ("the order is old", |it| it.notes.order_rebuild(Epoch(1)), "Reached("),
-        ("it is copied", |it| it.notes.new_data(), "Reached("),
-        ("the clone was cut off", |it| {
-            it.notes.new_data();
-            it.notes.unverified_copy = emptied().notes.unverified_copy;
-            it.own = emptied().own;
+        ("its tail is unreadable", |facts| errant(facts, 1, false), copy),
+        ("its applier has stopped", |facts| link(facts).applies = false, copy),
+        ("the primary is away", |facts| facts.primary = None, "NotYet"),
+        ("the goal is old", |facts| theirs(facts).status.lineage = lineage(&["3"]), "NotYet … a later epoch"),
+        ("the order is old", |facts| facts.notes.order_rebuild(Epoch(1)), "Reached("),
+        ("it is copied", |facts| facts.notes.new_data(), "Reached("),
+        ("the clone was cut off", |facts| {
+            facts.notes.new_data();
+            facts.notes.unverified_copy = emptied().notes.unverified_copy;
+            facts.own = emptied().own;
         }, copy),
     ];
     check(ordered, &follow(), cases);

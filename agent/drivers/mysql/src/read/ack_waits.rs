@@ -73,10 +73,10 @@ impl AckWaits {
         let process = connections
             .watching
             .as_ref()
-            .and_then(|it| it.process.clone());
+            .and_then(|connection| connection.process.clone());
         self.process = process
             .filter(|_| wanted > u64::from(acks))
-            .map(|it| it.local);
+            .map(|process| process.local);
         self.refused_since = None;
         wanted
     }
@@ -150,8 +150,9 @@ async fn is_delivered(
     let mut is_delivered = false;
     for member in members {
         let seen = connections.glance(member, dialect).await;
-        match seen.filter(|it| it.semi.acknowledges && it.replica().is_some_and(|it| it.receives()))
-        {
+        match seen.filter(|status| {
+            status.semi.acknowledges && status.replica().is_some_and(|replica| replica.receives())
+        }) {
             Some(seen) if seen.replication.all().has_all_of(logged) => is_delivered = true,
             Some(_) => return false,
             None => {}

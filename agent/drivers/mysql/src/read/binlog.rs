@@ -97,7 +97,7 @@ impl Event {
 
     fn server(&self) -> u32 {
         number(&self.bytes, 5, 4)
-            .and_then(|it| u32::try_from(it).ok())
+            .and_then(|id| u32::try_from(id).ok())
             .unwrap_or(0)
     }
 
@@ -280,8 +280,8 @@ fn any_changes_data(mut events: &[u8]) -> bool {
         let event = Event::read(&mut events)
             .ok()
             .flatten()
-            .filter(|it| it.type_code() != PAYLOAD);
-        if event.is_none_or(|it| scan.changes_data(&it, Dialect::MySql)) {
+            .filter(|event| event.type_code() != PAYLOAD);
+        if event.is_none_or(|event| scan.changes_data(&event, Dialect::MySql)) {
             return true;
         }
     }
@@ -301,7 +301,7 @@ fn number(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
 /// and a zero byte after it.
 fn own_table(body: &[u8]) -> Option<&[u8]> {
     let name_at = |at: usize| body.get(at + 1..)?.get(..usize::from(*body.get(at)?));
-    let schema = name_at(8).filter(|it| *it == SCHEMA.as_bytes())?;
+    let schema = name_at(8).filter(|name| *name == SCHEMA.as_bytes())?;
     name_at(8 + schema.len() + 2)
 }
 
@@ -310,7 +310,7 @@ fn own_table(body: &[u8]) -> Option<&[u8]> {
 fn statement(body: &[u8]) -> &[u8] {
     let schema = body.get(8).copied().map_or(0, usize::from);
     let variables = number(body, 11, 2)
-        .and_then(|it| usize::try_from(it).ok())
+        .and_then(|length| usize::try_from(length).ok())
         .unwrap_or(0);
     body.get(13 + variables + schema + 1..).unwrap_or_default()
 }
@@ -482,7 +482,9 @@ pub(crate) mod tests {
     fn the_first_list_of_events_counts_as_a_change_in_mariadb() {
         let listing = crate::sql::list_events(&std::collections::BTreeSet::new());
         let mut statements = listing.text().split(';');
-        let create = statements.find(|it| it.contains("IF NOT EXISTS")).unwrap();
+        let create = statements
+            .find(|statement| statement.contains("IF NOT EXISTS"))
+            .unwrap();
         assert!(changes_data(query("", create), Dialect::MariaDb));
         assert!(!changes_data(query("", create), Dialect::MySql));
     }

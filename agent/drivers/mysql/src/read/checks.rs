@@ -54,7 +54,7 @@ impl Checks {
     /// Reads the test write back while the instance writes or replicates. In a failover it would mislead, because the
     /// relay log may have much more.
     pub(crate) async fn read_test_write(&mut self, connections: &mut Connections, own: &Status) {
-        if own.read_only && !own.replica().is_some_and(|it| it.is_linked()) {
+        if own.read_only && !own.replica().is_some_and(|replica| replica.is_linked()) {
             self.test_write = None;
         } else if self.reading_back.is_due(READ_BACK_EVERY) {
             let answers = connections
@@ -89,7 +89,7 @@ impl Checks {
             .query(On::Watching, &sql::binary_log_status(own))
             .await
             .ok()
-            .map(|it| log_filter(&it).map(remark));
+            .map(|answers| log_filter(&answers).map(remark));
     }
 
     /// Whether the agent must list the connections to find non-members.
@@ -180,7 +180,7 @@ pub(crate) async fn broken_tables(
     let broken = [("progress", 3), ("epochs", 4)]
         .into_iter()
         .filter(|(table, columns)| !is_whole(table, *columns));
-    Ok(broken.map(|it| it.0).collect())
+    Ok(broken.map(|table| table.0).collect())
 }
 
 /// Reads the scheduled events, and the list of those that were on at the primary.

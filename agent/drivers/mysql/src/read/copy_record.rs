@@ -57,7 +57,8 @@ pub(crate) fn copied_up_to(helper: Option<&Helper>, datadir: &Path) -> Option<Gt
                 .take(1 << 20),
         )
         .ok()?;
-        Gtids::read(Dialect::MariaDb, text.split_whitespace().nth(2)?).filter(|it| !it.is_empty())
+        Gtids::read(Dialect::MariaDb, text.split_whitespace().nth(2)?)
+            .filter(|gtids| !gtids.is_empty())
     })
 }
 

@@ -7,7 +7,7 @@
 /// Whether a logged statement changes no data. A checksum may follow it.
 pub(crate) fn changes_nothing(statement: &[u8]) -> bool {
     let text = String::from_utf8_lossy(statement).to_uppercase();
-    let mut words = text.split(|it: char| it.is_whitespace() || it == ';');
+    let mut words = text.split(|character: char| character.is_whitespace() || character == ';');
     let mut next = || words.by_ref().find(|word| !word.is_empty()).unwrap_or("");
     match next() {
         "FLUSH" => true,

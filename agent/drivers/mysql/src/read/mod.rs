@@ -107,12 +107,16 @@ impl Mysql {
             if let Some(filter) = own
                 .replica()
                 .filter(|_| is_replica)
-                .and_then(|it| it.filter.clone())
+                .and_then(|replica| replica.filter.clone())
             {
                 self.journal
                     .note(|notes| notes.suspicion = Some(Suspicion::Filtered(filter)));
             }
-            if is_replica && own.replica().is_some_and(|it| it.lacks_position_table()) {
+            if is_replica
+                && own
+                    .replica()
+                    .is_some_and(|replica| replica.lacks_position_table())
+            {
                 self.journal.note(|notes| {
                     notes.suspicion.get_or_insert(Suspicion::NoPositionTable);
                 });
@@ -121,7 +125,7 @@ impl Mysql {
         // Every reading must notice an operator's `STOP REPLICA`, because the step after it may start replication again.
         if own
             .replica()
-            .is_none_or(|it| !it.applies && !it.has_receiver())
+            .is_none_or(|replica| !replica.applies && !replica.has_receiver())
         {
             self.journal.note(|notes| notes.may_be_importing = false);
         }
@@ -132,7 +136,7 @@ impl Mysql {
             is_prepared: self
                 .copying
                 .as_ref()
-                .is_some_and(|it| it.stage == CopyStage::Prepared),
+                .is_some_and(|copying| copying.stage == CopyStage::Prepared),
             ..CopyFacts::default()
         };
         let mut tail = None;
@@ -144,7 +148,7 @@ impl Mysql {
             notes: self.journal.notes().clone(),
             settings: PlanSettings {
                 endpoint: settings.endpoint.clone(),
-                account: self.account(own.replica().is_some_and(|it| it.user == READER)),
+                account: self.account(own.replica().is_some_and(|replica| replica.user == READER)),
                 needs_tls: settings.tls.is_some(),
                 may_resync: settings.on_diverged == OnDiverged::SaveAndResync,
                 copy_method: settings.copy_method(own.dialect),
@@ -182,7 +186,7 @@ impl Mysql {
     pub(crate) fn has_shrunk(&self, own: &Status) -> bool {
         let noted = || Gtids::read(own.dialect, &self.journal.notes().had);
         let before = self.earlier.done.clone().or_else(noted);
-        before.is_some_and(|it| own.replication.done.has_shrunk(&it))
+        before.is_some_and(|before| own.replication.done.has_shrunk(&before))
     }
 
     /// Notices that somebody has reset the GTIDs. The agent's own resets do not count.
@@ -694,21 +698,23 @@ impl Mysql {
             .await?;
         let (own, others): (Vec<_>, Vec<_>) = rows(&answers, 0)
             .iter()
-            .partition(|it| members.contains(it.text("user")));
-        let is_reader =
-            |user: &str| user == READER || self.settings.readers.iter().any(|it| it == user);
+            .partition(|row| members.contains(row.text("user")));
+        let is_reader = |user: &str| {
+            user == READER || self.settings.readers.iter().any(|reader| reader == user)
+        };
         let mut may_read = true;
-        if others.iter().any(|it| is_reader(it.text("user"))) {
+        if others.iter().any(|row| is_reader(row.text("user"))) {
             let status = self.connections.own_status(dialect).await?;
-            may_read = usize::try_from(status.semi.clients).is_ok_and(|it| it <= own.len());
+            may_read =
+                usize::try_from(status.semi.clients).is_ok_and(|clients| clients <= own.len());
         }
         let non_members = others
             .into_iter()
-            .filter(|it| !(may_read && is_reader(it.text("user"))));
-        let non_member = |it: &Row| {
+            .filter(|row| !(may_read && is_reader(row.text("user"))));
+        let non_member = |row: &Row| {
             Some(NonMember {
-                id: it.number("id")?,
-                name: format!("{} at {}", it.text("user"), it.text("host")),
+                id: row.number("id")?,
+                name: format!("{} at {}", row.text("user"), row.text("host")),
             })
         };
         Ok(AttachedReplicas {

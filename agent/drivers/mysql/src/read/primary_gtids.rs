@@ -73,7 +73,10 @@ impl Drop for PrimaryReader {
 impl PrimaryReader {
     /// The result of a reading that has ended. Call this before reading the replica, so that the replica's state is the later one.
     pub(crate) async fn finished(&mut self) -> Option<PrimaryGtids> {
-        let reading = self.reading.as_mut().filter(|it| it.is_finished())?;
+        let reading = self
+            .reading
+            .as_mut()
+            .filter(|reading| reading.is_finished())?;
         let result = reading.await;
         self.reading = None;
         let (connection, gtids) = result.ok()??;
@@ -85,9 +88,9 @@ impl PrimaryReader {
         if self.reading.is_some() {
             return;
         }
-        let idle = self.idle.take().filter(|it| it.0 == primary.endpoint);
+        let idle = self.idle.take().filter(|idle| idle.0 == primary.endpoint);
         self.reading = Some(tokio::spawn(async move {
-            let result = read(idle.map(|it| it.1), &primary, within).await;
+            let result = read(idle.map(|idle| idle.1), &primary, within).await;
             if result.is_none() {
                 sleep(AGAIN_AFTER).await;
             }
@@ -135,7 +138,7 @@ impl PrimaryReader {
         let Some(source) = source.filter(|_| is_replica) else {
             return;
         };
-        if let Some(theirs) = theirs.filter(|it| it.primary == source.primary) {
+        if let Some(theirs) = theirs.filter(|theirs| theirs.primary == source.primary) {
             source.compared = source.compared.with(&theirs.executed);
             let lacks = theirs.purged.without(&own.replication.all());
             *link = link.after(is_linked, Some(&lacks));
@@ -148,7 +151,7 @@ impl PrimaryReader {
         // A replica that was detached has no primary to compare with.
         if own
             .replica()
-            .is_some_and(|it| it.has_receiver() || it.failed_with("purged"))
+            .is_some_and(|replica| replica.has_receiver() || replica.failed_with("purged"))
         {
             let primary = connections.connector.to(&source.primary);
             self.start(primary, connections.within);

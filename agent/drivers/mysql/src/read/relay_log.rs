@@ -19,7 +19,10 @@ impl RelayLog {
     /// Records a reading. True if transactions of the previous reading are gone.
     pub(crate) fn has_lost(&mut self, own: &Replication) -> bool {
         let all = own.all();
-        let lost = self.received.as_ref().is_some_and(|it| !all.has_all_of(it));
+        let lost = self
+            .received
+            .as_ref()
+            .is_some_and(|received| !all.has_all_of(received));
         self.received = own.unapplied().map(|_| all);
         lost
     }

@@ -88,7 +88,7 @@ impl Mysql {
             is_copying: self
                 .copying
                 .as_ref()
-                .is_some_and(|it| it.stage != CopyStage::Prepared),
+                .is_some_and(|copying| copying.stage != CopyStage::Prepared),
             is_lingering: self.waits.is_lingering(),
             is_half_swapped: copy.is_some_and(copy_record::is_half_swapped),
         }
@@ -239,9 +239,9 @@ impl Mysql {
         let local = conn.process.clone();
         let known = self.journal.notes().process.as_deref();
         let is_first = known.is_none();
-        let is_another = !known.is_some_and(|it| is_same(it, &process));
+        let is_another = !known.is_some_and(|known| is_same(known, &process));
         if is_another || !self.checks.is_observed {
-            self.supervisor.watch(local.map(|it| it.local));
+            self.supervisor.watch(local.map(|process| process.local));
         }
         if !is_another {
             return;
@@ -282,7 +282,7 @@ impl Mysql {
         match facts
             .notes
             .primary_role()
-            .filter(|it| !own.read_only && it.acks > 0 && !it.is_adopting)
+            .filter(|role| !own.read_only && role.acks > 0 && !role.is_adopting)
         {
             None => self.waits = Default::default(),
             Some(primary_role) => {
@@ -306,9 +306,11 @@ impl Mysql {
         {
             let attached = self.read_attached(own.dialect).await;
             // The next observation lists them again.
-            self.checks
-                .registered
-                .take_if(|_| !attached.as_ref().is_ok_and(|it| it.non_members.is_empty()));
+            self.checks.registered.take_if(|_| {
+                !attached
+                    .as_ref()
+                    .is_ok_and(|attached| attached.non_members.is_empty())
+            });
             let attached = attached.unwrap_or_default();
             facts.upkeep.has_attached_member = attached.has_member;
             facts.non_members = attached.non_members;
@@ -357,7 +359,7 @@ impl Mysql {
             // While commits wait for replicas, a repair of these would wait too.
             facts.upkeep.broken_tables = checks::broken_tables(&mut self.connections).await?;
             facts.upkeep.has_unlisted_events =
-                self.checks.listed_events_in != facts.notes.primary_role().map(|it| it.epoch);
+                self.checks.listed_events_in != facts.notes.primary_role().map(|role| role.epoch);
             facts.events = checks::events(&mut self.connections, dialect).await?;
             remarks.extend(facts.events.remark());
         }
@@ -451,16 +453,17 @@ impl Mysql {
         let schemas = self.connections.query(On::Watching, &sql::schemas()).await;
         let primary = own
             .upstream()
-            .filter(|it| it.receives())
+            .filter(|replica| replica.receives())
             .and_then(Replica::primary);
         let unmanaged = Unmanaged {
-            has_data: !schemas.is_ok_and(|it| {
-                it.concat()
+            has_data: !schemas.is_ok_and(|answers| {
+                answers
+                    .concat()
                     .iter()
-                    .all(|it| it.text("name") == lineage::SCHEMA)
+                    .all(|row| row.text("name") == lineage::SCHEMA)
             }),
-            attached: attached.map_or(u32::MAX, |it| {
-                u32::try_from(it.concat().len()).unwrap_or(u32::MAX)
+            attached: attached.map_or(u32::MAX, |answers| {
+                u32::try_from(answers.concat().len()).unwrap_or(u32::MAX)
             }),
             follows: primary.is_some(),
             recorded_epoch: own.lineage.epoch().map(Epoch),
@@ -495,8 +498,8 @@ impl Mysql {
             .flatten()
             .next()
         {
-            let is_enough =
-                facts.own.semi.clients >= u64::from(primary_role.map_or(1, |it| it.acks.max(1)));
+            let is_enough = facts.own.semi.clients
+                >= u64::from(primary_role.map_or(1, |role| role.acks.max(1)));
             self.supervisor
                 .probe()
                 .waits_for(connection, probe_wait::wait(found.text("state"), is_enough));
@@ -515,9 +518,9 @@ impl Mysql {
             .copy
             .progress
             .clone()
-            .or(held.map(|it| it.0.to_string()));
+            .or(held.map(|failure| failure.0.to_string()));
         let of_replica = facts.replica().and_then(|replica| {
-            let stuck = self.earlier.stuck.as_ref().map(|it| it.describe());
+            let stuck = self.earlier.stuck.as_ref().map(|stuck| stuck.describe());
             stuck
                 // A failing replica gets no primary to follow, and so none to copy.
                 .filter(|_| facts.notes.suspicion != Some(Suspicion::NoPositionTable))
@@ -573,7 +576,7 @@ impl Mysql {
             .failed
             .as_ref()
             .filter(|_| failing.is_none())
-            .map(|it| it.0.to_string());
+            .map(|failure| failure.0.to_string());
         let errors = [
             probe_status.why,
             difference.clone(),
@@ -588,8 +591,8 @@ impl Mysql {
         self.recovery.report(facts.notes.run);
         // A replica that reports no link is told to follow again, which repairs these problems. Between two tries a
         // stuck replica runs for a moment, but it applies nothing.
-        let is_misattached =
-            facts.settings.is_managed && replica.is_some_and(|it| facts.is_misattached(it));
+        let is_misattached = facts.settings.is_managed
+            && replica.is_some_and(|replica| facts.is_misattached(replica));
         let is_fit = failing.is_none()
             && difference.is_none()
             && !is_misattached
@@ -702,14 +705,14 @@ fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
             facts.notes.suspicion,
             Some(Suspicion::BadCopy(_) | Suspicion::LogClosed | Suspicion::NoPositionTable)
         );
-    let delay = replica.map(|it| Millis(it.delay_s.saturating_mul(1_000)));
-    let delay = delay.filter(|it| *it > Millis(0));
+    let delay = replica.map(|replica| Millis(replica.delay_s.saturating_mul(1_000)));
+    let delay = delay.filter(|delay| *delay > Millis(0));
     InstanceFacts {
         version: Some(Note::truncated(own.values.text("version"))),
         // Among replicas that are equally complete, the leader prefers the one that can serve soonest.
         load: replica.map(|_| u32::try_from(own.replication.lag()).unwrap_or(u32::MAX)),
         apply_lag: replica
-            .and_then(|it| it.behind_s)
+            .and_then(|replica| replica.behind_s)
             .map(|seconds| Millis(seconds.saturating_mul(1_000))),
         wrote_alone: facts.notes.wrote_alone(),
         never_primary: needs_copy || delay.is_some(),

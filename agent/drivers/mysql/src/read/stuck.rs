@@ -81,7 +81,9 @@ fn missing_account(error: &str) -> Option<String> {
     let is_about_account = error.contains("USER failed for") || error.contains("no such grant");
     let (_, rest) = error.split_once(&format!("'{REPLICA_PREFIX}"))?;
     let (digest, _) = rest.split_once('\'')?;
-    let is_plain = digest.chars().all(|it| it.is_ascii_alphanumeric());
+    let is_plain = digest
+        .chars()
+        .all(|character| character.is_ascii_alphanumeric());
     (is_about_account && is_plain).then(|| format!("{REPLICA_PREFIX}{digest}"))
 }
 
@@ -93,9 +95,9 @@ impl Stuck {
         connections: &mut Connections,
         own: &Status,
     ) -> Option<Retry> {
-        let replica = own
-            .replica()
-            .filter(|it| !it.applies && !it.apply_error.is_empty() && !it.may_repeat_at_start())?;
+        let replica = own.replica().filter(|replica| {
+            !replica.applies && !replica.apply_error.is_empty() && !replica.may_repeat_at_start()
+        })?;
         let discards = replica.discards_at_start(own.dialect);
         let pause = if discards { ANEW_AFTER } else { AGAIN_AFTER };
         if !self.is_due(Instant::now(), pause)
@@ -146,7 +148,7 @@ pub(super) async fn has_primary_all(
         return false;
     };
     let theirs = connections.glance(&primary, Dialect::MariaDb).await;
-    theirs.is_some_and(|it| it.replication.done.has_all_of(&own.all()))
+    theirs.is_some_and(|theirs| theirs.replication.done.has_all_of(&own.all()))
 }
 
 /// MySQL's status says only that a worker has failed. This reads the worker's error.
@@ -157,7 +159,12 @@ async fn error_of_worker(connections: &mut Connections) -> Option<String> {
         .ok()?;
     let error = answers.first()?.first()?.text("error");
     // MySQL's message starts with the log position, which would push the cause out of a short remark.
-    Some(error.split_once("; ").map_or(error, |it| it.1).to_owned())
+    Some(
+        error
+            .split_once("; ")
+            .map_or(error, |parts| parts.1)
+            .to_owned(),
+    )
 }
 
 #[cfg(test)]

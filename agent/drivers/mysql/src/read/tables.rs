@@ -40,7 +40,11 @@ const DATA_FILES: [(&str, &str); 3] = [("MYD", "MyISAM"), ("CSV", "CSV"), ("ARZ"
 
 impl CopyMethod {
     fn carries(self, engine: &str) -> bool {
-        let is_among = |engines: &[&str]| engines.iter().any(|it| it.eq_ignore_ascii_case(engine));
+        let is_among = |engines: &[&str]| {
+            engines
+                .iter()
+                .any(|listed| listed.eq_ignore_ascii_case(engine))
+        };
         match self {
             Self::ClonePlugin => is_among(&["InnoDB"]) || is_among(&WITHOUT_ROWS),
             Self::MariadbBackup => is_among(&OF_BACKUP) || is_among(&WITHOUT_ROWS),
@@ -83,8 +87,9 @@ impl Tables {
         let listed = rows(&answers, 0).iter();
         let of_innodb = rows(&answers, 1)
             .iter()
-            .map(|it| it.text("name").to_owned());
-        let engines = listed.map(|it| (it.text("name").to_owned(), it.text("engine").to_owned()));
+            .map(|row| row.text("name").to_owned());
+        let engines =
+            listed.map(|row| (row.text("name").to_owned(), row.text("engine").to_owned()));
         let done = rows(&answers, 3).first();
         let done = done.and_then(|row| Gtids::read(dialect, row.text("done")));
         Ok(Self {
@@ -173,7 +178,7 @@ fn outside_innodb(datadir: &Path) -> io::Result<BTreeMap<String, String>> {
         for entry in directory.read_dir()? {
             let file = entry?.path();
             let ending = file.extension().unwrap_or_default();
-            if let Some((_, engine)) = DATA_FILES.iter().find(|it| ending == it.0) {
+            if let Some((_, engine)) = DATA_FILES.iter().find(|data_file| ending == data_file.0) {
                 let table = file.file_stem().unwrap_or_default().to_string_lossy();
                 engines.insert(format!("{schema}.{table}"), (*engine).to_owned());
             }

@@ -503,7 +503,7 @@ pub(crate) async fn pour(
 /// Why a backup of MariaDB cannot take the place of the data directory. `places` is the answer to [`sql::file_places`].
 pub(crate) fn unswappable(datadir: &Path, places: &Row) -> Option<String> {
     use std::os::unix::fs::MetadataExt as _;
-    let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
+    let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
     let why = match (
         misplaced(datadir, places),
         device(datadir).zip(datadir.parent().and_then(device)),
@@ -532,7 +532,7 @@ fn misplaced(datadir: &Path, places: &Row) -> Option<&'static str> {
     let logs = datadir.join(places.text("logs"));
     let is_in_subdirectory = logs.starts_with(datadir) && logs.parent() != Some(datadir);
     let mut of_innodb = OF_INNODB.into_iter();
-    let other = of_innodb.find(|it| datadir.join(places.text(it)) != datadir);
+    let other = of_innodb.find(|variable| datadir.join(places.text(variable)) != datadir);
     other.or(is_in_subdirectory.then_some("log_bin"))
 }
 

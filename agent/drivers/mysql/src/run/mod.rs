@@ -90,7 +90,7 @@ impl Mysql {
         let primary_role = facts.notes.primary_role();
         let is_alone = own.semi.enabled
             && own.semi.clients == 0
-            && primary_role.is_some_and(|it| !it.is_adopting);
+            && primary_role.is_some_and(|role| !role.is_adopting);
         let is_in_the_way = facts.primary.is_some() || is_alone;
         let needs_locks = matches!(
             step,
@@ -211,7 +211,7 @@ impl Mysql {
             Step::ListEvents(listing) => {
                 self.change("writing tenure.events", &sql::list_events(listing), access)
                     .await?;
-                self.checks.listed_events_in = facts.notes.primary_role().map(|it| it.epoch);
+                self.checks.listed_events_in = facts.notes.primary_role().map(|role| role.epoch);
                 return Ok(());
             }
             Step::TryDisableEvents(events) => {

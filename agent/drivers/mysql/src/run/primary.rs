@@ -40,7 +40,7 @@ impl Mysql {
             .journal
             .notes()
             .primary_role()
-            .is_none_or(|it| it.epoch != primary_role.epoch)
+            .is_none_or(|role| role.epoch != primary_role.epoch)
         {
             self.members = None;
             self.old_clients = None;

@@ -45,7 +45,7 @@ impl Mysql {
     ) -> Result<(), StoreError> {
         let own = &facts.own;
         let dialect = facts.own.dialect;
-        let fork = found.map_or(Gtids::none(dialect), |it| it.fork.clone());
+        let fork = found.map_or(Gtids::none(dialect), |comparison| comparison.fork.clone());
         let key = TailKey::of(own, found);
         let beyond: String = fork
             .to_string()
@@ -66,7 +66,7 @@ impl Mysql {
             dialect,
             logs: binary_logs(&mut self.connections).await?.paths,
             helper: self.settings.helper.clone(),
-            strays: found.and_then(|it| it.strays.clone()),
+            strays: found.and_then(|comparison| comparison.strays.clone()),
             named: (dialect == Dialect::MySql).then(|| key.own.clone()),
             to: facts
                 .settings
@@ -191,13 +191,16 @@ impl Mysql {
         let method = facts.settings.copy_method;
         let left_behind = || original.left_behind_by(method, &job.datadir);
         if let Some(why) = job.impossible().or_else(left_behind) {
-            let saved: String = result.iter().map(|it| format!("{}; ", it.1)).collect();
+            let saved: String = result
+                .iter()
+                .map(|outcome| format!("{}; ", outcome.1))
+                .collect();
             return Err(StoreError::Blocked(format!("{saved}{why}")));
         }
         let kept_tables = self.tables_to_keep(facts, primary, &original).await?;
         if own
             .replica()
-            .is_some_and(|it| it.applies || it.has_receiver())
+            .is_some_and(|replica| replica.applies || replica.has_receiver())
         {
             return Box::pin(self.take(&Step::StopApplier, facts, access)).await;
         }
@@ -301,7 +304,7 @@ impl Mysql {
             beside: self
                 .connections
                 .other_pid_file()
-                .is_some_and(|it| Process::find(it, port).is_some()),
+                .is_some_and(|pid_file| Process::find(pid_file, port).is_some()),
             datadir: PathBuf::from(own.values.text("datadir")),
             service: self.instance.service.to_string(),
         })
@@ -344,6 +347,6 @@ fn unused(path: PathBuf) -> PathBuf {
     let numbered = (2..1_000).map(|number| path.with_extension(format!("{number}.binlog")));
     std::iter::once(path.clone())
         .chain(numbered)
-        .find(|it| !it.exists())
+        .find(|candidate| !candidate.exists())
         .unwrap_or(path.clone())
 }

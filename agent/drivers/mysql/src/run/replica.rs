@@ -37,7 +37,7 @@ impl Mysql {
         access: &WriteAccess,
     ) -> Result<(), ConnectionError> {
         let own = &facts.own;
-        let applies = own.replica().is_some_and(|it| it.applies);
+        let applies = own.replica().is_some_and(|replica| replica.applies);
         self.journal
             .note(|notes| notes.rejoin.note(compared.clone(), facts.was_primary()));
         self.become_replica(own, !applies);
@@ -62,7 +62,10 @@ impl Mysql {
                 .send_despite_locks(change, REPLICA_HELD_UP_AFTER, false, access)
                 .await
         };
-        let renewal = sql::renew_relay_log(own.dialect, own.replica().map_or(0, |it| it.delay_s));
+        let renewal = sql::renew_relay_log(
+            own.dialect,
+            own.replica().map_or(0, |replica| replica.delay_s),
+        );
         match send(&change).await {
             // No status shows this reliably. The reset costs nothing more, because naming the primary discards the relay
             // log of a stopped replica anyway.
@@ -90,7 +93,7 @@ impl Mysql {
         offset: u64,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        if own.replica().is_some_and(|it| it.has_receiver()) {
+        if own.replica().is_some_and(|replica| replica.has_receiver()) {
             let stopped = self.connections.stop_receiver(own.dialect, access).await;
             stopped.map_err(|error| {
                 self.connections
@@ -109,7 +112,7 @@ impl Mysql {
     ) -> Result<(), StoreError> {
         if own
             .replica()
-            .is_some_and(|it| it.discards_at_start(own.dialect))
+            .is_some_and(|replica| replica.discards_at_start(own.dialect))
         {
             self.become_replica(own, true);
         }

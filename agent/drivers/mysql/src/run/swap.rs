@@ -77,7 +77,7 @@ pub(crate) struct Owner {
 
 impl Owner {
     pub(crate) fn of(directory: &Path) -> Result<Self, StoreError> {
-        let found = Pinned::resolve(directory).and_then(|it| it.path().symlink_metadata());
+        let found = Pinned::resolve(directory).and_then(|pinned| pinned.path().symlink_metadata());
         let found = found
             .map_err(|error| StoreError::file("cannot read the owner of", directory, error))?;
         Ok(Self {
@@ -129,11 +129,11 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// The server names its own files. It must not get root to touch those of another user.
 fn belongs_to(path: &Path, owner: Owner) -> bool {
     path.symlink_metadata()
-        .is_ok_and(|it| it.uid() == owner.user)
+        .is_ok_and(|metadata| metadata.uid() == owner.user)
 }
 
 pub(crate) fn remove(directory: &Path, _: &WriteAccess) -> Result<(), StoreError> {
-    match Pinned::entry(directory).and_then(|it| fs::remove_dir_all(it.path())) {
+    match Pinned::entry(directory).and_then(|pinned| fs::remove_dir_all(pinned.path())) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(StoreError::file("cannot remove", directory, error))
         }
@@ -201,7 +201,8 @@ fn replace(datadir: &Path, copy: &Path, aside: Aside, _: &WriteAccess) -> Result
     })?;
     // Without this sync, a power cut could undo the renames.
     let parent = datadir.parent().unwrap_or(datadir);
-    let synced = Pinned::entry(datadir).and_then(|it| fs::File::open(it.directory())?.sync_all());
+    let synced =
+        Pinned::entry(datadir).and_then(|pinned| fs::File::open(pinned.directory())?.sync_all());
     synced.map_err(|error| StoreError::file("cannot sync", parent, error))
 }
 
@@ -223,8 +224,8 @@ fn set_logs_aside(
         for entry in fs::read_dir(pinned.directory())? {
             let file = entry?.file_name();
             let log = pinned.directory().join(&file);
-            let ending = file.to_str().and_then(|it| it.strip_prefix(&prefix));
-            if ending.is_some_and(|it| it == "state" || it.parse::<u32>().is_ok())
+            let ending = file.to_str().and_then(|name| name.strip_prefix(&prefix));
+            if ending.is_some_and(|ending| ending == "state" || ending.parse::<u32>().is_ok())
                 && belongs_to(&log, owner)
             {
                 fs::rename(log, Pinned::entry(&old.join(&file))?.path())?;
@@ -237,9 +238,9 @@ fn set_logs_aside(
 
 /// Deletes the list of the old binary logs. The server does not start while it names a file that is gone.
 fn remove_log_index(index: &Path, owner: Owner, _: &WriteAccess) -> Result<(), StoreError> {
-    let remove = |it: Pinned| {
-        if belongs_to(&it.path(), owner) {
-            fs::remove_file(it.path())
+    let remove = |pinned: Pinned| {
+        if belongs_to(&pinned.path(), owner) {
+            fs::remove_file(pinned.path())
         } else {
             Ok(())
         }
@@ -271,15 +272,15 @@ pub(crate) fn keep_logs(
         let to = directory.join(log.file_name().unwrap_or_default());
         // A copy onto a link of the same file would empty it.
         let _missing = fs::remove_file(&to);
-        let linked = Pinned::resolve(log).and_then(|it| fs::hard_link(it.path(), &to));
+        let linked = Pinned::resolve(log).and_then(|pinned| fs::hard_link(pinned.path(), &to));
         if linked.is_err() && copied < COPIED_BYTES_MAX {
             copied += io::copy(&mut helper::open(helper, log)?, &mut fs::File::create(&to)?)?;
         }
     }
     let all = fs::read_dir(save_dir)?
         .flatten()
-        .filter(|it| it.file_name().to_string_lossy().starts_with(prefix));
-    let mut all: Vec<PathBuf> = all.map(|it| it.path()).collect();
+        .filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
+    let mut all: Vec<PathBuf> = all.map(|entry| entry.path()).collect();
     all.sort();
     all.iter()
         .rev()
@@ -291,7 +292,8 @@ pub(crate) fn keep_logs(
 /// Deletes the copy tool's record of the position. If the log is deleted later, it would give an outdated position.
 pub(crate) fn forget_copy(datadir: &Path, _: &WriteAccess) {
     for name in COPY_SAYS {
-        let _missing = Pinned::entry(&datadir.join(name)).and_then(|it| fs::remove_file(it.path()));
+        let _missing =
+            Pinned::entry(&datadir.join(name)).and_then(|pinned| fs::remove_file(pinned.path()));
     }
 }
 

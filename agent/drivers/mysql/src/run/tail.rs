@@ -227,7 +227,7 @@ impl<'a> Sink<'a> {
             Kind::Encrypted => Err(encrypted()),
             Kind::Begins(gtids) => {
                 let strays = self.wanted.strays.as_ref();
-                let is_stray = strays.is_some_and(|it| self.search.takes(it, &gtids));
+                let is_stray = strays.is_some_and(|strays| self.search.takes(strays, &gtids));
                 self.tail.has_gap = self.search.has_gap;
                 let wants = match &self.wanted.named {
                     Some(named) => named.has_all_of(&gtids),

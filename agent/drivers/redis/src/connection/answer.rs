@@ -33,14 +33,14 @@ impl Refusal {
     pub(crate) fn is_unknown_command(&self) -> bool {
         self.details
             .as_ref()
-            .is_some_and(|it| it.starts_with("unknown command"))
+            .is_some_and(|details| details.starts_with("unknown command"))
     }
 
     /// Redis has no code for this either.
     pub(crate) fn is_too_many_clients(&self) -> bool {
         self.details
             .as_ref()
-            .is_some_and(|it| it.contains(TOO_MANY))
+            .is_some_and(|details| details.contains(TOO_MANY))
     }
 }
 
@@ -80,7 +80,7 @@ impl AnswerError {
     /// Whether Redis has refused the command with one of these codes.
     pub(crate) fn has_code(&self, codes: &[&str]) -> bool {
         self.refusal()
-            .is_some_and(|it| codes.contains(&it.code.as_str()))
+            .is_some_and(|refusal| codes.contains(&refusal.code.as_str()))
     }
 
     /// Adds the remedy to an error of a command on accounts.
@@ -114,7 +114,7 @@ pub(crate) struct Answers {
 
 /// The first words of a command. Further ones may be secrets.
 pub(super) fn name(command: &Words) -> String {
-    let is_config = command.first().is_some_and(|it| it == "CONFIG");
+    let is_config = command.first().is_some_and(|word| word == "CONFIG");
     let count = if is_config { 3 } else { 2 };
     command[..count.min(command.len())].join(" ")
 }
@@ -219,7 +219,7 @@ pub(crate) fn text(value: &Value) -> Option<String> {
 
 /// An unexpected reply, for a message.
 pub(crate) fn shown(value: Option<&Value>) -> String {
-    let Some(value) = value.filter(|it| **it != Value::Nil) else {
+    let Some(value) = value.filter(|value| **value != Value::Nil) else {
         return "nothing".to_owned();
     };
     if let Some(items) = value.as_sequence() {

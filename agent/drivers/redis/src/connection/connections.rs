@@ -136,7 +136,7 @@ impl Connections {
 
     /// Connects now, so that the next step does not have to.
     pub(crate) async fn warm_up(&mut self) {
-        self.acting.take_if(|it| it.connection.is_closed());
+        self.acting.take_if(|acting| acting.connection.is_closed());
         if self.acting.is_none() {
             self.acting = self.claim(self.within).await.ok();
         }
@@ -157,7 +157,10 @@ impl Connections {
         commands: &[Words],
         within: Duration,
     ) -> Result<Result<Answers, StoreError>, ConnectionError> {
-        let mut warm = self.acting.take().filter(|it| !it.connection.is_closed());
+        let mut warm = self
+            .acting
+            .take()
+            .filter(|acting| !acting.connection.is_closed());
         loop {
             let was_warm = warm.is_some();
             let mut claimed = match warm.take() {
@@ -186,7 +189,10 @@ impl Connections {
         // A missing right must not stop a fence. The check of the agent's rights names it.
         let list = answers.text(1).unwrap_or_default();
         let mut claim = Query::default();
-        for earlier in clients(&list).iter().filter(|it| it.name == STEPS_NAME) {
+        for earlier in clients(&list)
+            .iter()
+            .filter(|client| client.name == STEPS_NAME)
+        {
             claim.push(commands::discard_abandoned_steps(earlier.id));
         }
         claim.push(commands::name_connection(STEPS_NAME));

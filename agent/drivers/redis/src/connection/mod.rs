@@ -38,7 +38,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
 /// The commands under the names by which Redis knows them.
 fn pipeline(commands: &[Words], renamed: &Renamed) -> Pipeline {
     let mut pipe = Pipeline::new();
-    for (name, arguments) in commands.iter().filter_map(|it| it.split_first()) {
+    for (name, arguments) in commands.iter().filter_map(|command| command.split_first()) {
         pipe.cmd(renamed.name(name)).arg(arguments);
     }
     pipe
@@ -106,7 +106,7 @@ impl Connector {
         let until = Instant::now() + self.within;
         let stream = self.place.connect(until).await?;
         Ok(RawConnection {
-            port: stream.local_addr().map_or(0, |it| it.port()),
+            port: stream.local_addr().map_or(0, |address| address.port()),
             received: Vec::new(),
             wire: BufReader::new(self.secured(stream, until).await?),
             renamed: self.renamed.clone(),

@@ -88,14 +88,14 @@ pub(crate) fn take_frame<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = scanner
         .advance(bytes)
         .ok()
-        .filter(|it| *it > 0 && scanner.is_between_frames())?;
+        .filter(|length| *length > 0 && scanner.is_between_frames())?;
     bytes.split_off(..length)
 }
 
 /// Takes a line such as `:3` or `$5` off the bytes, and returns its number.
 pub(crate) fn take_number(bytes: &mut &[u8], kind: u8) -> Option<usize> {
     let rest = bytes.strip_prefix(&[kind])?;
-    let digits = rest.iter().take_while(|it| it.is_ascii_digit());
+    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit());
     let (count, number) = digits.fold((0, 0_usize), |(count, number), digit| {
         (
             count + 1,

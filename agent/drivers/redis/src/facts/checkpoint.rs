@@ -72,11 +72,11 @@ impl Checkpoint {
         let (files, upstream) = (Files::of(own), own.replication.upstream.as_ref());
         // After a full resync the file has the old data, until a rewrite has replaced it. Any other rewrite does no harm.
         let is_file_current = match files {
-            _ if upstream.is_some_and(|it| it.syncing) => false,
+            _ if upstream.is_some_and(|upstream| upstream.syncing) => false,
             Files::AppendOnly(file) if file.is_settled && (own.is_linked() || !own.follows()) => {
                 true
             }
-            Files::AppendOnly(_) => before.is_some_and(|it| it.is_durable),
+            Files::AppendOnly(_) => before.is_some_and(|before| before.is_durable),
             Files::Nothing | Files::Snapshot { .. } => false,
         };
         Self {
@@ -107,12 +107,13 @@ impl Checkpoint {
 
     /// Whether the journal, which has this checkpoint, can do without a later one. Otherwise each write would cost a sync.
     pub(crate) fn stands_for(&self, later: &Self) -> bool {
-        let outline = |it: &Self| {
+        let outline = |checkpoint: &Self| {
             (
-                it.run,
-                it.is_durable,
-                it.test_write
-                    .map(|it| (it.epoch, it.number / JOURNAL_EVERY_MS)),
+                checkpoint.run,
+                checkpoint.is_durable,
+                checkpoint
+                    .test_write
+                    .map(|write| (write.epoch, write.number / JOURNAL_EVERY_MS)),
             )
         };
         !self.is_final && !later.is_final && outline(self) == outline(later)

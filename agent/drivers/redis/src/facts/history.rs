@@ -77,7 +77,7 @@ mod tests {
                 &track(own.0, own.1, own.2),
                 &track(theirs.0, theirs.1, theirs.2),
             );
-            let found = found.map(|it| (it.rejoin, it.fork));
+            let found = found.map(|comparison| (comparison.rejoin, comparison.fork));
             assert_eq!(found, *expected, "{own:?} {theirs:?}");
         }
     }

@@ -283,7 +283,10 @@ impl Replication {
     /// former primary (`was_primary`) that follows nowhere keeps its own history, so it always has a
     /// position.
     pub(crate) fn position(&self, was_primary: bool) -> Position {
-        let without = self.upstream.as_ref().is_some_and(|it| !it.linked);
+        let without = self
+            .upstream
+            .as_ref()
+            .is_some_and(|upstream| !upstream.linked);
         // A replica of a new primary may be in sync at offset 0. Without a position it could never take over. Only a
         // finished sync gives a replica a backlog.
         let is_synced = self.track.offset == 0 && self.backlog_from.is_some();
@@ -370,7 +373,7 @@ pub(crate) fn link_silent_s(replication: &str) -> u64 {
 /// Whether a `FAILOVER` waits for its replica, by `INFO replication`.
 pub(crate) fn is_failing_over(replication: &str) -> bool {
     let state = Fields::read(replication).text("master_failover_state");
-    state.is_some_and(|it| it != "no-failover")
+    state.is_some_and(|state| state != "no-failover")
 }
 
 /// The number of keys in each database that has any, by `INFO keyspace`.

@@ -91,10 +91,10 @@ impl Attachments {
         let foreign = self
             .attached
             .iter()
-            .filter(|it| !is_permitted(it, &self.members));
+            .filter(|replica| !is_permitted(replica, &self.members));
         let mut it = Admission {
             non_members: foreign
-                .map(|it| format!("{}:{}", it.host, it.port))
+                .map(|replica| format!("{}:{}", replica.host, replica.port))
                 .collect(),
             ..Admission::default()
         };
@@ -119,11 +119,11 @@ impl Attachments {
         it.missing = it
             .accounts
             .difference(users)
-            .map(|it| replica_of(it).to_owned())
+            .map(|account| replica_of(account).to_owned())
             .collect();
         it.stale = users
             .difference(&it.accounts)
-            .filter(|it| it.starts_with(PREFIX))
+            .filter(|user| user.starts_with(PREFIX))
             .cloned()
             .collect();
         let addresses: Members = self.attached.iter().map(Attached::address).collect();
@@ -153,7 +153,7 @@ fn is_permitted(attached: &Attached, members: &Members) -> bool {
 pub(crate) fn clients(list: &str) -> Vec<Client> {
     let client = |line: &str| {
         let field = |key: &str| line.split(' ').find_map(|pair| pair.strip_prefix(key));
-        let seconds = |key| field(key).and_then(|it| it.parse().ok()).unwrap_or(0);
+        let seconds = |key| field(key).and_then(|text| text.parse().ok()).unwrap_or(0);
         let (host, port) = field("addr=")?.rsplit_once(':')?;
         Some(Client {
             id: field("id=")?.parse().ok()?,
@@ -164,7 +164,7 @@ pub(crate) fn clients(list: &str) -> Vec<Client> {
             user: field("user=").unwrap_or_default().to_owned(),
             name: field("name=").unwrap_or_default().to_owned(),
             command: field("cmd=").unwrap_or_default().to_owned(),
-            is_blocked: field("flags=").is_some_and(|it| it.contains('b')),
+            is_blocked: field("flags=").is_some_and(|flags| flags.contains('b')),
         })
     };
     let mut found: Vec<Client> = list.lines().filter_map(client).collect();
@@ -175,7 +175,7 @@ pub(crate) fn clients(list: &str) -> Vec<Client> {
 /// Reads the list of replicas, without backups such as `redis-cli --rdb`. An acknowledgement would be their latest command.
 pub(crate) fn replicas(list: &str) -> Vec<Client> {
     let mut all = clients(list);
-    all.retain(|it| it.command != "sync" || !it.is_by_hand());
+    all.retain(|client| client.command != "sync" || !client.is_by_hand());
     all
 }
 
@@ -193,10 +193,10 @@ fn whom_to_kill(attached: &[Attached], connections: &[Client], permits: &Members
         }
         let alone = attached
             .iter()
-            .all(|it| it.host != non_member.host || !is_permitted(it, permits));
+            .all(|replica| replica.host != non_member.host || !is_permitted(replica, permits));
         let by_host = connections
             .iter()
-            .filter(|it| alone && it.host == non_member.host);
+            .filter(|client| alone && client.host == non_member.host);
         let before = ids.len();
         ids.extend(by_host.map(|connection| connection.id));
         if ids.len() == before

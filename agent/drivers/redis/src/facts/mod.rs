@@ -298,7 +298,10 @@ impl Facts {
         notes.rejoin = Default::default();
         if !notes.follows(epoch, primary) {
             // Without the primary's run id the agent could not notice later that the primary was restarted.
-            notes.followed = self.primary.as_ref().map(|it| it.followed(epoch, primary));
+            notes.followed = self
+                .primary
+                .as_ref()
+                .map(|status| status.followed(epoch, primary));
         }
         if self.own.is_linked() {
             notes.note_link(&self.own);
@@ -313,7 +316,8 @@ impl Facts {
     }
 
     pub(crate) fn is_waiting_for_replicas(&self) -> bool {
-        self.paused.is_some_and(|it| it.pause.waits_for_replicas())
+        self.paused
+            .is_some_and(|paused| paused.pause.waits_for_replicas())
     }
 
     /// Whether an admission cuts all links that an operator has set up, at an adopted primary whose writes need them.
@@ -332,12 +336,12 @@ impl Facts {
             && now
                 .connections
                 .iter()
-                .all(|it| it.is_by_hand() && admission.kill.contains(&it.id))
+                .all(|client| client.is_by_hand() && admission.kill.contains(&client.id))
     }
 
     pub(crate) fn is_in_switchover_fence(&self) -> bool {
         self.paused
-            .is_some_and(|it| it.pause == Pause::SwitchoverFence && !it.is_overdue())
+            .is_some_and(|paused| paused.pause == Pause::SwitchoverFence && !paused.is_overdue())
     }
 
     /// Whether the instance refuses or pauses every write, also as a primary.
@@ -355,12 +359,13 @@ impl Facts {
         let user = self.own.get("masteruser");
         let is_open =
             user.starts_with(PREFIX) || self.settings.shared_user.as_deref() == Some(user);
-        upstream.is_some_and(|it| (it.host.clone(), it.port) == host_and_port(primary))
-            && match self.own.link.as_str() {
-                "connect" => false,
-                "connected" | "sync" => is_open || user == CLOSED,
-                // With the closed login, the primary will refuse this attempt.
-                _ => is_open,
-            }
+        upstream.is_some_and(|upstream| {
+            (upstream.host.clone(), upstream.port) == host_and_port(primary)
+        }) && match self.own.link.as_str() {
+            "connect" => false,
+            "connected" | "sync" => is_open || user == CLOSED,
+            // With the closed login, the primary will refuse this attempt.
+            _ => is_open,
+        }
     }
 }

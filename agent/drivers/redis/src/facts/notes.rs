@@ -157,7 +157,7 @@ impl Notes {
         (self.fork, self.loaded) = (None, None);
         if self
             .rebuild
-            .take_if(|it| matches!(it, Rebuild::Begun(_)))
+            .take_if(|rebuild| matches!(rebuild, Rebuild::Begun(_)))
             .is_some()
         {
             self.forget_rejections();
@@ -179,7 +179,7 @@ impl Notes {
     pub(crate) fn follows(&self, epoch: Epoch, primary: &Endpoint) -> bool {
         self.followed
             .as_ref()
-            .is_some_and(|it| it.epoch == epoch && it.primary == *primary)
+            .is_some_and(|followed| followed.epoch == epoch && followed.primary == *primary)
     }
 }
 

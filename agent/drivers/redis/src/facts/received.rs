@@ -21,7 +21,10 @@ impl Received {
     /// Records a reading of an instance that the agent has attached. Counts a loss if earlier writes are gone.
     pub(crate) fn note(&mut self, own: &Replication) {
         let track = &own.track;
-        let linked = own.upstream.as_ref().is_some_and(|it| it.linked);
+        let linked = own
+            .upstream
+            .as_ref()
+            .is_some_and(|upstream| upstream.linked);
         // A partial resync continues the previous history under a new id.
         let before = track.before.as_ref().filter(|_| linked);
         let holds = |(history, offset): &(String, u64)| {

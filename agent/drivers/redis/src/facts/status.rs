@@ -62,7 +62,11 @@ impl Status {
 
     /// Whether this many replicas are attached.
     pub(crate) fn has_replicas(&self, count: u32) -> bool {
-        let attached = self.replication.attached.iter().filter(|it| !it.waits());
+        let attached = self
+            .replication
+            .attached
+            .iter()
+            .filter(|replica| !replica.waits());
         attached.count() >= count as usize
     }
 
@@ -74,7 +78,7 @@ impl Status {
         self.replication
             .upstream
             .as_ref()
-            .is_some_and(|it| it.linked)
+            .is_some_and(|upstream| upstream.linked)
     }
 
     /// Whether the instance has a primary, with or without a link.
@@ -82,13 +86,15 @@ impl Status {
         self.replication
             .upstream
             .as_ref()
-            .is_some_and(|it| !it.is_nowhere())
+            .is_some_and(|upstream| !upstream.is_nowhere())
     }
 
     /// Whether Redis could reconnect a broken link by itself, and no connection that is being made needs the login.
     pub(crate) fn has_spare_login(&self) -> bool {
         // Some versions send a full resync over a second connection, which has to log in too.
-        let has_second = SECOND_CHANNEL.iter().any(|it| self.get(it) == "yes");
+        let has_second = SECOND_CHANNEL
+            .iter()
+            .any(|parameter| self.get(parameter) == "yes");
         let is_needed = match self.link.as_str() {
             "connected" | "connect" => false,
             "sync" => has_second,

@@ -169,7 +169,7 @@ impl Instance {
         }
         world.count("own writes replaced");
         let node = at.node;
-        if let Some(write) = overwritten.iter().find(|it| !self.saved.contains(it)) {
+        if let Some(write) = overwritten.iter().find(|write| !self.saved.contains(write)) {
             world.broken(&format!(
                 "n{node} has discarded its own write {write} without saving it"
             ));
@@ -292,8 +292,10 @@ impl Model for RedisModel {
         let now = world.now;
         let instance = self.current(world, at);
         let outline = Outline::of(world.store_at(at), now);
-        let is_recent = |it: &Reading| {
-            it.are_repairs_planned && it.of == outline && now.since(it.at) < REPAIRS_EVERY
+        let is_recent = |reading: &Reading| {
+            reading.are_repairs_planned
+                && reading.of == outline
+                && now.since(reading.at) < REPAIRS_EVERY
         };
         if instance.agent.paused.is_none() && instance.agent.latest.as_ref().is_some_and(is_recent)
         {

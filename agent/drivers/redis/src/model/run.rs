@@ -277,8 +277,13 @@ impl Instance {
         if world.now < store_of(world, at).loads_until {
             return Err(refused("LOADING Redis is loading the dataset in memory"));
         }
-        if self.agent.saving.as_ref().is_none_or(|it| it.fork != *fork) {
-            let in_backlog = fork.offset.filter(|it| own.has_backlog_after(*it));
+        if self
+            .agent
+            .saving
+            .as_ref()
+            .is_none_or(|save| save.fork != *fork)
+        {
+            let in_backlog = fork.offset.filter(|offset| own.has_backlog_after(*offset));
             self.agent.saving = Some(self.begin_save(world, at, fork, in_backlog));
         }
         if matches!(self.saving(world.now), LongStepState::Running { .. }) {
@@ -292,11 +297,12 @@ impl Instance {
     /// Saves the writes after an offset in the backlog, or else all data.
     fn begin_save(&mut self, world: &mut World, at: At, fork: &Fork, after: Option<u64>) -> Save {
         let store = store_of(world, at);
-        let is_wanted = |index: &usize| after.is_none_or(|it| store.offset_at(index + 1) > it);
+        let is_wanted =
+            |index: &usize| after.is_none_or(|after| store.offset_at(index + 1) > after);
         let writes = Vec::from_iter(
             (0..store.log.len())
                 .filter(is_wanted)
-                .map(|it| store.log[it]),
+                .map(|index| store.log[index]),
         );
         let changes = writes.len() as u64;
         let mut save = Save {

@@ -91,7 +91,7 @@ pub(super) fn store_of(world: &World, at: At) -> &Store {
 fn followers(world: &World, primary: At) -> impl Iterator<Item = At> {
     let follows = move |node: &u64| {
         let store = world.store_of(*node, primary.service);
-        store.is_some_and(|it| it.follows == Some(NodeId(primary.node)))
+        store.is_some_and(|store| store.follows == Some(NodeId(primary.node)))
     };
     world
         .node_ids()
@@ -101,8 +101,8 @@ fn followers(world: &World, primary: At) -> impl Iterator<Item = At> {
 
 /// The replicas that have a connection to this instance.
 pub(super) fn attached_to(world: &World, primary: At) -> impl Iterator<Item = At> {
-    followers(world, primary).filter(|it| {
-        let store = store_of(world, *it);
+    followers(world, primary).filter(|follower| {
+        let store = store_of(world, *follower);
         store.linked || store.is_receiving_all()
     })
 }
@@ -184,7 +184,7 @@ impl Server {
                 offset: store.offset_at(store.log.len()),
                 before: store
                     .previous_history()
-                    .map(|(it, until)| (format!("h{it}"), until)),
+                    .map(|(history, until)| (format!("h{history}"), until)),
             }
         } else {
             HistoryPosition {
@@ -321,7 +321,7 @@ impl Server {
     /// The password goes with the account, so the replica's login does not work for a later account of the same name.
     pub(super) fn delete_account(&mut self, world: &mut World, at: At, account: &str) {
         let deleted = self.accounts.remove(account);
-        let replica = followers(world, at).find(|it| Some(NodeId(it.node)) == deleted);
+        let replica = followers(world, at).find(|follower| Some(NodeId(follower.node)) == deleted);
         if let Some(replica) = replica {
             world.store_at(replica).lacks_login = true;
         }

@@ -42,7 +42,7 @@ pub(super) fn of_save(facts: &Facts, fork: &Fork) -> Vec<Precondition> {
         free: facts.free_space,
     };
     let own = &facts.own.replication;
-    if let Some(offset) = fork.offset.filter(|it| own.has_backlog_after(*it)) {
+    if let Some(offset) = fork.offset.filter(|offset| own.has_backlog_after(*offset)) {
         return vec![room(own.track.offset.saturating_sub(offset))];
     }
     if facts.own.is_empty() {
@@ -82,7 +82,9 @@ pub(super) fn of_attach(facts: &Facts, primary: &Endpoint, theirs: &Primary) -> 
     // A replica discards its data before it finds out that it cannot load the primary's. Valkey's version says nothing
     // about the files that it loads.
     let version = StoreVersion::parse(&theirs.version);
-    let format = RDB_FORMATS.into_iter().rfind(|it| Some(*it) <= version);
+    let format = RDB_FORMATS
+        .into_iter()
+        .rfind(|since| Some(*since) <= version);
     if let Some(at_least) = format.filter(|_| !facts.own.process.is_valkey) {
         needs.push(Precondition::Version {
             instance: facts.settings.endpoint.clone(),

@@ -110,7 +110,8 @@ fn before_attach(
     // Until Redis has loaded its first key it looks empty. It would be noted as a replica of this primary, and its data
     // would then be replaced without a save.
     let checkpoint = facts.notes.checkpoint.as_ref();
-    let is_unchecked = checkpoint.is_some_and(|it| it.run_id != facts.own.process.run);
+    let is_unchecked =
+        checkpoint.is_some_and(|checkpoint| checkpoint.run_id != facts.own.process.run);
     if facts.own.persistence.loading || is_unchecked {
         return Next::NotYet(format!(
             "waiting to replicate from {primary} until Redis has loaded its data"
@@ -170,7 +171,7 @@ fn after_comparison(facts: &Facts, target: &Target<'_>) -> Next<Step> {
         (None, found) => Fork {
             epoch,
             history: own.history.clone(),
-            offset: found.map(|it| it.fork),
+            offset: found.map(|comparison| comparison.fork),
         },
     };
     match &facts.saving {
@@ -210,9 +211,13 @@ impl Target<'_> {
 
     /// Whether the instance has exactly the data with which it stopped, and the primary's history includes those.
     fn has_all_of_checkpoint(&self, facts: &Facts) -> bool {
-        let stopped = facts.continues().filter(|it| it.is_exactly(&facts.own));
-        stopped.is_some_and(|it| {
-            it.offset > 1 && reach(&self.theirs.replication.track, &it.history) >= Some(it.offset)
+        let stopped = facts
+            .continues()
+            .filter(|checkpoint| checkpoint.is_exactly(&facts.own));
+        stopped.is_some_and(|checkpoint| {
+            checkpoint.offset > 1
+                && reach(&self.theirs.replication.track, &checkpoint.history)
+                    >= Some(checkpoint.offset)
         })
     }
 
@@ -318,10 +323,17 @@ fn after_save(facts: &Facts, target: &Target<'_>, fork: &Fork, tail: &Tail) -> N
 fn noted_fork(facts: &Facts, epoch: Epoch) -> Option<&Fork> {
     let own = &facts.own.replication;
     let track = &own.track;
-    let fork = facts.notes.fork.as_ref().filter(|it| it.epoch == epoch)?;
+    let fork = facts
+        .notes
+        .fork
+        .as_ref()
+        .filter(|fork| fork.epoch == epoch)?;
     // A primary without a backlog begins a new history when it is asked for all its data.
     let is_whole = fork.offset.is_none() && own.upstream.is_none();
-    let was_replaced = track.before.as_ref().is_some_and(|it| it.0 == fork.history);
+    let was_replaced = track
+        .before
+        .as_ref()
+        .is_some_and(|before| before.0 == fork.history);
     (is_whole || track.history == fork.history || was_replaced).then_some(fork)
 }
 

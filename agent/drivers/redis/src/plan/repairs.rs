@@ -40,8 +40,8 @@ fn of_running(facts: &Facts) -> Vec<Repair<Step>> {
     let is_ready =
         facts.is_waiting_for_replicas() && acks.is_some_and(|acks| facts.own.has_replicas(acks));
     // Such a replica reconnects at once with its old login, and is about to be detached again.
-    let is_ready =
-        is_ready && !admission(facts).is_some_and(|it| facts.would_lose_adopted_links(&it));
+    let is_ready = is_ready
+        && !admission(facts).is_some_and(|admission| facts.would_lose_adopted_links(&admission));
     if is_ready || (facts.is_waiting_for_replicas() && facts.paused.is_some_and(Paused::is_overdue))
     {
         repairs.push(Repair::new(
@@ -55,13 +55,14 @@ fn of_running(facts: &Facts) -> Vec<Repair<Step>> {
         let abort = fence(Step::AbortFailover).telling([message]);
         repairs.push(Repair::new("a FAILOVER command is pausing writes", abort));
     }
-    if let Some(admission) = admission(facts).filter(|it| !it.is_done() || !it.accounts.is_empty())
+    if let Some(admission) =
+        admission(facts).filter(|admission| !admission.is_done() || !admission.accounts.is_empty())
     {
-        let missing = admission.missing.iter().map(|it| {
-            format!("the ACL user of the replica {it} was missing, so the agent recreated it")
+        let missing = admission.missing.iter().map(|replica| {
+            format!("the ACL user of the replica {replica} was missing, so the agent recreated it")
         });
-        let non_members = admission.non_members.iter().map(|it| {
-            format!("the agent detached {it}, because it is not a member of the service. To keep it as a replica, run \
+        let non_members = admission.non_members.iter().map(|non_member| {
+            format!("the agent detached {non_member}, because it is not a member of the service. To keep it as a replica, run \
                 an agent for it")
         });
         let message: Vec<String> = missing.chain(non_members).collect();

@@ -241,31 +241,31 @@ fn primary(pause: Option<Millis>) -> Goal {
 fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
     check(&replica(), &first(), &[
         ("(Behind, \"it has no extra", |_| ()),
-        ("RefuseWrites", |it| set(it, "min-replicas-to-write", "0")),
-        ("RefuseWrites", |it| set(it, "min-replicas-max-lag", "0")),
-        ("RefuseWrites", |it| set(it, "replica-read-only", "no")),
-        ("Wait", |it| theirs(it).user = None),
-        ("not promoted", |it| { follow(it, "connect", CLOSED); theirs(it).replication = it.own.replication.clone(); }),
-        ("SaveTail", |it| it.own.replication.track.offset = 110),
-        ("Diverged", |it| saved(it, 1)),
-        ("Destructive", |it| saved(it, 1)),
-        ("kind: Role", |it| saved(it, 0)),
-        ("Behind", |it| saved(it, 0)),
-        ("Blocked", |it| { saved(it, 1); it.settings.on_diverged = OnDiverged::Block; }),
-        ("offset: None", |it| it.own.replication = at("x", 9, None)),
-        ("it has no data", |it| { without_history(it); it.own.keys = 1; }),
-        ("has loaded its data", |it| { without_history(it); it.own.keys = 0; it.own.persistence.loading = true; }),
-        ("SaveTail", |it| { without_history(it); it.notes.role = Some(Role::Replica); }),
+        ("RefuseWrites", |facts| set(facts, "min-replicas-to-write", "0")),
+        ("RefuseWrites", |facts| set(facts, "min-replicas-max-lag", "0")),
+        ("RefuseWrites", |facts| set(facts, "replica-read-only", "no")),
+        ("Wait", |facts| theirs(facts).user = None),
+        ("not promoted", |facts| { follow(facts, "connect", CLOSED); theirs(facts).replication = facts.own.replication.clone(); }),
+        ("SaveTail", |facts| facts.own.replication.track.offset = 110),
+        ("Diverged", |facts| saved(facts, 1)),
+        ("Destructive", |facts| saved(facts, 1)),
+        ("kind: Role", |facts| saved(facts, 0)),
+        ("Behind", |facts| saved(facts, 0)),
+        ("Blocked", |facts| { saved(facts, 1); facts.settings.on_diverged = OnDiverged::Block; }),
+        ("offset: None", |facts| facts.own.replication = at("x", 9, None)),
+        ("it has no data", |facts| { without_history(facts); facts.own.keys = 1; }),
+        ("has loaded its data", |facts| { without_history(facts); facts.own.keys = 0; facts.own.persistence.loading = true; }),
+        ("SaveTail", |facts| { without_history(facts); facts.notes.role = Some(Role::Replica); }),
         // Reading the tail has replaced the only id that the primary knows. Then the agent has restarted.
-        ("SaveTail", |it| {
-            it.own.replication = at("y", 110, Some(("x", 110)));
-            it.notes.role = Some(Role::Replica);
-            it.notes.fork = Some(Fork { epoch: Epoch(2), history: "x".to_owned(), offset: Some(100) });
+        ("SaveTail", |facts| {
+            facts.own.replication = at("y", 110, Some(("x", 110)));
+            facts.notes.role = Some(Role::Replica);
+            facts.notes.fork = Some(Fork { epoch: Epoch(2), history: "x".to_owned(), offset: Some(100) });
         }),
-        ("was restarted and has less", |it| {
-            it.notes.followed = Some(Followed { epoch: Epoch(2), primary: endpoint("new"), run: "old".to_owned() });
-            theirs(it).replication = at("z", 0, None);
-            it.settings.shared_user = Some("all".to_owned());
+        ("was restarted and has less", |facts| {
+            facts.notes.followed = Some(Followed { epoch: Epoch(2), primary: endpoint("new"), run: "old".to_owned() });
+            theirs(facts).replication = at("z", 0, None);
+            facts.settings.shared_user = Some("all".to_owned());
         }),
     ]);
 }
@@ -281,9 +281,9 @@ fn data_without_a_common_history_are_saved_unless_they_came_from_this_very_prima
     }
     check(&replica(), &first(), &[
         ("a replica before", has_followed),
-        ("SaveTail", |it| { has_followed(it); theirs(it).run = "restarted".to_owned(); }),
-        ("SaveTail", |it| { has_followed(it); theirs(it).replication = at("c", 120, None); }),
-        ("SaveTail", |it| { has_followed(it); it.notes.linked_history = None; }),
+        ("SaveTail", |facts| { has_followed(facts); theirs(facts).run = "restarted".to_owned(); }),
+        ("SaveTail", |facts| { has_followed(facts); theirs(facts).replication = at("c", 120, None); }),
+        ("SaveTail", |facts| { has_followed(facts); facts.notes.linked_history = None; }),
     ]);
 }
 
@@ -301,14 +301,14 @@ fn the_end_of_a_pause_keeps_a_fence_that_was_set_meanwhile() {
 fn a_login_is_open_only_while_a_link_needs_it() {
     const OWN: &str = "tenure-replica@own";
     check(&replica(), &first(), &[
-        ("Reached", |it| follow(it, "connected", CLOSED)),
-        ("CloseLogin", |it| follow(it, "connected", OWN)),
-        ("CloseLogin", |it| follow(it, "sync", OWN)),
-        ("Reached", |it| { follow(it, "sync", OWN); set(it, "repl-rdb-channel", "yes"); }),
-        ("Reached", |it| follow(it, "handshake", OWN)),
-        ("Attach", |it| follow(it, "handshake", CLOSED)),
-        ("Attach", |it| follow(it, "connect", OWN)),
-        ("Attach", |it| follow(it, "connected", "by-hand")),
+        ("Reached", |facts| follow(facts, "connected", CLOSED)),
+        ("CloseLogin", |facts| follow(facts, "connected", OWN)),
+        ("CloseLogin", |facts| follow(facts, "sync", OWN)),
+        ("Reached", |facts| { follow(facts, "sync", OWN); set(facts, "repl-rdb-channel", "yes"); }),
+        ("Reached", |facts| follow(facts, "handshake", OWN)),
+        ("Attach", |facts| follow(facts, "handshake", CLOSED)),
+        ("Attach", |facts| follow(facts, "connect", OWN)),
+        ("Attach", |facts| follow(facts, "connected", "by-hand")),
     ]);
     }
 
@@ -316,15 +316,15 @@ fn a_login_is_open_only_while_a_link_needs_it() {
 #[rustfmt::skip]
 fn data_without_a_common_history_are_replaced_unsaved_only_if_the_primary_has_the_same() {
     check(&replica(), &first(), &[
-        ("SaveTail", |it| { without_history(it); }),
-        ("CompareData", |it| { without_history(it); theirs(it).keys = 5; }),
-        ("(Identical, \"all its keys", |it| compared(it, DataMatch::Same)),
-        ("SaveTail", |it| compared(it, DataMatch::NotProven)),
+        ("SaveTail", |facts| { without_history(facts); }),
+        ("CompareData", |facts| { without_history(facts); theirs(facts).keys = 5; }),
+        ("(Identical, \"all its keys", |facts| compared(facts, DataMatch::Same)),
+        ("SaveTail", |facts| compared(facts, DataMatch::NotProven)),
         // The comparison was with a process that may have had more than the present one.
-        ("CompareData", |it| { compared(it, DataMatch::Same); theirs(it).run = "restarted".to_owned(); }),
+        ("CompareData", |facts| { compared(facts, DataMatch::Same); theirs(facts).run = "restarted".to_owned(); }),
         ("could not be compared", saved_whole),
         ("Destructive", saved_whole),
-        ("could not be compared", |it| { saved_whole(it); it.settings.on_diverged = OnDiverged::Block; }),
+        ("could not be compared", |facts| { saved_whole(facts); facts.settings.on_diverged = OnDiverged::Block; }),
     ]);
 }
 
@@ -334,19 +334,19 @@ fn a_save_is_not_tried_without_room_or_a_working_disk() {
     const NO_ROOM: &str = "in tails, where only";
     const NO_SAVE: &str = "own:1 would have to save";
     check(&replica(), &first(), &[
-        ("SaveTail", |it| it.own.replication.track.offset = 1_100),
-        (NO_ROOM, |it| it.own.replication.track.offset = 1_101),
-        ("cannot measure", |it| { it.own.replication.track.offset = 110; it.free_space = None; }),
-        ("SaveTail", |it| { it.own.replication.track.offset = 1_101; it.settings.on_diverged = OnDiverged::Block; }),
+        ("SaveTail", |facts| facts.own.replication.track.offset = 1_100),
+        (NO_ROOM, |facts| facts.own.replication.track.offset = 1_101),
+        ("cannot measure", |facts| { facts.own.replication.track.offset = 110; facts.free_space = None; }),
+        ("SaveTail", |facts| { facts.own.replication.track.offset = 1_101; facts.settings.on_diverged = OnDiverged::Block; }),
         // Redis is not asked for all its data again before they fit.
-        (NO_ROOM, |it| has_offered(it, 1_001)),
-        ("SaveTail", |it| has_offered(it, 1_000)),
-        (NO_ROOM, |it| { without_history(it); it.free_space = Some(0); }),
-        ("SaveTail", |it| { it.saving = LongStepState::Running { key: without_history(it), bytes: 9 }; it.free_space = Some(0); }),
+        (NO_ROOM, |facts| has_offered(facts, 1_001)),
+        ("SaveTail", |facts| has_offered(facts, 1_000)),
+        (NO_ROOM, |facts| { without_history(facts); facts.free_space = Some(0); }),
+        ("SaveTail", |facts| { facts.saving = LongStepState::Running { key: without_history(facts), bytes: 9 }; facts.free_space = Some(0); }),
         // Only all data need a save. The backlog decides whether it is those or the tail.
-        ("SaveTail", |it| { it.own.replication.track.offset = 110; it.own.persistence.has_save_failed = true; }),
-        (NO_SAVE, |it| { it.own.replication.track.offset = 110; it.own.persistence.has_save_failed = true; it.own.replication.backlog_from = Some(102); }),
-        ("SaveTail", |it| { without_history(it); it.own.persistence.has_save_failed = true; it.save_avoided_for = Duration::from_secs(5); }),
+        ("SaveTail", |facts| { facts.own.replication.track.offset = 110; facts.own.persistence.has_save_failed = true; }),
+        (NO_SAVE, |facts| { facts.own.replication.track.offset = 110; facts.own.persistence.has_save_failed = true; facts.own.replication.backlog_from = Some(102); }),
+        ("SaveTail", |facts| { without_history(facts); facts.own.persistence.has_save_failed = true; facts.save_avoided_for = Duration::from_secs(5); }),
     ]);
 }
 
@@ -358,17 +358,17 @@ fn a_full_resync_needs_a_primary_that_can_save_and_a_replica_that_can_load() {
         theirs(facts).version = version.to_owned();
     }
     check(&replica(), &first(), &[
-        ("Attach", |it| theirs(it).version = "8.0.2".to_owned()),
-        ("needs version 7.4 or later at own:1", |it| newer(it, "8.0.2")),
-        ("Attach", |it| { newer(it, "8.0.2"); it.own.process.version = "7.4.1".to_owned(); }),
-        ("Attach", |it| { newer(it, "8.0.2"); it.own.process.is_valkey = true; }),
-        ("Attach", |it| newer(it, "6.2.14")),
+        ("Attach", |facts| theirs(facts).version = "8.0.2".to_owned()),
+        ("needs version 7.4 or later at own:1", |facts| newer(facts, "8.0.2")),
+        ("Attach", |facts| { newer(facts, "8.0.2"); facts.own.process.version = "7.4.1".to_owned(); }),
+        ("Attach", |facts| { newer(facts, "8.0.2"); facts.own.process.is_valkey = true; }),
+        ("Attach", |facts| newer(facts, "6.2.14")),
         // After `REPLICAOF NO ONE` it offers an id that the primary does not know.
-        ("needs version 7.4", |it| { it.own.replication = at("c", 100, Some(("a", 100))); theirs(it).version = "7.4.1".to_owned(); }),
-        ("needs version 7.2", |it| { saved(it, 1); theirs(it).version = "7.2.4".to_owned(); }),
-        ("Attach", |it| theirs(it).lacks_working_save = true),
-        ("new:1 would have to save", |it| { newer(it, "7.0.15"); theirs(it).lacks_working_save = true; }),
-        ("Attach", |it| { newer(it, "7.0.15"); theirs(it).lacks_working_save = true; it.save_avoided_for = Duration::from_secs(5); }),
+        ("needs version 7.4", |facts| { facts.own.replication = at("c", 100, Some(("a", 100))); theirs(facts).version = "7.4.1".to_owned(); }),
+        ("needs version 7.2", |facts| { saved(facts, 1); theirs(facts).version = "7.2.4".to_owned(); }),
+        ("Attach", |facts| theirs(facts).lacks_working_save = true),
+        ("new:1 would have to save", |facts| { newer(facts, "7.0.15"); theirs(facts).lacks_working_save = true; }),
+        ("Attach", |facts| { newer(facts, "7.0.15"); theirs(facts).lacks_working_save = true; facts.save_avoided_for = Duration::from_secs(5); }),
     ]);
 }
 
@@ -380,8 +380,8 @@ fn failed_resyncs_delay_no_attach_to_a_new_primary() {
         facts.notes.followed = Some(Followed { epoch, primary: endpoint("new"), run: "p".to_owned() });
     }
     check(&replica(), &first(), &[
-        ("the latest ones failed", |it| failed_in(it, Epoch(2))),
-        ("Attach", |it| failed_in(it, Epoch(1))),
+        ("the latest ones failed", |facts| failed_in(facts, Epoch(2))),
+        ("Attach", |facts| failed_in(facts, Epoch(1))),
     ]);
 }
 
@@ -389,7 +389,7 @@ fn failed_resyncs_delay_no_attach_to_a_new_primary() {
 #[rustfmt::skip]
 fn a_replica_that_is_rebooted_in_maintenance_is_attached_again() {
     check_in(Maintenance::On, &replica(), &first(), &[
-        ("Attach", |it| { it.notes.note_new_run("first"); it.notes.note_link(&it.own); it.notes.note_new_run("second"); follow(it, "connect", CLOSED); }),
+        ("Attach", |facts| { facts.notes.note_new_run("first"); facts.notes.note_link(&facts.own); facts.notes.note_new_run("second"); follow(facts, "connect", CLOSED); }),
     ]);
 }
 
@@ -398,14 +398,14 @@ fn a_replica_that_is_rebooted_in_maintenance_is_attached_again() {
 fn maintenance_delays_all_but_the_fence_and_a_change_of_role() {
     const WAITS: &str = "postponed until the node leaves maintenance";
     check_in(Maintenance::On, &replica(), &first(), &[
-        ("RefuseWrites", |it| set(it, "min-replicas-to-write", "0")),
+        ("RefuseWrites", |facts| set(facts, "min-replicas-to-write", "0")),
         ("Attach", |_| ()),
-        ("Attach", |it| { it.notes.role = Some(Role::Replica); follow(it, "connect", CLOSED); }),
+        ("Attach", |facts| { facts.notes.role = Some(Role::Replica); follow(facts, "connect", CLOSED); }),
         // An operator has stopped its replication.
-        (WAITS, |it| it.notes.role = Some(Role::Replica)),
-        ("SaveTail", |it| it.own.replication.track.offset = 110),
-        (WAITS, |it| { it.own.replication.track.offset = 110; it.notes.role = Some(Role::Replica); follow(it, "connect", CLOSED); }),
-        (WAITS, |it| saved(it, 1)),
+        (WAITS, |facts| facts.notes.role = Some(Role::Replica)),
+        ("SaveTail", |facts| facts.own.replication.track.offset = 110),
+        (WAITS, |facts| { facts.own.replication.track.offset = 110; facts.notes.role = Some(Role::Replica); follow(facts, "connect", CLOSED); }),
+        (WAITS, |facts| saved(facts, 1)),
     ]);
 }
 
@@ -415,22 +415,22 @@ fn an_answered_step_proves_nothing() {
     let after = |step| Attempt { taken: vec![step], ..first() };
     check(&primary(None), &after(Step::Promote { epoch: Epoch(2), acks: 1 }), &[
         ("Promote", |_| ()),
-        ("Promote", |it| { set(it, "min-replicas-to-write", "1"); follow(it, "connected", CLOSED); }),
-        ("Reached", |it| set(it, "min-replicas-to-write", "1")),
+        ("Promote", |facts| { set(facts, "min-replicas-to-write", "1"); follow(facts, "connected", CLOSED); }),
+        ("Reached", |facts| set(facts, "min-replicas-to-write", "1")),
     ]);
-    check(&Goal::Idle, &after(Step::Detach), &[("step: Detach", |it| follow(it, "connect", CLOSED)), ("Reached", |_| ())]);
+    check(&Goal::Idle, &after(Step::Detach), &[("step: Detach", |facts| follow(facts, "connect", CLOSED)), ("Reached", |_| ())]);
 }
 
 #[test]
 #[rustfmt::skip]
 fn a_goal_leaves_an_instance_of_the_other_role_as_it_is() {
     const REFUSED: &str = "Blocked(\"this instance is a replica";
-    let as_replica: Change = |it| follow(it, "connected", CLOSED);
+    let as_replica: Change = |facts| follow(facts, "connected", CLOSED);
     let pause = Attempt::new(Aspect::Pause);
     check(&primary(Some(Millis(9))), &pause, &[("step: Pause", |_| ()), (REFUSED, as_replica)]);
     check(&primary(None), &pause, &[("step: Unpause", |_| ()), ("step: Unpause", as_replica)]);
     check(&primary(None), &Attempt::new(Aspect::Members), &[(REFUSED, as_replica)]);
-    check(&Goal::Idle, &first(), &[("offset: 100", |it| set(it, "min-replicas-to-write", "1"))]);
+    check(&Goal::Idle, &first(), &[("offset: 100", |facts| set(facts, "min-replicas-to-write", "1"))]);
 }
 
 fn attached(facts: &mut Facts, host: &str, user: &str, users: &[&str]) {
@@ -445,7 +445,7 @@ fn attached(facts: &mut Facts, host: &str, user: &str, users: &[&str]) {
         users: Some(
             users
                 .iter()
-                .map(|it| (*it).to_owned())
+                .map(|user| (*user).to_owned())
                 .collect::<BTreeSet<_>>(),
         ),
     });
@@ -457,22 +457,24 @@ fn only_members_stay_attached() {
     const ONE: &str = "tenure-replica@one:1/r";
     const TWO: &str = "tenure-replica@two:1/r";
     check(&primary(None), &Attempt::new(Aspect::Members), &[
-        ("Reached", |it| attached(it, "one", ONE, &[ONE])),
-        ("missing: [\"one:1\"]", |it| attached(it, "one", ONE, &[])),
-        ("stale: [\"tenure-replica@two:1/r\"], kill: [7]", |it| attached(it, "two", TWO, &[ONE, TWO])),
+        ("Reached", |facts| attached(facts, "one", ONE, &[ONE])),
+        ("missing: [\"one:1\"]", |facts| attached(facts, "one", ONE, &[])),
+        ("stale: [\"tenure-replica@two:1/r\"], kill: [7]", |facts| attached(facts, "two", TWO, &[ONE, TWO])),
         // An operator's replication goes on during an adoption, but not later.
-        ("Reached", |it| { attached(it, "one", "by-hand", &[ONE]); it.notes.adopted_up_to = Some(7); }),
+        ("Reached", |facts| { attached(facts, "one", "by-hand", &[ONE]); facts.notes.adopted_up_to = Some(7); }),
         // A connection that is newer than the adoption is not trusted for the address that it shows.
-        ("kill: [7]", |it| { attached(it, "one", "by-hand", &[ONE]); it.notes.adopted_up_to = Some(6); }),
-        ("kill: [7]", |it| { attached(it, "one", "by-hand", &[ONE]); it.notes.adopted_up_to = Some(7); it.notes.role = Some(Role::Primary { epoch: Epoch(2), acks: 1 }); }),
+        ("kill: [7]", |facts| { attached(facts, "one", "by-hand", &[ONE]); facts.notes.adopted_up_to = Some(6); }),
+        ("kill: [7]", |facts| { attached(facts, "one", "by-hand", &[ONE]); facts.notes.adopted_up_to = Some(7); facts.notes.role = Some(Role::Primary { epoch: Epoch(2), acks: 1 }); }),
     ]);
 }
 
 /// The repairs as their kinds and steps.
 fn repairs_of(found: &Found) -> String {
     let repairs = repairs(found).steps.into_iter();
-    Vec::from_iter(repairs.map(|it| format!("{:?} {:?}", it.planned.kind, it.planned.step)))
-        .join(", ")
+    Vec::from_iter(
+        repairs.map(|repair| format!("{:?} {:?}", repair.planned.kind, repair.planned.step)),
+    )
+    .join(", ")
 }
 
 fn check_repairs(rows: &[(&str, Change)]) {
@@ -498,15 +500,15 @@ fn as_linked_replica(facts: &mut Facts) {
 fn settings_are_restored_and_no_repair_lifts_a_fence() {
     check_repairs(&[
         ("", |_| ()),
-        (r#"Fence Set("min-replicas-to-write", "1")"#, |it| set(it, "min-replicas-to-write", "0")),
-        (r#"Fence Set("min-replicas-max-lag", "3")"#, |it| set(it, "min-replicas-max-lag", "0")),
-        ("Fence Fence", |it| { set(it, "min-replicas-to-write", "0"); it.is_fence_due = true; }),
-        ("", |it| { set(it, "min-replicas-to-write", "0"); it.is_managed = false; }),
+        (r#"Fence Set("min-replicas-to-write", "1")"#, |facts| set(facts, "min-replicas-to-write", "0")),
+        (r#"Fence Set("min-replicas-max-lag", "3")"#, |facts| set(facts, "min-replicas-max-lag", "0")),
+        ("Fence Fence", |facts| { set(facts, "min-replicas-to-write", "0"); facts.is_fence_due = true; }),
+        ("", |facts| { set(facts, "min-replicas-to-write", "0"); facts.is_managed = false; }),
         ("", as_linked_replica),
-        (r#"Fence Set("min-replicas-to-write", "2147483647")"#, |it| { as_linked_replica(it); set(it, "min-replicas-to-write", "0"); }),
-        (r#"Fence Set("replica-read-only", "yes")"#, |it| { as_linked_replica(it); set(it, "replica-read-only", "no"); }),
-        (r#"Routine Set("replica-announce-port", "1")"#, |it| { as_linked_replica(it); set(it, "replica-announce-port", "9"); }),
-        ("Fence CloseLogin", |it| { as_linked_replica(it); set(it, "masteruser", "default"); }),
+        (r#"Fence Set("min-replicas-to-write", "2147483647")"#, |facts| { as_linked_replica(facts); set(facts, "min-replicas-to-write", "0"); }),
+        (r#"Fence Set("replica-read-only", "yes")"#, |facts| { as_linked_replica(facts); set(facts, "replica-read-only", "no"); }),
+        (r#"Routine Set("replica-announce-port", "1")"#, |facts| { as_linked_replica(facts); set(facts, "replica-announce-port", "9"); }),
+        ("Fence CloseLogin", |facts| { as_linked_replica(facts); set(facts, "masteruser", "default"); }),
     ]);
 }
 
@@ -521,18 +523,18 @@ fn each_chore_is_a_step_of_its_kind() {
         facts.paused = Some(Paused { pause, lasted: Duration::from_millis(lasted) });
     }
     check_repairs(&[
-        ("Fence EditFile", |it| it.chores.file.is_edit_due = true),
-        ("Fence DisconnectClients", |it| it.chores.has_old_clients = true),
-        ("Routine RaiseMaxClients(MoreClients { from: 1, to: 2 })", |it| it.chores.more_clients = Some(MoreClients { from: 1, to: 2 })),
+        ("Fence EditFile", |facts| facts.chores.file.is_edit_due = true),
+        ("Fence DisconnectClients", |facts| facts.chores.has_old_clients = true),
+        ("Routine RaiseMaxClients(MoreClients { from: 1, to: 2 })", |facts| facts.chores.more_clients = Some(MoreClients { from: 1, to: 2 })),
         (r#"Routine Relink({("one", 1)})"#, lacks_a_member),
-        ("", |it| { lacks_a_member(it); set(it, "min-replicas-to-write", FENCED); }),
-        ("", |it| { lacks_a_member(it); it.own.replication.attached = vec![Attached { host: "one".to_owned(), port: 1, state: crate::facts::info::LinkState::Online }]; }),
-        ("", |it| paused(it, Pause::WaitingForReplicas, 499)),
-        ("Fence Unpause", |it| paused(it, Pause::WaitingForReplicas, 500)),
-        ("", |it| paused(it, Pause::Adoption, 2_999)),
-        ("Fence Unpause", |it| paused(it, Pause::Adoption, 3_000)),
+        ("", |facts| { lacks_a_member(facts); set(facts, "min-replicas-to-write", FENCED); }),
+        ("", |facts| { lacks_a_member(facts); facts.own.replication.attached = vec![Attached { host: "one".to_owned(), port: 1, state: crate::facts::info::LinkState::Online }]; }),
+        ("", |facts| paused(facts, Pause::WaitingForReplicas, 499)),
+        ("Fence Unpause", |facts| paused(facts, Pause::WaitingForReplicas, 500)),
+        ("", |facts| paused(facts, Pause::Adoption, 2_999)),
+        ("Fence Unpause", |facts| paused(facts, Pause::Adoption, 3_000)),
     ]);
-    let deposing = changed(|it| it.chores.to_depose = Some(FormerPrimary { endpoint: endpoint("old"), history: "a".to_owned() }));
+    let deposing = changed(|facts| facts.chores.to_depose = Some(FormerPrimary { endpoint: endpoint("old"), history: "a".to_owned() }));
     assert!(repairs_of(&deposing).starts_with("Fence Depose"));
     assert_eq!(repairs_of(&Found::Stopped(StartFacts { is_due: true })), "Routine Start");
     assert_eq!(repairs_of(&Found::Stopped(StartFacts { is_due: false })), "");
@@ -541,5 +543,5 @@ fn each_chore_is_a_step_of_its_kind() {
 #[test]
 fn only_a_link_ends_a_resync_in_the_journal() {
     assert!(repairs(&changed(as_linked_replica)).closes_intent);
-    assert!(!repairs(&changed(|it| follow(it, "sync", CLOSED))).closes_intent);
+    assert!(!repairs(&changed(|facts| follow(facts, "sync", CLOSED))).closes_intent);
 }

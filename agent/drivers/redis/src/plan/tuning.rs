@@ -39,7 +39,11 @@ pub(super) fn sync_delay(facts: &Facts) -> Option<Step> {
         return facts.notes.sync_delay.clone().map(Step::RestoreSyncDelay);
     }
     let needs_copy = own.replication.backlog_from.is_none()
-        || own.replication.attached.iter().any(|it| it.waits());
+        || own
+            .replication
+            .attached
+            .iter()
+            .any(|replica| replica.waits());
     let is_delayed = !["", "0"].contains(&own.get("repl-diskless-sync-delay"));
     (needs_copy && is_delayed).then_some(Step::SkipSyncDelay)
 }

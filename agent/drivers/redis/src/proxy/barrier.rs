@@ -160,8 +160,9 @@ impl Message {
                 quick: None,
             },
         };
-        warm.quick
-            .take_if(|it| self.ports.is_some() || it.acks != acks || it.instances != instances);
+        warm.quick.take_if(|quick| {
+            self.ports.is_some() || quick.acks != acks || quick.instances != instances
+        });
         if let Some(quick) = &warm.quick
             && let Some(have) = quick.confirmations(
                 warm.connection
@@ -232,7 +233,7 @@ impl Message {
         if self
             .bound_to
             .as_mut()
-            .is_some_and(|it| !it.follow(&run, &now.track))
+            .is_some_and(|data| !data.follow(&run, &now.track))
         {
             return Err(Unconfirmed::Ended);
         }
@@ -273,12 +274,12 @@ impl Message {
         self.require(have, acks)?;
         // Redis counts its good replicas only once a second. After a stall it would refuse the requests that have waited.
         let info = answers.text(wait + 1).map_err(unusable)?;
-        let good = info.lines().find_map(|it| {
-            it.strip_prefix("min_slaves_good_slaves:")?
+        let good = info.lines().find_map(|line| {
+            line.strip_prefix("min_slaves_good_slaves:")?
                 .parse::<u32>()
                 .ok()
         });
-        if good.is_some_and(|it| it < acks) {
+        if good.is_some_and(|good| good < acks) {
             return Err(Unconfirmed::Lagging(
                 "the primary still counts its replicas as lagging".to_owned(),
             ));
@@ -316,7 +317,7 @@ impl Data {
             || now
                 .before
                 .as_ref()
-                .is_some_and(|(it, _)| *it == self.history);
+                .is_some_and(|(history, _)| *history == self.history);
         let is_kept = continues && run == self.run;
         if is_kept {
             self.history.clone_from(&now.history);
@@ -338,7 +339,7 @@ impl Quick {
         let length = take_number(answers, b'$')?;
         let listed = answers
             .get(..length)?
-            .split_inclusive(|it| *it == b'\n')
+            .split_inclusive(|byte| *byte == b'\n')
             .count();
         let is_unchanged =
             fence != FENCED.as_bytes() && online == self.replicas && listed == self.replicas;

@@ -48,7 +48,7 @@ pub(super) fn classify(request: &[u8]) -> Kind {
     match upper_case(name, &mut first) {
         b"BLPOP" | b"BRPOP" | b"BLMOVE" | b"BRPOPLPUSH" | b"BZPOPMIN" | b"BZPOPMAX" | b"BLMPOP"
         | b"BZMPOP" => Kind::Blocking,
-        b"XREAD" | b"XREADGROUP" if words.any(|it| it.eq_ignore_ascii_case(b"BLOCK")) => {
+        b"XREAD" | b"XREADGROUP" if words.any(|word| word.eq_ignore_ascii_case(b"BLOCK")) => {
             Kind::Blocking
         }
         b"AUTH" | b"HELLO" => Kind::Setting,
@@ -101,14 +101,14 @@ pub(super) fn after_waiting(request: &[u8], waited: Duration) -> Option<Vec<u8>>
     let mut words = Vec::from_iter(strings(request));
     let name = words.first()?.to_ascii_uppercase();
     let is_of_stream = name.starts_with(b"XREAD");
-    if is_of_stream && words.iter().any(|it| matches!(*it, b"$" | b"+")) {
+    if is_of_stream && words.iter().any(|word| matches!(*word, b"$" | b"+")) {
         return None;
     }
     let at = match name.as_slice() {
         _ if is_of_stream => {
             1 + words
                 .iter()
-                .position(|it| it.eq_ignore_ascii_case(b"BLOCK"))?
+                .position(|word| word.eq_ignore_ascii_case(b"BLOCK"))?
         }
         b"BLMPOP" | b"BZMPOP" => 1,
         _ => words.len() - 1,

@@ -114,7 +114,7 @@ impl Session for RedisSession {
         if let Some(count) = self
             .followed
             .as_mut()
-            .and_then(|it| it.forward(requests, how))
+            .and_then(|conversation| conversation.forward(requests, how))
         {
             return count;
         }
@@ -123,7 +123,8 @@ impl Session for RedisSession {
     }
 
     fn deliver(&mut self, replies: &[u8]) {
-        self.followed.take_if(|it| it.deliver(replies).is_none());
+        self.followed
+            .take_if(|conversation| conversation.deliver(replies).is_none());
         self.opaque.deliver(replies);
     }
 
@@ -134,9 +135,12 @@ impl Session for RedisSession {
     }
 
     fn is_refusal(&self, replies: &[u8]) -> bool {
-        let first = self.followed.as_ref().and_then(|it| it.unanswered.front());
+        let first = self
+            .followed
+            .as_ref()
+            .and_then(|conversation| conversation.unanswered.front());
         is_refusal(replies)
-            || (first.is_some_and(|it| it.kind == Kind::Multi) && replies.contains(&b'-'))
+            || (first.is_some_and(|request| request.kind == Kind::Multi) && replies.contains(&b'-'))
     }
 
     fn can_be_recalled(&self) -> bool {
@@ -179,7 +183,7 @@ impl Session for RedisSession {
 }
 
 fn is_refusal(reply: &[u8]) -> bool {
-    reply.starts_with(b"-") && REFUSALS.iter().any(|it| reply.starts_with(it))
+    reply.starts_with(b"-") && REFUSALS.iter().any(|refusal| reply.starts_with(refusal))
 }
 
 fn is_error(reply: &[u8]) -> bool {
@@ -314,7 +318,7 @@ impl Conversation {
         let transaction = self
             .unanswered
             .front()
-            .map_or(self.transaction, |it| it.transaction);
+            .map_or(self.transaction, |request| request.transaction);
         let is_bound = match cause {
             Interruption::Switchover => self.state.is_scanning || self.state.awaits_messages(),
             Interruption::Refusal => !self.state.subscriptions.is_empty(),
@@ -374,7 +378,7 @@ impl ConnectionState {
             Kind::ScriptByHash if self.lacks_scripts => return None,
             Kind::Select => {
                 self.settings
-                    .retain(|it| request::classify(it) != Kind::Select);
+                    .retain(|setting| request::classify(setting) != Kind::Select);
                 self.settings.push(request.to_vec());
             }
             Kind::Setting => {
@@ -397,17 +401,20 @@ impl ConnectionState {
                 }
             }
             Kind::Unsubscribe(family) => {
-                let mut ended = Vec::from_iter(channels().map(|it| (family, it)));
+                let mut ended = Vec::from_iter(channels().map(|channel| (family, channel)));
                 if ended.is_empty() {
                     ended.extend(
                         self.subscriptions
                             .iter()
-                            .filter(|it| it.0 == family)
+                            .filter(|subscription| subscription.0 == family)
                             .cloned(),
                     );
                 }
                 self.confirmations_due = ended.len().saturating_sub(1);
-                for (_, channel) in ended.iter().filter(|it| self.subscriptions.remove(it)) {
+                for (_, channel) in ended
+                    .iter()
+                    .filter(|subscription| self.subscriptions.remove(subscription))
+                {
                     self.bytes -= channel.len() + HEAD_BYTES;
                 }
             }
@@ -427,7 +434,7 @@ impl ConnectionState {
         let has_room = self.scripts.len() < SCRIPTS_MAX
             && self.scripts.iter().map(Vec::len).sum::<usize>() < KEPT_BYTES_MAX;
         match text {
-            Some(text) if self.scripts.iter().any(|it| it == text) => {}
+            Some(text) if self.scripts.iter().any(|script| script == text) => {}
             Some(text) if has_room => self.scripts.push(text.to_vec()),
             Some(_) | None => self.lacks_scripts = true,
         }
@@ -438,7 +445,7 @@ impl ConnectionState {
         requests.extend(
             self.scripts
                 .iter()
-                .map(|it| encode(&[b"SCRIPT", b"LOAD", it])),
+                .map(|script| encode(&[b"SCRIPT", b"LOAD", script])),
         );
         // A user may have the right to `EVAL` alone, and a script may be one that Redis had refused.
         let may_fail = self.settings.len()..requests.len();
@@ -461,7 +468,7 @@ impl ConnectionState {
                     messages.extend_from_slice(reply);
                 } else if is_error(reply) && !may_fail.contains(&answered) {
                     // The rest of the error may repeat a password.
-                    let code = reply.split(|it| *it == b' ').next().unwrap_or_default();
+                    let code = reply.split(|byte| *byte == b' ').next().unwrap_or_default();
                     return Err(io::Error::other(format!(
                         "Redis replied with {}",
                         code.escape_ascii()

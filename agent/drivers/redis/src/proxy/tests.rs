@@ -12,7 +12,7 @@ use crate::connection::resp::encode;
 fn requests(text: &str) -> Vec<u8> {
     let one = |command: &str| encode(&Vec::from_iter(command.split(' ').map(str::as_bytes)));
     text.split("; ")
-        .filter(|it| !it.is_empty())
+        .filter(|command| !command.is_empty())
         .flat_map(one)
         .collect()
 }
@@ -33,7 +33,7 @@ fn after(sent: &str, delivered: &str, chunk: usize) -> Box<dyn Session> {
     }
     replies(delivered)
         .chunks(chunk)
-        .for_each(|it| session.deliver(it));
+        .for_each(|bytes| session.deliver(bytes));
     session
 }
 

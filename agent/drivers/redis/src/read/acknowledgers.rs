@@ -43,8 +43,8 @@ impl Acknowledgers {
     pub(crate) fn online_members(&self) -> Option<usize> {
         self.members
             .as_ref()
-            .filter(|it| it.are_online)
-            .map(|it| it.attached)
+            .filter(|members| members.are_online)
+            .map(|members| members.attached)
     }
 
     /// How many replicas `WAIT` must wait for. An outsider that is faster than the members would otherwise end each wait.
@@ -79,23 +79,26 @@ impl Acknowledgers {
         {
             return None;
         }
-        let is_member = |it: &&Client| match &self.shared_user {
-            Some(user) => it.user == *user,
-            None => it.user.starts_with(PREFIX) && is_instance(replica_of(&it.user)),
+        let is_member = |client: &&Client| match &self.shared_user {
+            Some(user) => client.user == *user,
+            None => client.user.starts_with(PREFIX) && is_instance(replica_of(&client.user)),
         };
         let members = connections.iter().filter(is_member).count();
         let mut outsiders = connections.len().max(attached.len()) - members;
         // A shared account does not say which instance uses it, and the agent cannot lock a former member out.
         if self.shared_user.is_some() {
-            let is_foreign = |it: &&Attached| !is_instance(&format!("{}:{}", it.host, it.port));
+            let is_foreign =
+                |replica: &&Attached| !is_instance(&format!("{}:{}", replica.host, replica.port));
             outsiders = outsiders.max(attached.iter().filter(is_foreign).count());
         }
         self.outsiders = u32::try_from(outsiders).unwrap_or(u32::MAX);
         self.members = (outsiders == 0 && members > 0).then(|| Listed {
-            connections: connections.iter().map(|it| it.id).collect(),
+            connections: connections.iter().map(|client| client.id).collect(),
             attached: attached.len(),
             are_online: attached.len() == members
-                && attached.iter().all(|it| it.state == LinkState::Online),
+                && attached
+                    .iter()
+                    .all(|replica| replica.state == LinkState::Online),
         });
         Some(confirmed.saturating_sub(self.outsiders))
     }
@@ -120,8 +123,8 @@ mod tests {
             port: 6379,
             state: crate::facts::info::LinkState::Online,
         };
-        known.members_among(confirmed, listing, &vec![replica; attached], |it| {
-            it == "10.0.0.2:6379"
+        known.members_among(confirmed, listing, &vec![replica; attached], |address| {
+            address == "10.0.0.2:6379"
         })
     }
 

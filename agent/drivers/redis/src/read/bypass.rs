@@ -118,7 +118,7 @@ impl Bypass {
         names: impl Iterator<Item = &'a str>,
     ) -> Option<()> {
         let mut new = Vec::from_iter(names);
-        new.retain(|it| !self.is_write.contains_key(*it));
+        new.retain(|name| !self.is_write.contains_key(*name));
         if new.is_empty() {
             return Some(());
         }
@@ -134,8 +134,9 @@ impl Bypass {
         for (at, name) in new.into_iter().enumerate() {
             let flags = described
                 .get(at)
-                .and_then(|it| it.as_sequence()?.get(2)?.as_sequence());
-            let is_write = flags.map(|it| it.iter().filter_map(text).any(|flag| flag == "write"));
+                .and_then(|description| description.as_sequence()?.get(2)?.as_sequence());
+            let is_write =
+                flags.map(|flags| flags.iter().filter_map(text).any(|flag| flag == "write"));
             self.is_write.insert(
                 name.to_owned(),
                 is_write.unwrap_or(USUAL_WRITES.contains(&name)),
@@ -147,14 +148,15 @@ impl Bypass {
     fn note(&mut self, now: Counts, clients: &[Client]) {
         let before = self.counts.replace(now).unwrap_or(now);
         let grown = |count: fn(&Counts) -> u64| count(&now).saturating_sub(count(&before));
-        let own = grown(|it| it.test_writes);
-        let have_written = grown(|it| it.writes) > own + UNDER_WAY;
-        let have_waited = grown(|it| it.waits) > own + grown(|it| it.messages) + UNDER_WAY;
+        let own = grown(|counts| counts.test_writes);
+        let have_written = grown(|counts| counts.writes) > own + UNDER_WAY;
+        let have_waited =
+            grown(|counts| counts.waits) > own + grown(|counts| counts.messages) + UNDER_WAY;
 
         let proxies = Vec::from_iter(
             clients
                 .iter()
-                .filter_map(|it| Some((it, ProxyName::parse(&it.name)?))),
+                .filter_map(|client| Some((client, ProxyName::parse(&client.name)?))),
         );
         let is_proxied = |client: &Client| {
             proxies.iter().any(|(barrier, name)| {

@@ -75,7 +75,7 @@ impl Capabilities {
 /// Those of [`OFTEN_RENAMED`] that the instance does not know, from its description of them.
 pub(crate) fn renamed_commands(described: &Value) -> Option<BTreeSet<&'static str>> {
     let all = OFTEN_RENAMED.into_iter().zip(described.as_sequence()?);
-    let unknown = all.filter(|(_, it)| **it == Value::Nil);
+    let unknown = all.filter(|(_, description)| **description == Value::Nil);
     Some(unknown.map(|(name, _)| name).collect())
 }
 
@@ -83,9 +83,9 @@ pub(crate) fn renamed_commands(described: &Value) -> Option<BTreeSet<&'static st
 pub(crate) fn modules(info: &str) -> BTreeSet<String> {
     let lines = info
         .lines()
-        .filter_map(|it| it.strip_prefix("module:name="));
+        .filter_map(|line| line.strip_prefix("module:name="));
     lines
-        .filter_map(|it| it.split(',').next())
+        .filter_map(|line| line.split(',').next())
         .map(str::to_owned)
         .collect()
 }

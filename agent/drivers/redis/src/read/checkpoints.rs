@@ -71,7 +71,10 @@ impl Checkpoints {
         self.may_be_on_disk |= journal.notes().checkpoint.is_some();
         let mut latest = Checkpoint::of(own, run, self.latest.as_ref());
         journal.note(|notes| {
-            if let Some(from) = notes.checkpoint.take_if(|it| it.run_id != latest.run_id) {
+            if let Some(from) = notes
+                .checkpoint
+                .take_if(|checkpoint| checkpoint.run_id != latest.run_id)
+            {
                 notes.loaded = from.is_loaded_by(own).then(|| Loaded {
                     from,
                     history: latest.history.clone(),
@@ -87,7 +90,7 @@ impl Checkpoints {
             if !notes
                 .checkpoint
                 .as_ref()
-                .is_some_and(|it| it.stands_for(&latest))
+                .is_some_and(|checkpoint| checkpoint.stands_for(&latest))
             {
                 notes.checkpoint = (latest.is_final || latest.is_durable).then_some(latest);
             }
@@ -100,18 +103,21 @@ impl Checkpoints {
         opening: Opening,
         journal: &mut Journal<Notes>,
     ) -> Result<(), StoreError> {
-        let reopen = |it: &mut Checkpoint| {
-            it.is_final = false;
+        let reopen = |checkpoint: &mut Checkpoint| {
+            checkpoint.is_final = false;
             if opening == Opening::Attach {
-                it.is_durable = false;
-                it.history_on_disk = None;
+                checkpoint.is_durable = false;
+                checkpoint.history_on_disk = None;
             }
         };
         self.latest.iter_mut().for_each(reopen);
         self.may_be_on_disk |= journal.notes().checkpoint.is_some();
         journal.note(|notes| {
             notes.loaded = None;
-            notes.checkpoint = self.latest.clone().filter(|it| it.is_durable);
+            notes.checkpoint = self
+                .latest
+                .clone()
+                .filter(|checkpoint| checkpoint.is_durable);
         });
         if self.may_be_on_disk {
             journal.flush().await?;

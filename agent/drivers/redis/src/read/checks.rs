@@ -87,7 +87,7 @@ impl Checks {
         settings: &Settings,
     ) {
         let needed = &NEEDED[..NEEDED.len() - usize::from(settings.replication.username.is_some())];
-        let names = Vec::from_iter(needed.iter().map(|it| settings.renamed.name(it)));
+        let names = Vec::from_iter(needed.iter().map(|command| settings.renamed.name(command)));
         // If the agent lacks the right to ask, it notices a missing command only when it needs it.
         let Ok(answers) = connections
             .query(&commands::describe_commands(&names))
@@ -137,7 +137,7 @@ impl Checks {
         let answers = connections
             .query(&commands::get_parameter("tls-replication"))
             .await;
-        if answers.is_ok_and(|it| it.parameter(0).is_ok_and(|it| it == "no")) {
+        if answers.is_ok_and(|answers| answers.parameter(0).is_ok_and(|value| value == "no")) {
             let said = "this instance cannot replicate over TLS. Set \"tls-replication yes\" in redis.conf";
             self.tls.remarks.push(said.to_owned());
         }
@@ -211,7 +211,7 @@ pub(crate) async fn check_readiness(
     if let Ok(answers) = connections.query(&marking).await {
         readiness.is_taken = answers
             .text(0)
-            .is_ok_and(|it| it.contains(&format!(" name={MARK} ")));
+            .is_ok_and(|list| list.contains(&format!(" name={MARK} ")));
     }
     if !is_managed {
         return;
@@ -238,31 +238,34 @@ pub(crate) async fn check_readiness(
     // A failover works without this right, so its absence must not make the instance unfit.
     checks.is_get_denied = answers
         .refusal(RIGHTS_TRIED + 3)
-        .is_some_and(|it| it.code == "NOPERM");
+        .is_some_and(|refusal| refusal.code == "NOPERM");
     let users = answers
         .texts(RIGHTS_TRIED)
         .or_else(|_| answers.texts(RIGHTS_TRIED + 1));
     let users: Option<Vec<String>> = users.ok();
     let is_protected = answers
         .parameter(RIGHTS_TRIED + 2)
-        .is_ok_and(|it| it == "yes");
+        .is_ok_and(|value| value == "yes");
     readiness.logins = users.map(|users| digest(&users, is_protected));
 }
 
 /// The first refusal among the answers to [`commands::try_rights`] that shows a missing right or command.
 pub(crate) fn missing_right(answers: &Answers) -> Option<Refusal> {
     let mut refusals = (0..RIGHTS_TRIED).filter_map(|index| answers.refusal(index));
-    refusals.find(|it| matches!(it.code.as_str(), "NOPERM" | "NOAUTH") || it.is_unknown_command())
+    refusals.find(|refusal| {
+        matches!(refusal.code.as_str(), "NOPERM" | "NOAUTH") || refusal.is_unknown_command()
+    })
 }
 
 /// Covers the names of the users, whether each is on, and their passwords. Versions of Redis print the rights
 /// differently, so those are left out. The digest is too short to test a guessed password.
 fn digest(users: &[String], is_protected: bool) -> String {
-    let mut logins: Vec<String> = users.iter().filter_map(|it| login(it)).collect();
+    let mut logins: Vec<String> = users.iter().filter_map(|line| login(line)).collect();
     logins.sort();
     // Protected mode has an effect only while the default user needs no password.
-    let is_open =
-        |it: &String| it == "default" || (it.starts_with("default ") && it.contains("nopass"));
+    let is_open = |user: &String| {
+        user == "default" || (user.starts_with("default ") && user.contains("nopass"))
+    };
     let is_protected = is_protected && logins.iter().any(is_open);
     let sum = crc32c::crc32c(format!("{logins:?} {is_protected}").as_bytes());
     format!("{:03x}", sum & 0xfff)
@@ -271,9 +274,9 @@ fn digest(users: &[String], is_protected: bool) -> String {
 /// None for the accounts that agents make for replicas.
 fn login(line: &str) -> Option<String> {
     let mut words = line.strip_prefix("user ").unwrap_or(line).split(' ');
-    let name = words.next().filter(|it| !it.starts_with(PREFIX))?;
+    let name = words.next().filter(|name| !name.starts_with(PREFIX))?;
     let mut kept: Vec<&str> = words
-        .filter(|it| it.starts_with('#') || ["on", "nopass"].contains(it))
+        .filter(|word| word.starts_with('#') || ["on", "nopass"].contains(word))
         .collect();
     kept.sort_unstable();
     kept.insert(0, name);

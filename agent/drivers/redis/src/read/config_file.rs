@@ -85,7 +85,7 @@ impl Place {
             path.parent()?
                 .metadata()
                 .ok()
-                .map(|it| (it.dev(), it.ino()))
+                .map(|metadata| (metadata.dev(), metadata.ino()))
         };
         let its_own = identity(&Path::new(&format!("/proc/{process}/root")).join(inner));
         if its_own.is_some() && its_own != identity(&self.file) {
@@ -109,8 +109,9 @@ impl Place {
         for line in text.lines().rev() {
             if self.is_include(line) {
                 let sets = |name| later.iter().any(|(key, _)| key == name);
-                let is_locked_out =
-                    || last_value(&text, "masteruser").is_some_and(|it| it.starts_with("tenure-"));
+                let is_locked_out = || {
+                    last_value(&text, "masteruser").is_some_and(|user| user.starts_with("tenure-"))
+                };
                 let is_writable = || last_value(&text, "replica-read-only") == Some("no");
                 return !(sets("include")
                     || (sets("replicaof") && !is_locked_out())
@@ -122,7 +123,7 @@ impl Place {
     }
 
     pub(crate) fn has_fence(&self) -> bool {
-        read(&self.fence_file()).is_ok_and(|it| it == fence().as_bytes())
+        read(&self.fence_file()).is_ok_and(|bytes| bytes == fence().as_bytes())
     }
 
     pub(crate) fn check(&self) -> Result<(), FileError> {
@@ -159,7 +160,7 @@ pub(crate) fn fence() -> String {
 
 /// The parameter of a line under its present name, and its value without quotes. None for a comment.
 pub(crate) fn directive(line: &str) -> Option<(String, &str)> {
-    let line = Some(line.trim()).filter(|it| !it.starts_with('#'))?;
+    let line = Some(line.trim()).filter(|line| !line.starts_with('#'))?;
     let (key, value) = line.split_once(char::is_whitespace)?;
     let key = key
         .to_ascii_lowercase()
@@ -182,7 +183,7 @@ pub(crate) fn quoted(value: &str) -> String {
     if !value.is_empty()
         && value
             .bytes()
-            .all(|it| it.is_ascii_alphanumeric() || b"/._-".contains(&it))
+            .all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte))
     {
         return value.to_owned();
     }
@@ -217,7 +218,7 @@ pub(crate) struct FileWatch {
 impl FileWatch {
     /// Returns the latest result, and starts another check when that is due. Must be called within a tokio runtime.
     pub(crate) async fn look(&mut self, place: Place) -> ConfigFile {
-        if let Some(looking) = self.looking.take_if(|it| it.is_finished()) {
+        if let Some(looking) = self.looking.take_if(|task| task.is_finished()) {
             match looking.await {
                 Ok(Ok(())) => (self.known, self.edited_at) = (Restart::Fenced, None),
                 // The failed edit says more.

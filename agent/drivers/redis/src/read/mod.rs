@@ -66,10 +66,10 @@ impl Redis {
                 .replication
                 .upstream
                 .as_ref()
-                .filter(|it| !it.is_nowhere());
-            if upstream
-                .is_some_and(|it| (it.host.clone(), it.port) != host_and_port(&followed.primary))
-            {
+                .filter(|upstream| !upstream.is_nowhere());
+            if upstream.is_some_and(|upstream| {
+                (upstream.host.clone(), upstream.port) != host_and_port(&followed.primary)
+            }) {
                 self.received.note_other_upstream();
             }
             self.received.note(&own.replication);
@@ -121,7 +121,7 @@ impl Redis {
                 self.supervisor.probe().turn(None);
                 self.members = None;
                 let followed = self.journal.notes().followed.as_ref();
-                if followed.is_none_or(|it| it.epoch != *epoch) {
+                if followed.is_none_or(|followed| followed.epoch != *epoch) {
                     self.received.forget();
                 }
                 query.push(commands::has_probe_key(&self.instance.service));
@@ -167,7 +167,7 @@ impl Redis {
         let offset = facts.own.replication.track.offset;
         let may_have_more = facts
             .compared_with(theirs)
-            .is_none_or(|it| offset > it.fork);
+            .is_none_or(|comparison| offset > comparison.fork);
         if may_have_more || facts.notes.fork.is_some() {
             facts.free_space = disk::free_space(&self.settings.save_dir).await;
         }
@@ -201,7 +201,7 @@ impl Redis {
             .replication
             .upstream
             .as_ref()
-            .is_some_and(|it| it.is_down());
+            .is_some_and(|upstream| upstream.is_down());
         // Without an answer the instance does not count as waiting. The next call asks again.
         if is_down
             && self.resync.is_question_due()
@@ -234,7 +234,7 @@ impl Redis {
                 .contains(&account)
                 .then_some(account),
         };
-        let needs_disk = answers.parameter(4).is_ok_and(|it| it == "no");
+        let needs_disk = answers.parameter(4).is_ok_and(|value| value == "no");
         Ok(Primary {
             run,
             version,
@@ -258,7 +258,7 @@ impl Redis {
         let answers = self.connections.query_after_steps(&query).await?;
         let users = has_accounts.then(|| answers.texts(2).map_err(AnswerError::about_accounts));
         let connections = replicas(&answers.text(1)?);
-        let newest = connections.last().map_or(0, |it| it.id);
+        let newest = connections.last().map_or(0, |client| client.id);
         self.journal
             .note(|notes| notes.adopted_up_to = notes.adopted_up_to.or(Some(newest)));
         Ok(Some(Attachments {
@@ -390,7 +390,12 @@ impl Redis {
         {
             let (check, own) = (&mut self.checks.capabilities, &self.connections.connector);
             if let Some(lacks) = check.poll(own, &followed.primary) {
-                let is_intended = |name| self.settings.may_differ.iter().any(|it| it == name);
+                let is_intended = |name| {
+                    self.settings
+                        .may_differ
+                        .iter()
+                        .any(|allowed| allowed == name)
+                };
                 let may_reject = !lacks.into_iter().all(is_intended);
                 self.journal.note(|notes| notes.may_reject = may_reject);
             }
@@ -466,7 +471,9 @@ impl Redis {
             return false;
         };
         let attached: Members = own.attached.iter().map(Attached::address).collect();
-        let others = members.iter().filter(|it| **it != facts.settings.announced);
+        let others = members
+            .iter()
+            .filter(|member| **member != facts.settings.announced);
         // Two replicas may announce the same address, so the number must match too.
         let is_as_wanted = others.eq(&attached) && attached.len() == own.attached.len();
         !is_as_wanted || self.checks.attachments.is_due(ATTACHMENTS_EVERY)

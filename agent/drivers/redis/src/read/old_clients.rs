@@ -36,7 +36,7 @@ fn refused_writes(info: &str) -> u64 {
 impl OldClients {
     /// Notes that another instance is primary now. The next observation ends the clients' connections.
     pub(crate) fn note_successor(known: &mut Option<Self>, epoch: Epoch) {
-        if known.as_ref().is_none_or(|it| it.epoch != epoch) {
+        if known.as_ref().is_none_or(|known| known.epoch != epoch) {
             let now = Instant::now();
             *known = Some(Self {
                 epoch,
@@ -60,7 +60,7 @@ impl OldClients {
             .query_after_steps(&commands::info("errorstats"))
             .await;
         // The next observation retries a failure.
-        let Ok(Ok(stats)) = answers.map(|it| it.text(0)) else {
+        let Ok(Ok(stats)) = answers.map(|answers| answers.text(0)) else {
             return false;
         };
         if refused_writes(&stats) != before {

@@ -122,8 +122,8 @@ impl Redis {
         let own = &facts.own;
         let probe_status = self.supervisor.probe().status();
         let upstream = own.replication.upstream.as_ref();
-        let is_syncing = upstream.is_some_and(|it| it.syncing);
-        let is_waiting = upstream.is_some_and(|it| self.resync.waits_for(it));
+        let is_syncing = upstream.is_some_and(|upstream| upstream.syncing);
+        let is_waiting = upstream.is_some_and(|upstream| self.resync.waits_for(upstream));
         let is_comparing = matches!(facts.comparing, LongStepState::Running { .. });
         let errors = [
             probe_status.why,
@@ -139,8 +139,13 @@ impl Redis {
                     .to_owned()
             }),
             upstream
-                .filter(|it| !it.linked && !it.is_nowhere())
-                .map(|it| format!("the replication link to {}:{} is down", it.host, it.port)),
+                .filter(|upstream| !upstream.linked && !upstream.is_nowhere())
+                .map(|upstream| {
+                    format!(
+                        "the replication link to {}:{} is down",
+                        upstream.host, upstream.port
+                    )
+                }),
         ];
         let errors: Vec<String> = errors.into_iter().flatten().collect();
         self.recovery.report(self.latest_run());
@@ -163,7 +168,7 @@ impl Redis {
         Observation {
             presence: Presence::Running,
             run,
-            continues: facts.continues().map(|it| it.run),
+            continues: facts.continues().map(|checkpoint| checkpoint.run),
             health,
             role: facts.role(),
             position: facts.position(),

@@ -32,15 +32,15 @@ impl ResyncWait {
     /// Notes that the primary lets the replica wait. This is the same wait as before if the connection was
     /// broken only for a moment.
     fn goes_on(&mut self, now: Instant) {
-        let same = self.0.filter(|it| now - it.confirmed < COUNTS_FOR);
+        let same = self.0.filter(|wait| now - wait.confirmed < COUNTS_FOR);
         self.0 = Some(Wait {
-            since: same.map_or(now, |it| it.since),
+            since: same.map_or(now, |wait| wait.since),
             confirmed: now,
         });
     }
 
     fn is_on(&self, now: Instant) -> bool {
-        let lasts = |it: Wait| now - it.confirmed < COUNTS_FOR && now - it.since < WAITS_MOST;
+        let lasts = |wait: Wait| now - wait.confirmed < COUNTS_FOR && now - wait.since < WAITS_MOST;
         self.0.is_some_and(lasts)
     }
 }
@@ -100,7 +100,7 @@ impl Resync {
         if primary
             .attached
             .iter()
-            .any(|it| it.waits() && it.address() == *own)
+            .any(|replica| replica.waits() && replica.address() == *own)
         {
             self.wait.goes_on(Instant::now());
         }
@@ -149,7 +149,7 @@ mod tests {
             resync.see(true);
             let seen_at = resync.seen_at.unwrap();
             let free_after =
-                (0..60).find(|it| !resync.is_paused(seen_at + Duration::from_secs(*it)));
+                (0..60).find(|seconds| !resync.is_paused(seen_at + Duration::from_secs(*seconds)));
             assert_eq!(free_after, Some(seconds));
         }
         resync.note_link();

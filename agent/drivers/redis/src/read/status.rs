@@ -67,7 +67,7 @@ pub(crate) fn parse(answers: &Answers) -> Result<Status, AnswerError> {
     let link = answers
         .get(role)
         .ok()
-        .and_then(|it| it.as_sequence()?.get(3));
+        .and_then(|reply| reply.as_sequence()?.get(3));
     Ok(Status {
         process,
         replication,
@@ -76,7 +76,9 @@ pub(crate) fn parse(answers: &Answers) -> Result<Status, AnswerError> {
         keys: keys(&answers.text(4)?),
         rejected: rejected(&answers.text(5)?),
         is_failing_over: is_failing_over(&answers.text(1)?),
-        is_probed: answers.get(role + 1).is_ok_and(|it| *it == Value::Int(1)),
+        is_probed: answers
+            .get(role + 1)
+            .is_ok_and(|reply| *reply == Value::Int(1)),
         test_write: test_write(answers, role + 1),
         link: link.and_then(text).unwrap_or_default(),
         link_silent_s: link_silent_s(&answers.text(1)?),

@@ -37,13 +37,13 @@ impl StreamWatch {
         // A resync moves the offset without any new write.
         let is_flowing = own.is_linked() || own.replication.upstream.is_none();
         self.sample
-            .take_if(|(it, _)| !is_flowing || it.history != track.history);
+            .take_if(|(before, _)| !is_flowing || before.history != track.history);
         if let Some((before, at)) = self.sample.take_if(|(_, at)| at.elapsed() >= SAMPLE_EVERY) {
             self.bytes_per_second =
                 track.offset.saturating_sub(before.offset) / at.elapsed().as_secs();
             let is_overrun = own
                 .backlog_size()
-                .is_some_and(|it| it < self.bytes_per_second);
+                .is_some_and(|size| size < self.bytes_per_second);
             self.overruns = if is_overrun {
                 self.overruns.saturating_add(1)
             } else {
@@ -91,9 +91,12 @@ impl StreamWatch {
             connections.query_primary(&followed.primary, &query),
         )
         .await;
-        let theirs = answers.ok().and_then(|it| it.ok()?.replication(0).ok());
-        let is_behind = theirs
-            .is_some_and(|it| it.track.history == own.history && it.track.offset > own.offset);
+        let theirs = answers
+            .ok()
+            .and_then(|answers| answers.ok()?.replication(0).ok());
+        let is_behind = theirs.is_some_and(|theirs| {
+            theirs.track.history == own.history && theirs.track.offset > own.offset
+        });
         // At the first question, the primary's latest write may still be on its way.
         let before = std::mem::replace(&mut self.behind_at, is_behind.then_some(own.offset));
         is_behind && before == self.behind_at

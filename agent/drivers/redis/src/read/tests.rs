@@ -145,12 +145,12 @@ async fn reading_sends_no_write_and_changes_no_file() {
         let mut redis = store(&own, role);
         read_everything(&mut redis, &other).await;
         let commands = [received(&own), received(&other)].concat();
-        assert!(commands.iter().any(|it| it == "INFO replication"));
+        assert!(commands.iter().any(|command| command == "INFO replication"));
         for command in commands {
             // A report turns the probe on, and its own task sends the test writes.
             let is_test_write =
                 command.starts_with("SET tenure:probe:") || command.starts_with("WAIT ");
-            let is_read = READS.iter().any(|it| command.starts_with(it));
+            let is_read = READS.iter().any(|read| command.starts_with(read));
             assert!(
                 is_read || (is_test_write && role == primary),
                 "{role:?} {setup:?}: {command}"

@@ -286,7 +286,9 @@ fn with_role(old: &[u8], released: &Released<'_>) -> Vec<u8> {
     });
     let mut set = |name: &str, wanted: Option<String>, default: &str| {
         let text = String::from_utf8_lossy(&new).into_owned();
-        let bare = wanted.as_deref().map_or(default, |it| it.trim_matches('"'));
+        let bare = wanted
+            .as_deref()
+            .map_or(default, |value| value.trim_matches('"'));
         if last_value(&text, name).unwrap_or(default) != bare {
             new = without(&new, |line| {
                 directive(line).is_some_and(|(key, _)| key == name)
@@ -304,8 +306,11 @@ fn with_role(old: &[u8], released: &Released<'_>) -> Vec<u8> {
         "",
     );
     for (name, default) in CHANGED {
-        let value = released.settings.get(name).filter(|it| *it != default);
-        set(name, value.map(|it| quoted(it)), default);
+        let value = released
+            .settings
+            .get(name)
+            .filter(|value| *value != default);
+        set(name, value.map(|value| quoted(value)), default);
     }
     new
 }
@@ -313,7 +318,7 @@ fn with_role(old: &[u8], released: &Released<'_>) -> Vec<u8> {
 fn without(text: &[u8], is_unwanted: impl Fn(&str) -> bool) -> Vec<u8> {
     let lines = text.split_inclusive(|byte| *byte == b'\n');
     lines
-        .filter(|it| !is_unwanted(&String::from_utf8_lossy(it)))
+        .filter(|line| !is_unwanted(&String::from_utf8_lossy(line)))
         .flatten()
         .copied()
         .collect()

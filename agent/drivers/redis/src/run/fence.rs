@@ -72,9 +72,9 @@ async fn let_replicas_confirm(
         .ok()?;
     let blocked = clients(&list)
         .into_iter()
-        .filter(|it| it.is_blocked && it.name != PROBE_NAME);
+        .filter(|client| client.is_blocked && client.name != PROBE_NAME);
     let (waiting, writers): (Vec<_>, Vec<_>) =
-        blocked.partition(|it| AWAITS_REPLICAS.contains(&it.command.as_str()));
+        blocked.partition(|client| AWAITS_REPLICAS.contains(&client.command.as_str()));
     waiting.first()?;
     // The paused writers would get `NOREPLICAS`.
     let mut change = commands::refuse_writes(settings.min_replicas_max_lag);

@@ -405,8 +405,10 @@ impl Redis {
             self.journal.flush().await?;
             return self.apply(&commands::become_primary(), facts, access).await;
         }
-        let has_nothing =
-            facts.own.is_empty() && !fork.offset.is_some_and(|it| own.has_backlog_after(it));
+        let has_nothing = facts.own.is_empty()
+            && !fork
+                .offset
+                .is_some_and(|offset| own.has_backlog_after(offset));
         let stem = format!(
             "{}.epoch-{}.{}",
             self.instance.service, fork.epoch, own.track.history
@@ -483,7 +485,7 @@ impl Redis {
             .connections
             .execute_unclaimed(&raise, self.connections.within, access)
             .await;
-        if answers.is_ok_and(|it| it.all_done().is_ok()) {
+        if answers.is_ok_and(|answers| answers.all_done().is_ok()) {
             self.checks.note_raised(more);
         }
     }

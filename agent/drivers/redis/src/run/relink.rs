@@ -101,7 +101,10 @@ fn failed(error: ConnectionError, connections: &Connections) -> StoreError {
 
 /// Whether the replica has lost its link to this epoch, and has nothing that the primary lacks.
 pub(crate) fn may_reconnect(replica: &Replication, primary: &Replication) -> bool {
-    replica.upstream.as_ref().is_some_and(|it| it.is_down())
+    replica
+        .upstream
+        .as_ref()
+        .is_some_and(|upstream| upstream.is_down())
         && primary.upstream.is_none()
         && replica.track.history == primary.track.history
         && replica.track.offset <= primary.track.offset
@@ -121,7 +124,7 @@ impl Loan {
             .text(0)?;
         if clients(&list)
             .iter()
-            .any(|it| [MARK, STEPS_NAME].contains(&it.name.as_str()))
+            .any(|client| [MARK, STEPS_NAME].contains(&client.name.as_str()))
         {
             return Ok(());
         }
@@ -151,7 +154,7 @@ impl Loan {
             change.push(commands::set_parameter(name, value));
         }
         let answers = execute(&mut self.replica, &change, access).await?;
-        Ok([answers.parameter(0)?, answers.parameter(2)?] != wanted.map(|it| it.1))
+        Ok([answers.parameter(0)?, answers.parameter(2)?] != wanted.map(|setting| setting.1))
     }
 
     async fn lend(&mut self, access: &WriteAccess) -> Result<(), StoreError> {

@@ -42,7 +42,10 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     let info = answers.text(RIGHTS_TRIED).unwrap_or_default();
     let process = Process::read(&info);
     let replication = answers.replication(RIGHTS_TRIED).ok();
-    let mut numbers = process.version.split('.').map(|it| it.parse().unwrap_or(0));
+    let mut numbers = process
+        .version
+        .split('.')
+        .map(|part| part.parse().unwrap_or(0));
     let release = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
     let mut lacks = Vec::new();
     if let Some(refusal) = missing_right(&answers) {
@@ -55,7 +58,7 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     lacks.extend(of_info(&info, &process, release));
     if answers
         .parameter(RIGHTS_TRIED + 1)
-        .is_ok_and(|it| it == "0")
+        .is_ok_and(|value| value == "0")
     {
         let allowing = vec!["CONFIG SET replica-priority 100".to_owned()];
         lacks.push(
@@ -73,18 +76,22 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
              before Tenure gets its first primary (see docs/guides/sentinel.md)",
         ));
     }
-    let upstream = replication.as_ref().and_then(|it| it.upstream.as_ref());
-    let follows = upstream.and_then(|it| endpoint_of(&it.host, it.port));
+    let upstream = replication
+        .as_ref()
+        .and_then(|replication| replication.upstream.as_ref());
+    let follows = upstream.and_then(|upstream| endpoint_of(&upstream.host, upstream.port));
     if let Some(upstream) = upstream.filter(|_| is_own) {
         lacks.extend(of_replica(connector, user, upstream, &process).await);
     }
-    let attached = replication.iter().flat_map(|it| &it.attached);
+    let attached = replication
+        .iter()
+        .flat_map(|replication| &replication.attached);
     Inspection {
         version: Some(process.version),
         follows,
         has_rival,
         replicas: attached
-            .map(|it| format!("{}:{}", it.host, it.port))
+            .map(|replica| format!("{}:{}", replica.host, replica.port))
             .collect(),
         lacks,
     }
@@ -113,11 +120,11 @@ async fn of_replica(
         lacks.extend(of_users(connector, &primary).await);
     }
     let refused = theirs.lacks.first().filter(|_| theirs.version.is_none());
-    lacks.extend(refused.map(|it| {
+    lacks.extend(refused.map(|finding| {
         InspectionFinding::critical(format!(
             "the agent needs the same login on the primary {primary}, but cannot inspect it ({}). Check that the \
              primary is reachable and accepts this login",
-            it.what
+            finding.what
         ))
     }));
     lacks
@@ -129,9 +136,11 @@ fn grants(user: &str, release: (u32, u32)) -> Vec<String> {
     let patterns = PATTERNS
         .iter()
         .filter(|_| user != "default")
-        .map(|it| (*it).to_owned());
+        .map(|pattern| (*pattern).to_owned());
     let rules = [format!("{RIGHTS} {more}")].into_iter().chain(patterns);
-    rules.map(|it| format!("ACL SETUSER {user} {it}")).collect()
+    rules
+        .map(|rule| format!("ACL SETUSER {user} {rule}"))
+        .collect()
 }
 
 fn without_rights(why: impl std::fmt::Display, grants: Option<Vec<String>>) -> InspectionFinding {
@@ -196,7 +205,7 @@ async fn of_users(own: &Connector, primary: &Endpoint) -> Option<InspectionFindi
         let user = |line: &String| {
             let mut words = line.split(' ').skip(1).map(str::to_owned);
             Some((
-                words.next().filter(|it| !it.starts_with(PREFIX))?,
+                words.next().filter(|name| !name.starts_with(PREFIX))?,
                 BTreeSet::from_iter(words),
             ))
         };
@@ -217,7 +226,7 @@ async fn is_watched(connector: &Connector) -> bool {
     let answers = connector
         .query_once(&commands::count_sentinels(), WITHIN)
         .await;
-    answers.is_ok_and(|it| it.parameter(0).is_ok_and(|count| count != "0"))
+    answers.is_ok_and(|answers| answers.parameter(0).is_ok_and(|count| count != "0"))
 }
 
 #[cfg(test)]
@@ -227,7 +236,7 @@ mod tests {
         let manual = include_str!("../../../../../docs/guides/redis.md");
         for right in [super::RIGHTS, super::SINCE_7]
             .iter()
-            .flat_map(|it| it.split(' '))
+            .flat_map(|rights| rights.split(' '))
         {
             assert!(manual.contains(right), "{right}");
         }

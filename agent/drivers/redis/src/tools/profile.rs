@@ -63,25 +63,31 @@ async fn read_at(
     let server = answers
         .text(SERVER)
         .map_err(|why| ConnectionError::Denied(Denial::Rights(why.to_string())))?;
-    let micros = values(&server, "server_time_usec:").find_map(|it| it.parse::<u64>().ok());
+    let micros = values(&server, "server_time_usec:").find_map(|text| text.parse::<u64>().ok());
     let process = Process::read(&server);
     let mut profile = Profile {
         identities: [("run_id".to_owned(), process.run)].into(),
-        clock: micros.map(|it| ClockReading::new(asked, Timestamp(it / 1_000))),
+        clock: micros.map(|micros| ClockReading::new(asked, Timestamp(micros / 1_000))),
         ..Profile::default()
     };
     for (at, name) in (TLS + 1..).zip(COMPARED) {
         profile
             .settings
-            .extend(answers.parameter(at).map(|it| (name.to_owned(), it)));
+            .extend(answers.parameter(at).map(|value| (name.to_owned(), value)));
     }
-    profile.settings.extend(
-        answers
-            .text(MODULES)
-            .map(|it| ("modules".to_owned(), Vec::from_iter(modules(&it)).join(" "))),
-    );
+    profile.settings.extend(answers.text(MODULES).map(|info| {
+        (
+            "modules".to_owned(),
+            Vec::from_iter(modules(&info)).join(" "),
+        )
+    }));
     let renamed = answers.get(COMMANDS).ok().and_then(renamed_commands);
-    let renamed = renamed.map(|it| ("rename-command".to_owned(), Vec::from_iter(it).join(" ")));
+    let renamed = renamed.map(|commands| {
+        (
+            "rename-command".to_owned(),
+            Vec::from_iter(commands).join(" "),
+        )
+    });
     profile.settings.extend(renamed);
     // Only instances of one version print the same rights alike.
     let user = settings.login.username.as_deref();
@@ -96,10 +102,10 @@ async fn read_at(
         !settings
             .may_differ
             .iter()
-            .any(|it| it == name || name.starts_with(&format!("{it} ")))
+            .any(|allowed| allowed == name || name.starts_with(&format!("{allowed} ")))
     });
     if is_own {
-        if settings.tls.is_none() && answers.parameter(TLS).is_ok_and(|it| it == "yes") {
+        if settings.tls.is_none() && answers.parameter(TLS).is_ok_and(|value| value == "yes") {
             profile.lacks.push(InspectionFinding::critical(
                 "tls-replication is on, but the agent would attach replicas to a port without TLS. Give it the TLS port \
                  as its endpoint, and the table settings.tls",
@@ -121,7 +127,7 @@ fn rights(line: &str) -> Option<(&str, String)> {
     let name = words.next()?;
     let mut digest = Digest::new();
     for rule in
-        BTreeSet::from_iter(words.filter(|it| it.starts_with(['+', '-', '~', '&', '%', '('])))
+        BTreeSet::from_iter(words.filter(|word| word.starts_with(['+', '-', '~', '&', '%', '('])))
     {
         digest.update(rule.as_bytes());
     }

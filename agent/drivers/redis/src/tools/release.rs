@@ -71,7 +71,7 @@ impl Release<'_> {
         let upstream = own.replication.upstream.as_ref();
         let primary = upstream
             .filter(|_| own.follows())
-            .and_then(|it| endpoint_of(&it.host, it.port));
+            .and_then(|upstream| endpoint_of(&upstream.host, upstream.port));
         if primary.is_none() && (upstream.is_some() || own.is_fenced()) {
             return Err(StoreError::Blocked(
                 "this instance is fenced and replicates from no primary. Run the agent until `tenure status` shows \
@@ -106,7 +106,9 @@ impl Release<'_> {
         let asking = commands::has_probe_key(&self.instance.service).and(commands::list_clients());
         let answers = self.connections.query_primary(instance, &asking).await?;
         Ok(*answers.get(0)? != Value::Int(0)
-            || clients(&answers.text(1)?).iter().any(|it| it.name == MARK))
+            || clients(&answers.text(1)?)
+                .iter()
+                .any(|client| client.name == MARK))
     }
 
     /// Returns sentences on what was done, and on what is left for the operator.
@@ -121,7 +123,7 @@ impl Release<'_> {
             .replication
             .upstream
             .as_ref()
-            .map(|it| (it.host.as_str(), it.port));
+            .map(|upstream| (upstream.host.as_str(), upstream.port));
         said.extend(self.clean_file(
             &own,
             Some(&Released {
@@ -164,7 +166,7 @@ impl Release<'_> {
             .await?;
         let replicas = clients(&answers.text(1)?);
         for user in answers.texts::<Vec<_>>(0)? {
-            if user.starts_with(PREFIX) && replicas.iter().all(|it| it.user != user) {
+            if user.starts_with(PREFIX) && replicas.iter().all(|replica| replica.user != user) {
                 change.push(commands::delete_account(&user));
             }
         }
@@ -173,13 +175,13 @@ impl Release<'_> {
 
     /// Whether Redis still accepts a login for replication. The operator may have changed its password since.
     async fn accepts(&self, user: &str, password: &str) -> bool {
-        let auth = commands::auth(Some(user).filter(|it| !it.is_empty()), password);
+        let auth = commands::auth(Some(user).filter(|user| !user.is_empty()), password);
         let answers = self
             .connections
             .connector
             .query_once(&auth, self.connections.within)
             .await;
-        !password.is_empty() && answers.is_ok_and(|it| it.all_done().is_ok())
+        !password.is_empty() && answers.is_ok_and(|answers| answers.all_done().is_ok())
     }
 
     /// The settings to restore, and what the operator must know about them.
@@ -200,7 +202,7 @@ impl Release<'_> {
         let logins = [&self.settings.replication, &self.settings.login];
         let login = logins
             .into_iter()
-            .find(|it| it.username.is_some())
+            .find(|credentials| credentials.username.is_some())
             .unwrap_or(logins[1]);
         let works = self
             .accepts(&settings["masteruser"], &settings["masterauth"])
@@ -238,7 +240,7 @@ impl Release<'_> {
                 .query_after_steps(&commands::info("replication"))
                 .await?
                 .replication(0)?;
-            if now.upstream.is_some_and(|it| !it.is_down()) {
+            if now.upstream.is_some_and(|upstream| !upstream.is_down()) {
                 return Ok(());
             }
             sleep(LOOK_EVERY).await;

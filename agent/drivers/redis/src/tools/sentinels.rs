@@ -82,7 +82,8 @@ pub async fn ask_sentinel(
 
 fn record(value: &Value) -> Option<(Endpoint, bool)> {
     let pairs = value.as_sequence()?.chunks_exact(2);
-    let fields = BTreeMap::from_iter(pairs.filter_map(|it| Some((text(&it[0])?, text(&it[1])?))));
+    let fields =
+        BTreeMap::from_iter(pairs.filter_map(|pair| Some((text(&pair[0])?, text(&pair[1])?))));
     let endpoint = endpoint_of(fields.get("ip")?, fields.get("port")?.parse().ok()?)?;
     Some((endpoint, !fields.get("flags")?.contains("_down")))
 }

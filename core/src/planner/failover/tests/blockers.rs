@@ -49,8 +49,8 @@ fn nothing_is_proven_under_a_policy_that_allows_loss_although_all_answer() {
 #[test]
 fn a_failover_is_held_if_no_instance_may_take_over() {
     let excluded = Vec::new();
-    blocked_by(Blocker::NoCandidate { excluded }, |it| {
-        it.candidates.clear()
+    blocked_by(Blocker::NoCandidate { excluded }, |message| {
+        message.candidates.clear()
     });
     let all = [
         (name("n2"), pinned()),
@@ -58,10 +58,10 @@ fn a_failover_is_held_if_no_instance_may_take_over() {
         (name("n4"), FAILING),
     ];
     let excluded = all.map(|(node, why)| Excluded { node, why }).into();
-    blocked_by(Blocker::NoCandidate { excluded }, |it| {
-        it.of(2).unfit = Some(pinned());
-        it.of(3).answered = false;
-        it.of(4).unfit = Some(FAILING);
+    blocked_by(Blocker::NoCandidate { excluded }, |message| {
+        message.of(2).unfit = Some(pinned());
+        message.of(3).answered = false;
+        message.of(4).unfit = Some(FAILING);
     });
     let (service, node) = (word(ServiceName::new, "db"), NodeId(9));
     blocked_by(
@@ -69,42 +69,42 @@ fn a_failover_is_held_if_no_instance_may_take_over() {
             service,
             node: node.into(),
         },
-        |it| it.only = Some(9),
+        |message| message.only = Some(9),
     );
     let unfit = |why| Blocker::Unfit {
         node: name("n3"),
         why,
     };
-    blocked_by(unfit(pinned()), |it| {
-        (it.only, it.of(3).unfit) = (Some(3), Some(pinned()));
+    blocked_by(unfit(pinned()), |message| {
+        (message.only, message.of(3).unfit) = (Some(3), Some(pinned()));
     });
-    blocked_by(unfit(PassedOver::NoAnswer), |it| {
-        (it.only, it.of(3).answered) = (Some(3), false);
+    blocked_by(unfit(PassedOver::NoAnswer), |message| {
+        (message.only, message.of(3).answered) = (Some(3), false);
     });
 }
 
 #[test]
 fn a_failover_is_held_if_the_answers_prove_nothing() {
-    lacks(ProofGap::PrimaryWroteAlone, |it| {
-        it.primary_wrote_alone = true
+    lacks(ProofGap::PrimaryWroteAlone, |message| {
+        message.primary_wrote_alone = true
     });
-    lacks(ProofGap::NoWriteAcks, |it| it.write_acks = 0);
-    lacks(one_too_few(2, "n4", Unusable::NoAnswer), |it| {
-        it.of(4).answered = false
+    lacks(ProofGap::NoWriteAcks, |message| message.write_acks = 0);
+    lacks(one_too_few(2, "n4", Unusable::NoAnswer), |message| {
+        message.of(4).answered = false
     });
-    lacks(one_too_few(2, "n3", Unusable::Restarted), |it| {
-        it.of(3).data_intact = false
+    lacks(one_too_few(2, "n3", Unusable::Restarted), |message| {
+        message.of(3).data_intact = false
     });
-    lacks(ProofGap::OnlyPrimaryInSync, |it| {
-        it.assignment = assignment(&[], &[2, 3, 4]);
+    lacks(ProofGap::OnlyPrimaryInSync, |message| {
+        message.assignment = assignment(&[], &[2, 3, 4]);
     });
     let missing = vec![Missing {
         node: name("n2"),
         why: Unusable::NoAnswer,
     }];
-    lacks(ProofGap::NoneInSyncHeard { missing }, |it| {
-        it.assignment = assignment(&[2], &[3, 4]);
-        (it.write_acks, it.of(2).answered) = (2, false);
+    lacks(ProofGap::NoneInSyncHeard { missing }, |message| {
+        message.assignment = assignment(&[2], &[3, 4]);
+        (message.write_acks, message.of(2).answered) = (2, false);
     });
 }
 
@@ -115,29 +115,29 @@ fn a_failover_is_held_if_the_best_candidate_is_not_proven() {
         best: name("n3"),
         why,
     };
-    lacks(ahead(pinned()), |it| {
-        (it.of(2).unfit, it.of(2).position) = (Some(pinned()), at("h", 101));
+    lacks(ahead(pinned()), |message| {
+        (message.of(2).unfit, message.of(2).position) = (Some(pinned()), at("h", 101));
     });
-    lacks(ahead(PassedOver::NotNamed), |it| {
-        (it.only, it.of(2).position) = (Some(3), at("h", 101));
+    lacks(ahead(PassedOver::NotNamed), |message| {
+        (message.only, message.of(2).position) = (Some(3), at("h", 101));
     });
     let differ = |node, best| ProofGap::NotComparable {
         node: name(node),
         best: name(best),
     };
-    lacks(differ("n2", "n3"), |it| {
-        (it.only, it.of(3).position) = (Some(3), at("g", 500));
-        it.write_acks = 2;
+    lacks(differ("n2", "n3"), |message| {
+        (message.only, message.of(3).position) = (Some(3), at("g", 500));
+        message.write_acks = 2;
     });
-    lacks(differ("n3", "n2"), |it| {
-        (it.primary, it.of(3).position) = (Position::Unknown, at("g", 5));
+    lacks(differ("n3", "n2"), |message| {
+        (message.primary, message.of(3).position) = (Position::Unknown, at("g", 5));
     });
 }
 
 #[test]
 fn a_failover_is_held_if_the_best_candidate_restarted() {
-    lacks(ProofGap::Restarted { best: name("n3") }, |it| {
-        (it.write_acks, it.only, it.of(3).data_intact) = (2, Some(3), false);
+    lacks(ProofGap::Restarted { best: name("n3") }, |message| {
+        (message.write_acks, message.only, message.of(3).data_intact) = (2, Some(3), false);
     });
 }
 
@@ -145,18 +145,19 @@ fn a_failover_is_held_if_the_best_candidate_restarted() {
 #[test]
 fn a_replica_without_a_comparable_position_does_not_count_in_the_proof() {
     let gap = |why| one_too_few(2, "n3", why);
-    lacks(gap(Unusable::NoPosition), |it| {
-        it.of(3).position = Position::Unknown
+    lacks(gap(Unusable::NoPosition), |message| {
+        message.of(3).position = Position::Unknown
     });
-    lacks(gap(Unusable::NoData), |it| {
-        it.of(3).position = Position::Empty
+    lacks(gap(Unusable::NoData), |message| {
+        message.of(3).position = Position::Empty
     });
-    lacks(gap(Unusable::OtherHistory), |it| {
-        it.of(3).position = at("g", 900)
+    lacks(gap(Unusable::OtherHistory), |message| {
+        message.of(3).position = at("g", 900)
     });
 
     // With two acknowledgements, each write is also on n2 or n4.
-    let input = changed(|it| (it.write_acks, it.of(3).position) = (2, Position::Unknown));
+    let input =
+        changed(|message| (message.write_acks, message.of(3).position) = (2, Position::Unknown));
     let heard = set(&[2, 4]);
     let completeness = input.choose().unwrap().completeness;
     assert_eq!(completeness, Completeness::Proven { heard });

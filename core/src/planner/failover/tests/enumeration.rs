@@ -78,15 +78,18 @@ fn states() -> Vec<Replica> {
 
 /// The latest write that a client can have been told is safe.
 fn acknowledged(replicas: &[Replica], write_acks: usize) -> u64 {
-    let mut offsets: Vec<u64> = replicas.iter().map(|it| it.acknowledged).collect();
-    offsets.sort_unstable_by_key(|it| Reverse(*it));
+    let mut offsets: Vec<u64> = replicas
+        .iter()
+        .map(|replica| replica.acknowledged)
+        .collect();
+    offsets.sort_unstable_by_key(|offset| Reverse(*offset));
     offsets[write_acks - 1].max(IN_SYNC_FROM)
 }
 
 fn input(replicas: &[Replica], write_acks: u32, primary: &str) -> Message {
     let numbered = || (2..).zip(replicas);
     let nodes = |is_in_sync| {
-        let members = numbered().filter(|(_, it)| it.is_in_sync == is_in_sync);
+        let members = numbered().filter(|(_, replica)| replica.is_in_sync == is_in_sync);
         members.map(|(node, _)| node).collect::<Vec<u64>>()
     };
     let answer = |(node, replica): (u64, &Replica)| Candidate {
@@ -113,11 +116,11 @@ fn check(replicas: &[Replica], write_acks: u32, primary: &str) -> bool {
     let needed = acknowledged(replicas, write_acks as usize);
     let is_complete = |node: NodeId| replicas[usize::try_from(node.0).unwrap() - 2].has >= needed;
     let case = || format!("{replicas:#?}, write_acks {write_acks}, old primary {primary}");
-    let row = |it: &Candidate| Considered {
-        node: it.node,
-        position: it.position.clone(),
+    let row = |candidate: &Candidate| Considered {
+        node: candidate.node,
+        position: candidate.position.clone(),
         passed_over: None,
-        restarted: !it.data_intact,
+        restarted: !candidate.data_intact,
     };
     let mut account = Account {
         cause: Cause::Exited,
@@ -129,8 +132,12 @@ fn check(replicas: &[Replica], write_acks: u32, primary: &str) -> bool {
         old_primary: input.primary.clone(),
     };
     // A faulty planner may propose any replica, and claim that all answers count.
-    let everybody: BTreeSet<NodeId> = input.candidates.iter().map(|it| it.node).collect();
-    for to in everybody.iter().copied().filter(|it| !is_complete(*it)) {
+    let everybody: BTreeSet<NodeId> = input
+        .candidates
+        .iter()
+        .map(|candidate| candidate.node)
+        .collect();
+    for to in everybody.iter().copied().filter(|node| !is_complete(*node)) {
         let is_accepted = has_every_acknowledged_write(
             &input.assignment,
             write_acks,

@@ -100,7 +100,7 @@ fn message() -> Message {
 impl Message {
     fn of(&mut self, node: u64) -> &mut Candidate {
         let mut all = self.candidates.iter_mut();
-        let found = all.find(|it| it.node == NodeId(node));
+        let found = all.find(|candidate| candidate.node == NodeId(node));
         found.expect("the node is a candidate")
     }
 
@@ -149,48 +149,54 @@ fn zones(message: &mut Message, of: [&str; 3]) {
 fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
     let rows: [(&str, u64, Change); 11] = [
         ("all alike: the name", 2, |_| ()),
-        ("the load before the name", 3, |it| {
-            (it.of(2).load, it.of(3).load, it.of(4).load) = (9, 1, 5);
+        ("the load before the name", 3, |message| {
+            (message.of(2).load, message.of(3).load, message.of(4).load) = (9, 1, 5);
         }),
-        ("the oldest release before the load", 3, |it| {
-            (it.of(2).release, it.of(3).release, it.of(4).release) = ((8, 4), (8, 0), (9, 0));
-            it.of(3).load = 99;
+        ("the oldest release before the load", 3, |message| {
+            (
+                message.of(2).release,
+                message.of(3).release,
+                message.of(4).release,
+            ) = ((8, 4), (8, 0), (9, 0));
+            message.of(3).load = 99;
         }),
-        ("the preference before release and load", 4, |it| {
-            it.of(4).release = (9, 0);
-            (it.of(2).load, it.of(4).load) = (1, 99);
-            it.of(4).preference = 101;
+        ("the preference before release and load", 4, |message| {
+            message.of(4).release = (9, 0);
+            (message.of(2).load, message.of(4).load) = (1, 99);
+            message.of(4).preference = 101;
         }),
-        ("another zone before the preference", 3, |it| {
-            zones(it, ["a", "b", "a"]);
-            (it.avoid, it.of(4).preference) = (Some("a"), 900);
+        ("another zone before the preference", 3, |message| {
+            zones(message, ["a", "b", "a"]);
+            (message.avoid, message.of(4).preference) = (Some("a"), 900);
         }),
-        ("no zone is avoided where none was lost", 4, |it| {
-            zones(it, ["a", "b", "a"]);
-            it.of(4).preference = 900;
+        ("no zone is avoided where none was lost", 4, |message| {
+            zones(message, ["a", "b", "a"]);
+            message.of(4).preference = 900;
         }),
-        ("fitness before the zone", 2, |it| {
-            zones(it, ["a", "b", "a"]);
-            it.avoid = Some("a");
-            it.of(3).unfit = Some(pinned());
+        ("fitness before the zone", 2, |message| {
+            zones(message, ["a", "b", "a"]);
+            message.avoid = Some("a");
+            message.of(3).unfit = Some(pinned());
         }),
-        ("data before the zone", 4, |it| {
-            zones(it, ["b", "b", "a"]);
-            (it.avoid, it.of(4).position) = (Some("a"), at("h", 101));
+        ("data before the zone", 4, |message| {
+            zones(message, ["b", "b", "a"]);
+            (message.avoid, message.of(4).position) = (Some("a"), at("h", 101));
         }),
-        ("data before the preference", 3, |it| {
-            (it.of(2).preference, it.of(4).preference) = (900, 900);
-            it.of(3).position = at("h", 101);
+        ("data before the preference", 3, |message| {
+            (message.of(2).preference, message.of(4).preference) = (900, 900);
+            message.of(3).position = at("h", 101);
         }),
         (
             "among equals, a candidate that counts for the proof",
             3,
-            |it| {
-                it.assignment = assignment(&[3], &[]);
-                it.of(2).data_intact = false;
+            |message| {
+                message.assignment = assignment(&[3], &[]);
+                message.of(2).data_intact = false;
             },
         ),
-        ("the one that was named", 4, |it| it.only = Some(4)),
+        ("the one that was named", 4, |message| {
+            message.only = Some(4)
+        }),
     ];
     for (label, wanted, change) in rows {
         let choice = changed(change).choose();
@@ -204,12 +210,12 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
 /// Data also come first where completeness is not proven.
 #[test]
 fn data_come_first_where_loss_is_allowed() {
-    let message = changed(|it| {
-        (it.loss, it.assignment) = (LossPolicy::Available, assignment(&[5], &[2, 3, 4]));
-        zones(it, ["a", "b", "b"]);
-        it.avoid = Some("a");
-        (it.of(3).preference, it.of(4).load) = (900, 0);
-        (it.of(2).position, it.of(2).load) = (at("h", 101), 99);
+    let message = changed(|message| {
+        (message.loss, message.assignment) = (LossPolicy::Available, assignment(&[5], &[2, 3, 4]));
+        zones(message, ["a", "b", "b"]);
+        message.avoid = Some("a");
+        (message.of(3).preference, message.of(4).load) = (900, 0);
+        (message.of(2).position, message.of(2).load) = (at("h", 101), 99);
     });
     let choice = message.choose().unwrap();
     assert_eq!(choice.to, NodeId(2));
@@ -218,9 +224,9 @@ fn data_come_first_where_loss_is_allowed() {
 
 #[test]
 fn replicas_at_the_chosen_position_stay_in_sync() {
-    let choice = changed(|it| {
-        it.of(3).position = at("h", 99);
-        it.of(4).unfit = Some(FAILING);
+    let choice = changed(|message| {
+        message.of(3).position = at("h", 99);
+        message.of(4).unfit = Some(FAILING);
     });
     let choice = choice.choose().unwrap();
     assert_eq!((choice.to, choice.equals), (NodeId(2), set(&[2, 4])));
@@ -231,20 +237,20 @@ fn replicas_at_the_chosen_position_stay_in_sync() {
 /// The receipt says why each candidate was passed over, in the order of preference.
 #[test]
 fn every_candidate_gets_an_outcome() {
-    let message = changed(|it| {
-        it.loss = LossPolicy::Available;
-        it.candidates.extend([5, 6, 7, 8].map(candidate));
-        it.of(2).position = at("h", 101);
-        it.of(2).unfit = Some(FAILING);
-        it.of(4).position = at("h", 93);
-        it.of(5).answered = false;
-        it.of(6).position = at("g", 500);
-        it.of(7).data_intact = false;
-        it.of(8).position = Position::Unknown;
+    let message = changed(|message| {
+        message.loss = LossPolicy::Available;
+        message.candidates.extend([5, 6, 7, 8].map(candidate));
+        message.of(2).position = at("h", 101);
+        message.of(2).unfit = Some(FAILING);
+        message.of(4).position = at("h", 93);
+        message.of(5).answered = false;
+        message.of(6).position = at("g", 500);
+        message.of(7).data_intact = false;
+        message.of(8).position = Position::Unknown;
     });
     let choice = message.choose().unwrap();
     let said = choice.considered.into_iter();
-    let said: Vec<_> = said.map(|it| (it.node.0, it.passed_over)).collect();
+    let said: Vec<_> = said.map(|row| (row.node.0, row.passed_over)).collect();
     assert_eq!(
         said,
         [
@@ -257,13 +263,13 @@ fn every_candidate_gets_an_outcome() {
             (5, Some(PassedOver::NoAnswer))
         ]
     );
-    let named = changed(|it| {
-        (it.only, it.loss) = (Some(3), LossPolicy::Available);
-        it.of(2).position = at("h", 104);
+    let named = changed(|message| {
+        (message.only, message.loss) = (Some(3), LossPolicy::Available);
+        message.of(2).position = at("h", 104);
     });
     let choice = named.choose().unwrap();
     let said = choice.considered.into_iter();
-    let said: Vec<_> = said.map(|it| it.passed_over).collect();
+    let said: Vec<_> = said.map(|row| row.passed_over).collect();
     let ahead = PassedOver::AheadButNotNamed { by: 4 };
     assert_eq!(said, [Some(ahead), None, Some(PassedOver::LessPreferred)]);
 }
@@ -271,10 +277,10 @@ fn every_candidate_gets_an_outcome() {
 /// One case under each policy: only n2 answered, and it lacks 7 of the last known position.
 #[test]
 fn policies_that_allow_loss_say_how_much() {
-    let heard_from_one: Change = |it| {
-        it.of(3).answered = false;
-        it.of(4).answered = false;
-        it.of(2).position = at("h", 93);
+    let heard_from_one: Change = |message| {
+        message.of(3).answered = false;
+        message.of(4).answered = false;
+        message.of(2).position = at("h", 93);
     };
     type Row = (LossPolicy, Change, Option<Completeness>);
     let rows: [Row; 10] = [
@@ -290,23 +296,35 @@ fn policies_that_allow_loss_say_how_much() {
             |_| (),
             Some(Completeness::Bounded { lacks: 7 }),
         ),
-        (LossPolicy::Bounded(7), |it| it.bounds_loss = false, None),
         (
             LossPolicy::Bounded(7),
-            |it| it.primary_wrote_alone = true,
+            |message| message.bounds_loss = false,
+            None,
+        ),
+        (
+            LossPolicy::Bounded(7),
+            |message| message.primary_wrote_alone = true,
             None,
         ),
         (
             LossPolicy::Available,
-            |it| it.bounds_loss = false,
+            |message| message.bounds_loss = false,
             Some(Completeness::Unknown),
         ),
-        (LossPolicy::Bounded(7), |it| it.lossless = true, None),
-        (LossPolicy::Available, |it| it.lossless = true, None),
+        (
+            LossPolicy::Bounded(7),
+            |message| message.lossless = true,
+            None,
+        ),
+        (
+            LossPolicy::Available,
+            |message| message.lossless = true,
+            None,
+        ),
         // A position in another history gives no bound.
         (
             LossPolicy::Available,
-            |it| it.primary = at("g", 100),
+            |message| message.primary = at("g", 100),
             Some(Completeness::Unknown),
         ),
     ];
@@ -334,19 +352,19 @@ fn policies_that_allow_loss_say_how_much() {
 /// extra writes were never acknowledged.
 #[test]
 fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
-    let message = changed(|it| {
-        it.write_acks = 2;
-        it.of(2).data_intact = false;
-        it.of(2).position = at("h", 107);
+    let message = changed(|message| {
+        message.write_acks = 2;
+        message.of(2).data_intact = false;
+        message.of(2).position = at("h", 107);
     });
     let choice = message.choose().unwrap();
     assert_eq!(choice.to, NodeId(3));
     let heard = set(&[3, 4]);
     assert_eq!(choice.completeness, Completeness::Proven { heard });
-    let alone = changed(|it| {
-        it.assignment = assignment(&[2], &[]);
-        it.candidates.truncate(1);
-        it.of(2).data_intact = false;
+    let alone = changed(|message| {
+        message.assignment = assignment(&[2], &[]);
+        message.candidates.truncate(1);
+        message.of(2).data_intact = false;
     });
     let blocker = alone.choose().unwrap_err();
     let gap = blockers::one_too_few(0, "n2", Unusable::Restarted);
@@ -355,30 +373,30 @@ fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
 
 #[test]
 fn offsets_of_other_histories_do_not_compare() {
-    let stale = changed(|it| (it.write_acks, it.of(4).position) = (2, at("g", 900)));
+    let stale = changed(|message| (message.write_acks, message.of(4).position) = (2, at("g", 900)));
     let choice = stale.choose().unwrap();
     assert_eq!((choice.to, choice.equals), (NodeId(2), set(&[2, 3])));
     // If the old primary's history is unknown, candidates that agree on one history are compared.
-    let agreed = changed(|it| {
-        it.primary = Position::Unknown;
-        it.of(3).position = at("h", 103);
+    let agreed = changed(|message| {
+        message.primary = Position::Unknown;
+        message.of(3).position = at("h", 103);
     });
     assert_eq!(agreed.choose().unwrap().to, NodeId(3));
     // Candidates that agree prove nothing if their history is not an ancestor of the old primary's.
-    let foreign = changed(|it| it.primary = at("later", 200));
+    let foreign = changed(|message| message.primary = at("later", 200));
     assert_eq!(foreign.choose().unwrap_err().kind(), BlockerKind::NotProven);
-    let ancestor = changed(|it| it.primary = position("later:200 h:100"));
+    let ancestor = changed(|message| message.primary = position("later:200 h:100"));
     assert!(ancestor.choose().unwrap().completeness.is_lossless());
 }
 
 /// A Redis replica names its new primary's history as soon as it attaches, however far behind it is.
 #[test]
 fn a_replica_in_the_newer_history_may_have_less() {
-    let input = changed(|it| {
-        it.primary = position("b:426999 a:426912");
-        it.of(2).position = position("b:472 a:472");
-        it.of(3).position = position("a:426912");
-        it.of(4).position = position("a:300");
+    let input = changed(|message| {
+        message.primary = position("b:426999 a:426912");
+        message.of(2).position = position("b:472 a:472");
+        message.of(3).position = position("a:426912");
+        message.of(4).position = position("a:300");
     });
     let choice = input.choose().unwrap();
     assert_eq!(choice.to, NodeId(3));
@@ -388,10 +406,10 @@ fn a_replica_in_the_newer_history_may_have_less() {
 /// After a power cut, each instance is in a history of its own, at offset 0. Only a dead node still has a high offset.
 #[test]
 fn where_positions_do_not_compare_the_latest_test_write_wins() {
-    let input = changed(|it| {
-        (it.loss, it.primary) = (LossPolicy::Available, Position::Unknown);
+    let input = changed(|message| {
+        (message.loss, message.primary) = (LossPolicy::Available, Position::Unknown);
         for (node, at, epoch) in [(2, "a:9000", 1), (3, "x:0", 2), (4, "y:0", 2)] {
-            let candidate = it.of(node);
+            let candidate = message.of(node);
             (candidate.position, candidate.data_intact) = (position(at), false);
             candidate.test_write = Some(TestWrite {
                 epoch: Epoch(epoch),
@@ -404,20 +422,20 @@ fn where_positions_do_not_compare_the_latest_test_write_wins() {
 
 #[test]
 fn an_instance_that_was_dropped_comes_after_a_member_without_a_position() {
-    let input = changed(|it| {
-        (it.loss, it.assignment) = (LossPolicy::Available, assignment(&[3], &[]));
-        it.candidates.truncate(2);
-        (it.of(2).position, it.of(3).position) = (at("h", 5), Position::Unknown);
+    let input = changed(|message| {
+        (message.loss, message.assignment) = (LossPolicy::Available, assignment(&[3], &[]));
+        message.candidates.truncate(2);
+        (message.of(2).position, message.of(3).position) = (at("h", 5), Position::Unknown);
     });
     assert_eq!(input.choose().unwrap().to, NodeId(3));
 }
 
 #[test]
 fn a_candidate_without_a_bound_does_not_block_one_within_the_bound() {
-    let input = changed(|it| {
-        it.loss = LossPolicy::Bounded(10);
+    let input = changed(|message| {
+        message.loss = LossPolicy::Bounded(10);
         for (node, at, number) in [(2, "x:0", 9), (3, "h:95", 8), (4, "h:50", 4)] {
-            let candidate = it.of(node);
+            let candidate = message.of(node);
             (candidate.position, candidate.data_intact) = (position(at), node != 2);
             candidate.test_write = Some(TestWrite {
                 epoch: Epoch(1),
@@ -435,11 +453,11 @@ fn a_candidate_without_a_bound_does_not_block_one_within_the_bound() {
 /// The primary has loaded its append-only file, which has writes after the test write that the replica never got.
 #[test]
 fn with_the_same_test_write_a_restarted_primary_comes_before_a_replica_that_is_catching_up() {
-    let input = changed(|it| {
-        (it.loss, it.assignment) = (LossPolicy::Available, assignment(&[], &[2]));
-        it.candidates = [1, 2].map(candidate).into();
-        (it.of(1).position, it.of(1).data_intact) = (at("x", 0), false);
-        it.of(2).position = at("h", 90);
+    let input = changed(|message| {
+        (message.loss, message.assignment) = (LossPolicy::Available, assignment(&[], &[2]));
+        message.candidates = [1, 2].map(candidate).into();
+        (message.of(1).position, message.of(1).data_intact) = (at("x", 0), false);
+        message.of(2).position = at("h", 90);
     });
     assert_eq!(input.choose().unwrap().to, NodeId(1));
 }
@@ -448,25 +466,25 @@ fn with_the_same_test_write_a_restarted_primary_comes_before_a_replica_that_is_c
 #[test]
 fn under_available_the_best_history_is_followed() {
     let message = |change: Change| {
-        let mut message = changed(|it| it.primary = Position::Unknown);
+        let mut message = changed(|message| message.primary = Position::Unknown);
         message.loss = LossPolicy::Available;
         change(&mut message);
         message.choose().unwrap().to
     };
     // An offset in one history says nothing about another. Two replicas agree on `h`.
-    let alone = message(|it| it.of(4).position = at("g", 101));
+    let alone = message(|message| message.of(4).position = at("g", 101));
     assert_eq!(alone, NodeId(2));
-    let in_sync = message(|it| {
-        it.assignment = assignment(&[3], &[2, 4]);
-        it.of(2).position = at("g", 900);
-        it.of(4).position = at("g", 900);
+    let in_sync = message(|message| {
+        message.assignment = assignment(&[3], &[2, 4]);
+        message.of(2).position = at("g", 900);
+        message.of(4).position = at("g", 900);
     });
     assert_eq!(in_sync, NodeId(3));
-    let restarted = message(|it| {
-        it.assignment = assignment(&[3], &[2, 4]);
-        it.of(3).data_intact = false;
-        it.of(3).position = at("h", 0);
-        it.of(4).position = at("g", 900);
+    let restarted = message(|message| {
+        message.assignment = assignment(&[3], &[2, 4]);
+        message.of(3).data_intact = false;
+        message.of(3).position = at("h", 0);
+        message.of(4).position = at("g", 900);
     });
     assert_eq!(restarted, NodeId(2), "n2 has all that n3 has, and more");
 }
@@ -482,13 +500,13 @@ fn the_receipt_marks_restarted_candidates_and_has_room_for_the_last_of_many() {
     message.of(99).data_intact = false;
     let rows = message.choose().unwrap().considered;
     assert_eq!(rows.len(), crate::limits::CONSIDERED_MAX);
-    let restarted = rows.iter().filter(|it| it.restarted).map(|it| it.node);
+    let restarted = rows.iter().filter(|row| row.restarted).map(|row| row.node);
     assert_eq!(Vec::from_iter(restarted), [NodeId(99)]);
 }
 
 #[test]
 fn after_a_change_of_the_rules_no_replica_is_proven_complete() {
-    let message = changed(|it| it.assignment = assignment(&[2, 3], &[4]).restated());
+    let message = changed(|message| message.assignment = assignment(&[2, 3], &[4]).restated());
     assert_eq!(message.assignment, assignment(&[], &[2, 3, 4]));
     assert!(message.choose().is_err());
 }

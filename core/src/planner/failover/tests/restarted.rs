@@ -33,18 +33,18 @@ fn after_a_restart() -> Message {
 fn a_restarted_primary_is_preferred_only_to_a_replica_that_probably_lags() {
     assert!(!another_has_more(&after_a_restart().input(), NodeId(1)));
     let cases: [(&str, Change); 4] = [
-        ("the store makes no test writes", |it| {
-            it.of(1).test_write = None;
-            it.of(2).test_write = None;
+        ("the store makes no test writes", |message| {
+            message.of(1).test_write = None;
+            message.of(2).test_write = None;
         }),
-        ("the primary has lost a test write", |it| {
-            it.of(1).test_write = Some(test_write(6))
+        ("the primary has lost a test write", |message| {
+            message.of(1).test_write = Some(test_write(6))
         }),
-        ("the primary is known to be further behind", |it| {
-            it.of(1).position = at("h", 80)
+        ("the primary is known to be further behind", |message| {
+            message.of(1).position = at("h", 80)
         }),
-        ("the replica was not behind", |it| {
-            it.of(2).position = at("h", 100)
+        ("the replica was not behind", |message| {
+            message.of(2).position = at("h", 100)
         }),
     ];
     for (case, change) in cases {

@@ -10,9 +10,9 @@ impl World {
     /// Checks that no node is to fetch and to delete the same item. It would go on reporting the result of one order after
     /// the other has made that untrue.
     pub(super) fn check_orders(&mut self, node: u64, orders: &[CopyOrder]) {
-        let of_kind = |kind| orders.iter().filter(move |it| it.kind == kind);
+        let of_kind = |kind| orders.iter().filter(move |order| order.kind == kind);
         for CopyOrder { item, .. } in of_kind(OrderKind::Fetch) {
-            if of_kind(OrderKind::Drop).any(|it| it.item == *item) {
+            if of_kind(OrderKind::Drop).any(|order| order.item == *item) {
                 self.broken(&format!("n{node} is to fetch and to delete {item}"));
             }
         }
@@ -32,7 +32,7 @@ impl World {
                     &self.items.local_stores[usize::try_from(node.0).expect("in range") - 1];
                 let same_disk = catalog
                     .storage_node(*node)
-                    .is_some_and(|it| it.directory() == local_store.directory);
+                    .is_some_and(|storage_node| storage_node.directory() == local_store.directory);
                 let fresh = *state == CopyState::InSync;
                 let has = local_store.has(&item.name, item.version) == item.checksum;
                 let is_damaged = || {
@@ -76,9 +76,12 @@ impl World {
         item.copies.iter().any(|(node, state)| {
             let local_store =
                 &self.items.local_stores[usize::try_from(node.0).expect("in range") - 1];
-            let storage_node = self.catalog().and_then(|it| it.storage_node(*node));
-            let is_replaced = storage_node
-                .is_some_and(|it| !it.is_lost() && it.directory() != local_store.directory);
+            let storage_node = self
+                .catalog()
+                .and_then(|catalog| catalog.storage_node(*node));
+            let is_replaced = storage_node.is_some_and(|storage_node| {
+                !storage_node.is_lost() && storage_node.directory() != local_store.directory
+            });
             *state == CopyState::InSync && is_replaced && self.node(node.0).kept.is_none()
         })
     }
@@ -113,8 +116,9 @@ impl World {
                     let whole = fresh == wanted && item.copies.len() == wanted;
                     let may_be_lost =
                         self.items.lost.contains(&item.name) || self.was_damaged(&item);
-                    let is_lost = item.copies.iter().all(|it| {
-                        it.1 != CopyState::InSync && (it.1 == CopyState::Dropping || !has(it.0))
+                    let is_lost = item.copies.iter().all(|copy| {
+                        copy.1 != CopyState::InSync
+                            && (copy.1 == CopyState::Dropping || !has(copy.0))
                     });
                     whole || (may_be_lost && is_lost)
                 }
@@ -131,13 +135,30 @@ impl World {
         let items: Vec<Item> = catalog.all_stored().collect();
         let storage_nodes: Vec<_> = catalog
             .storage_nodes()
-            .map(|it| (it.node(), it.is_lost(), it.is_draining(), it.directory()))
+            .map(|storage_node| {
+                (
+                    storage_node.node(),
+                    storage_node.is_lost(),
+                    storage_node.is_draining(),
+                    storage_node.directory(),
+                )
+            })
             .collect();
         let local_stores: Vec<_> = self
             .items
             .local_stores
             .iter()
-            .map(|it| format!("{:?}", (it.directory, &it.orders, &it.reports, &it.files)))
+            .map(|local_store| {
+                format!(
+                    "{:?}",
+                    (
+                        local_store.directory,
+                        &local_store.orders,
+                        &local_store.reports,
+                        &local_store.files
+                    )
+                )
+            })
             .collect();
         format!("items {items:#?}\nstores {storage_nodes:?}\nlocal stores {local_stores:#?}\n")
     }

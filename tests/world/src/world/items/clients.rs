@@ -9,7 +9,7 @@ use tenure_core::{
 
 impl World {
     pub(super) fn ask(&mut self, what: CopiesCommand) -> Option<Outcome> {
-        let leads = self.leader().is_some_and(|it| self.has_quorum(it));
+        let leads = self.leader().is_some_and(|leader| self.has_quorum(leader));
         let service = self.services[self.items.service?].clone();
         leads.then(|| self.commit(Command::Copies { service, what }))
     }
@@ -30,7 +30,10 @@ impl World {
         let number = self.dice.below(ITEMS);
         let item = name(number);
         self.repeat_a_removal();
-        if self.located(&item).is_some_and(|it| it.checksum.is_none()) {
+        if self
+            .located(&item)
+            .is_some_and(|located| located.checksum.is_none())
+        {
             self.place_item(item.clone());
         }
         let Some(located) = self.located(&item) else {
@@ -62,7 +65,7 @@ impl World {
             let directory = |node: &NodeId| Some(self.catalog()?.storage_node(*node)?.directory());
             let directories = storage_nodes
                 .iter()
-                .map(|it| directory(it).unwrap_or_default())
+                .map(|node| directory(node).unwrap_or_default())
                 .collect();
             let report = Reported {
                 item,
@@ -124,7 +127,7 @@ impl World {
         let now = self.now;
         let (due, later) = std::mem::take(&mut self.items.pending)
             .into_iter()
-            .partition(|it| it.due <= now);
+            .partition(|pending| pending.due <= now);
         self.items.pending = later;
         let due: Vec<Pending> = due;
         for pending in due {
@@ -136,8 +139,9 @@ impl World {
         let (item, version) = (report.item.clone(), report.version);
         let (sum, storage_nodes) = (report.checksum, report.storage_nodes.clone());
         let mut named = std::iter::zip(&storage_nodes, &report.directories);
-        let met_old_disk =
-            named.any(|(node, it)| ![0, self.items.local_store(node.0).directory].contains(it));
+        let met_old_disk = named.any(|(node, directory)| {
+            ![0, self.items.local_store(node.0).directory].contains(directory)
+        });
         let again = self.dice.percent(10).then(|| report.clone());
         let outcome = self.ask(CopiesCommand::Report(vec![report]));
         let Some(Outcome::Answered { answers, .. }) = outcome else {
@@ -145,7 +149,11 @@ impl World {
         };
         let Ok(accepted) = &answers[0] else {
             let why = answers[0].as_ref().err().map(|why| format!("{why:?}"));
-            let letters = |why: String| why.chars().take_while(|it| it.is_alphanumeric()).collect();
+            let letters = |why: String| {
+                why.chars()
+                    .take_while(|character| character.is_alphanumeric())
+                    .collect()
+            };
             let why: String = why.map(letters).unwrap_or_default();
             return self.count(&format!("write refused: {why}"));
         };
@@ -169,7 +177,7 @@ impl World {
                 .items
                 .local_stores
                 .iter()
-                .all(|it| it.has(&item, version) != Some(sum))
+                .all(|local_store| local_store.has(&item, version) != Some(sum))
         {
             self.items.lost.insert(item.clone());
         }
@@ -177,7 +185,7 @@ impl World {
             if self.dice.percent(80) {
                 self.items
                     .local_store(node)
-                    .let_go(&item, |it| it < version);
+                    .let_go(&item, |held| held < version);
             }
         }
         // The answer was lost: the same report again is harmless.

@@ -114,6 +114,6 @@ fn entries_of(pool: &Path, index: &Path) -> Result<Vec<Entry>, Error> {
             .lines()
             .filter_map(Entry::parse),
     );
-    entries.sort_unstable_by_key(|it| it.offset);
+    entries.sort_unstable_by_key(|entry| entry.offset);
     Ok(entries)
 }

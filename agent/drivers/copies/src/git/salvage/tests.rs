@@ -58,7 +58,7 @@ impl Copies {
     /// Salvages `refs` from these copies, and checks that the result has the whole of a branch.
     fn recover(&self, copies: &[&str], refs: &Refs, branch: &str) -> Result<(), Error> {
         let work = tempfile::tempdir_in(&self.directory)?;
-        let copies = Vec::from_iter(copies.iter().map(|it| self.directory.path().join(it)));
+        let copies = Vec::from_iter(copies.iter().map(|copy| self.directory.path().join(copy)));
         Salvage::of(&copies, work.path().join("pool"))?.extract(refs, work.path())?;
         walk(work.path(), [&self.refs.all[branch]])
     }

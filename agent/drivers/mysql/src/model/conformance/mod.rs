@@ -248,7 +248,7 @@ impl<D: Deployment> Script<D> {
                 )
             });
             let own = &facts.own;
-            let epochs = Vec::from_iter(own.lineage.changes().iter().map(|it| it.epoch));
+            let epochs = Vec::from_iter(own.lineage.changes().iter().map(|change| change.epoch));
             self.transcript.push(format!(
                 "  n{node}: {:?}, new run {is_new_run}, source, receiver and applier {source:?}, commits wait {}, \
                  acknowledges {}, paused {}, epochs {epochs:?}, {} and {:?}",

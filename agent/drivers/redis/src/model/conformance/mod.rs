@@ -101,12 +101,14 @@ impl Record {
         let primary = seen
             .iter()
             .map(|(facts, _)| facts)
-            .find(|it| it.takes_writes());
+            .find(|facts| facts.takes_writes());
         let summary = |(facts, steps): &(Facts, Vec<Step>)| {
             let own = &facts.own;
             let compared = |theirs: &Facts| {
                 compare(&own.replication.track, &theirs.own.replication.track)
-                    .map_or(Writes::NoCommonHistory, |it| Writes::of(it.rejoin))
+                    .map_or(Writes::NoCommonHistory, |comparison| {
+                        Writes::of(comparison.rejoin)
+                    })
             };
             InstanceSummary {
                 steps: steps.iter().filter_map(kind_of).collect(),
@@ -117,7 +119,7 @@ impl Record {
                 attached: own.replication.attached.len(),
                 min_replicas: own.get("min-replicas-to-write").to_owned(),
                 max_lag: own.get("min-replicas-max-lag").to_owned(),
-                pause: facts.paused.map(|it| it.pause),
+                pause: facts.paused.map(|paused| paused.pause),
                 is_pause_running: !facts.paused.is_none_or(Paused::is_overdue),
                 was_primary: facts.was_primary(),
                 position: PositionKind::of(&facts.position()),

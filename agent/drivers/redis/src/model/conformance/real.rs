@@ -143,7 +143,7 @@ impl Real {
                 let mut client = node.server.client();
                 assert!(client.ask(&["CONFIG", "SET", "appendonly", "yes"]).is("OK"));
                 let pending = ["aof_rewrite_scheduled", "aof_rewrite_in_progress"];
-                while pending.iter().any(|it| client.info(it) != "0") {
+                while pending.iter().any(|field| client.info(field) != "0") {
                     assert!(
                         Instant::now() < until,
                         "Redis does not write its append-only file"

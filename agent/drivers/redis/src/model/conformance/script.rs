@@ -71,7 +71,7 @@ impl Request {
             Self::Members(nodes) => {
                 wanted.members = nodes
                     .iter()
-                    .map(|it| (NodeId(*it), endpoint(*it)))
+                    .map(|node| (NodeId(*node), endpoint(*node)))
                     .collect();
                 reach(Goal::Primary(wanted), Aspect::Members)
             }
