@@ -1,5 +1,6 @@
-//! Tests advice by following it. Each test provokes findings on real Redis, runs the commands that they print, and sees them
-//! go away with no write lost. `tests/breakages.rs` does the same for the statements that findings print.
+//! Tests advice by following it. Each test provokes findings on real Redis, runs the commands that
+//! they print, and sees them go away with no write lost. `tests/breakages.rs` does the same for the
+//! statements that findings print.
 
 use std::time::Duration;
 
@@ -52,7 +53,8 @@ impl Operator {
         }
     }
 
-    /// Runs `tenure` with these arguments. Returns what it has printed, as an error unless it succeeds.
+    /// Runs `tenure` with these arguments. Returns what it has printed, as an error unless it
+    /// succeeds.
     fn run(&self, line: &str) -> Result<String, String> {
         let cluster = &self.deployment.cluster;
         let mut command = cluster.command(cluster.admin().credentials().as_ref());
@@ -213,7 +215,8 @@ async fn on_redis_the_advice_finishes_a_rotation_of_the_ca() {
     let operator = Operator::start().await;
     operator.run("access ca rotate").expect("done");
     let advice = operator.advice(RunbookCode::CaRotationUnfinished).await;
-    // The command is refused until the agents have renewed their certificates, which they do by themselves.
+    // The command is refused until the agents have renewed their certificates, which they do by
+    // themselves.
     let finished = WAIT.until("new certificates", async || {
         operator
             .run(&advice[0])

@@ -1,4 +1,5 @@
-//! Agents and servers, with the store in memory: how nodes join and leave, and what they do without servers.
+//! Agents and servers, with the store in memory: how nodes join and leave, and what they do without
+//! servers.
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -209,7 +210,8 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
     let expected =
         "the servers belong to cluster \"test\", but the configuration says \"elsewhere\"";
     assert!(error.starts_with(expected), "{error}");
-    // A second agent with the same name is refused, and the leader names it. The first one keeps the node.
+    // A second agent with the same name is refused, and the leader names it. The first one keeps
+    // the node.
     let double = deployment
         .other_agent(config(CLUSTER), deployment.address(3))
         .await;

@@ -1,6 +1,7 @@
-//! Aimed faults on real stores. One replica always lags, and each second fault fires on an event of the recovery from the
-//! first. Plain clients write through the proxies. No acknowledged write may be lost, and no receipt may say otherwise.
-//! The service must come back by itself unless two stores have crashed, and it must survive an orderly restart of all.
+//! Aimed faults on real stores. One replica always lags, and each second fault fires on an event of
+//! the recovery from the first. Plain clients write through the proxies. No acknowledged write may
+//! be lost, and no receipt may say otherwise. The service must come back by itself unless two
+//! stores have crashed, and it must survive an orderly restart of all.
 //!
 //! `cargo xtask stress aimed` runs more rounds.
 #![allow(

@@ -1,5 +1,5 @@
-//! Bad input from people, disks and anonymous clients. Each case must give a clear error, with no loss,
-//! change or panic.
+//! Bad input from people, disks and anonymous clients. Each case must give a clear error, with no
+//! loss, change or panic.
 
 mod anonymous_clients;
 mod attempt;

@@ -1,9 +1,10 @@
-//! The generator of breakages (promise 10). It breaks one setting, right, port or disk of a new deployment on real stores.
-//! Within 10 s the health must name that thing. Otherwise the deployment must survive the loss of its primary's machine.
-//! If the health prints statements that repair the fault, they are run, and the health must return to OK.
+//! The generator of breakages (promise 10). It breaks one setting, right, port or disk of a new
+//! deployment on real stores. Within 10 s the health must name that thing. Otherwise the deployment
+//! must survive the loss of its primary's machine. If the health prints statements that repair the
+//! fault, they are run, and the health must return to OK.
 //!
-//! The full tier runs a sample, and `cargo xtask stress breakages` runs all. `TENURE_BREAKAGES` selects those whose name
-//! contains one of its comma-separated texts.
+//! The full tier runs a sample, and `cargo xtask stress breakages` runs all. `TENURE_BREAKAGES`
+//! selects those whose name contains one of its comma-separated texts.
 #![allow(clippy::print_stdout, reason = "the outcomes are the result")]
 
 mod kinds;

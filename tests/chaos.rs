@@ -1,4 +1,5 @@
-//! Nothing acknowledged is lost and nothing is applied twice while servers are killed, frozen and restarted.
+//! Nothing acknowledged is lost and nothing is applied twice while servers are killed, frozen and
+//! restarted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -126,8 +127,8 @@ fn report(rounds: u32, seed: u64, done: &Done, counts: &Counts) {
     }
 }
 
-/// A thawed server that finds many cancelled calls closes the connection (HTTP/2 `ENHANCE_YOUR_CALM`). Other calls on
-/// that connection may have taken effect.
+/// A thawed server that finds many cancelled calls closes the connection (HTTP/2
+/// `ENHANCE_YOUR_CALM`). Other calls on that connection may have taken effect.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn no_client_is_told_that_nothing_happened_when_it_may_have() {
@@ -179,8 +180,8 @@ async fn be_impatient(client: &Client, round: u64) {
         let name = node_name("impatient", round, at);
         let admin = client.admin();
         async move {
-            // Writes share one HTTP/2 stream, so cancelling them resets nothing. Cancelling a history read resets a
-            // stream.
+            // Writes share one HTTP/2 stream, so cancelling them resets nothing. Cancelling a
+            // history read resets a stream.
             let both = futures::future::join(
                 admin.add_node(&name, None),
                 admin.history(1, Consistency::Linearizable),

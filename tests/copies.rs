@@ -1,6 +1,6 @@
-//! The storage nodes of files and repositories on a real cluster, under load. Nodes are lost, return, drain, join and are
-//! removed, and a leader dies during each event. Afterwards every item must have three fresh copies
-//! of its last acknowledged write.
+//! The storage nodes of files and repositories on a real cluster, under load. Nodes are lost,
+//! return, drain, join and are removed, and a leader dies during each event. Afterwards every item
+//! must have three fresh copies of its last acknowledged write.
 
 #![allow(clippy::print_stdout, reason = "the trial prints its figures")]
 
@@ -37,7 +37,8 @@ fn items() -> usize {
     number.unwrap_or_else(|| panic!("{ITEMS} = {text:?} is no number of items"))
 }
 
-/// One server is enough for a test that is about the storage nodes. Three would double its processor time.
+/// One server is enough for a test that is about the storage nodes. Three would double its
+/// processor time.
 async fn start(wanted: Wanted) -> Deployment {
     Deployment::start(Options::servers(1), wanted).await
 }

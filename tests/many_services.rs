@@ -1,5 +1,5 @@
-//! Many services on few nodes: they are registered in a bounded time, and the log is not filled with
-//! attempts that change nothing.
+//! Many services on few nodes: they are registered in a bounded time, and the log is not filled
+//! with attempts that change nothing.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Power cuts at every write and sync of a traced program. `TENURE_POWER_LOSS_FULL=1` runs longer traces with more ways
-//! in which the unsynced part of a file can end up.
+//! Power cuts at every write and sync of a traced program. `TENURE_POWER_LOSS_FULL=1` runs longer
+//! traces with more ways in which the unsynced part of a file can end up.
 
 // These tests print their counts, which are part of the result.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]

@@ -1,5 +1,5 @@
-//! The published `.proto` files compile for other languages as they are, and so does the code that they generate.
-//! The compilers and the libraries are Debian's, so nothing is downloaded.
+//! The published `.proto` files compile for other languages as they are, and so does the code that
+//! they generate. The compilers and the libraries are Debian's, so nothing is downloaded.
 
 use testkit::tools::{self, in_repository};
 
@@ -32,7 +32,8 @@ fn the_protocol_compiles_for_go() {
 #[test]
 #[ignore = "needs protoc, javac"]
 fn the_protocol_compiles_for_java() {
-    // Without `java_multiple_files`, a message has no file, and a name such as `DiscoveryOuterClass.ResolveRequest`.
+    // Without `java_multiple_files`, a message has no file, and a name such as
+    // `DiscoveryOuterClass.ResolveRequest`.
     compile(
         r#"generate --java_out=. --grpc_out=. --plugin=protoc-gen-grpc="$(command -v grpc_java_plugin)"
         find . -name ResolveRequest.java | grep .

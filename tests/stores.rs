@@ -1,7 +1,7 @@
 //! Servers and agents in the test's process, over loopback, with any kind of store.
 //!
-//! A scenario is written once, and the tables below run it on each store. The modules `agents`, `redis` and `mysql` have
-//! the tests that fit only one store.
+//! A scenario is written once, and the tables below run it on each store. The modules `agents`,
+//! `redis` and `mysql` have the tests that fit only one store.
 
 pub mod conformance;
 pub mod deployment;
@@ -10,7 +10,8 @@ pub mod memory;
 pub mod operators;
 pub mod scenarios;
 
-/// Makes a test of each function, and passes it `$argument`. `$tier` is `#[ignore]` with its reason, or `#[cfg(test)]`.
+/// Makes a test of each function, and passes it `$argument`. `$tier` is `#[ignore]` with its
+/// reason, or `#[cfg(test)]`.
 macro_rules! rows {
     (#[$tier:meta] $argument:expr => $($module:ident::$name:ident,)*) => {$(
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -22,7 +23,8 @@ macro_rules! rows {
 }
 pub(crate) use rows;
 
-/// Makes a module that runs every scenario on one store. Those that wait for a timeout have the tier `$timed`.
+/// Makes a module that runs every scenario on one store. Those that wait for a timeout have the
+/// tier `$timed`.
 macro_rules! scenarios {
     ($module:ident, $store:ty, $plan:expr, #[$tier:meta], #[$timed:meta]) => {
         mod $module {

@@ -5,7 +5,8 @@ use testkit::cluster::{Options, binary};
 use testkit::deployment::example::{Example, Stores};
 use testkit::{process::Process, tools, wait::Wait};
 
-/// Runs a script against the example. `kit.js` reads `deployment.json`. A server or store that the script kills starts again.
+/// Runs a script against the example. `kit.js` reads `deployment.json`. A server or store that the
+/// script kills starts again.
 async fn passes(script: &str, options: Options) {
     let example = Example::start(options, Stores::Redis).await;
     let Example {

@@ -1,4 +1,5 @@
-//! Runs one agent: opens its addresses, joins the cluster, and serves until the agent is asked to stop.
+//! Runs one agent: opens its addresses, joins the cluster, and serves until the agent is asked to
+//! stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -78,8 +79,8 @@ pub(crate) fn live(startup: Startup) -> Result<(), Error> {
 
 /// Runs an agent on the present runtime, for simulations. `ended` receives the result.
 ///
-/// Keep this out of the `async fn` that starts agents. Otherwise each program that awaits that function would
-/// compile the whole agent again.
+/// Keep this out of the `async fn` that starts agents. Otherwise each program that awaits that
+/// function would compile the whole agent again.
 pub(crate) fn live_here(startup: Startup, ended: watch::Sender<Option<Result<(), Error>>>) {
     tokio::spawn(async move { ended.send_replace(Some(startup.live().await)) });
 }
@@ -125,7 +126,8 @@ impl Startup {
 
         let (ready, _) = oneshot::channel();
         let ready = std::mem::replace(&mut self.ready, ready);
-        // The caller may have dropped the handle already. Then the closed control channel stops the agent.
+        // The caller may have dropped the handle already. Then the closed control channel stops the
+        // agent.
         let _gone = ready.send(addresses);
         match self.join(&client).await? {
             Some(joined) => self.run(joined, client, questions, &context, tasks).await,
@@ -270,7 +272,8 @@ impl Startup {
     }
 }
 
-/// Servers ignore heartbeats of an older session. So the number grows with time, and random bits make it unique.
+/// Servers ignore heartbeats of an older session. So the number grows with time, and random bits
+/// make it unique.
 fn session() -> Result<u64, Error> {
     let mut unique = [0; 2];
     getrandom::fill(&mut unique).map_err(Error::system)?;
@@ -344,8 +347,8 @@ fn start(
     let identity = &membership.identity;
     // A node that has joined for the first time cannot have promised anything yet.
     let is_new = membership.joined_now && identity.incarnation == Incarnation(1);
-    // If the node did not join just now, an earlier agent process ran in this boot. That process may have held a lease
-    // of any length, and its state may be lost.
+    // If the node did not join just now, an earlier agent process ran in this boot. That process
+    // may have held a lease of any length, and its state may be lost.
     let lease = if membership.joined_now {
         identity.lease
     } else {

@@ -1,7 +1,8 @@
-//! Inspects the node's instance of a service all the time, and logs in at each other instance to compare the two.
+//! Inspects the node's instance of a service all the time, and logs in at each other instance to
+//! compare the two.
 //!
-//! A replica talks only to its primary. Without this, a closed port or another password between two replicas would show
-//! only after a failover.
+//! A replica talks only to its primary. Without this, a closed port or another password between two
+//! replicas would show only after a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,7 +39,8 @@ pub(crate) struct Audit {
 struct Others {
     endpoints: BTreeMap<NodeId, Endpoint>,
     primary: Option<NodeId>,
-    /// Whether this node's instance could replace the primary. Otherwise its settings are its operator's business.
+    /// Whether this node's instance could replace the primary. Otherwise its settings are its
+    /// operator's business.
     is_standby: bool,
     /// Whether this node's instance serves. Otherwise its own report says why it cannot be read.
     is_serving: bool,

@@ -1,5 +1,5 @@
-//! The Unix sockets in `state_dir` through which the processes of one node talk. Only the agent's user and root can enter
-//! that directory. A request is one line of JSON, and so is its answer.
+//! The Unix sockets in `state_dir` through which the processes of one node talk. Only the agent's
+//! user and root can enter that directory. A request is one line of JSON, and so is its answer.
 
 use std::fs::{self, File};
 use std::io;
@@ -98,7 +98,8 @@ impl Caller {
 /// Sends a request, and returns the answer with the connection, which is still open.
 ///
 /// # Errors
-/// The system's error; [`is_absent`] says whether nobody listens. After any other, the request may have had its effect.
+/// The system's error; [`is_absent`] says whether nobody listens. After any other, the request may
+/// have had its effect.
 pub async fn call<Answer: DeserializeOwned>(
     path: &Path,
     request: &impl Serialize,

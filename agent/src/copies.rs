@@ -1,4 +1,5 @@
-//! Passes orders for copies of items to a driver, and reports their results to the agent's state machine.
+//! Passes orders for copies of items to a driver, and reports their results to the agent's state
+//! machine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +69,8 @@ async fn carry_out(copy_driver: Arc<dyn CopyDriver>, order: Order) {
         done = copy_driver.carry_out(what) => done,
         // The leader has withdrawn the order. Cancel it.
         () = order.given_up() => return,
-        // The driver has its own time limit. Without this, the leader would take a long fetch for stuck.
+        // The driver has its own time limit. Without this, the leader would take a long fetch for
+        // stuck.
         () = async {
             for looks in 1_u64.. {
                 tokio::time::sleep(LOOK_EVERY).await;

@@ -1,5 +1,5 @@
-//! Joins the cluster. An agent that was only restarted continues as the same member. After a reboot of the
-//! machine, the node joins with a new incarnation.
+//! Joins the cluster. An agent that was only restarted continues as the same member. After a reboot
+//! of the machine, the node joins with a new incarnation.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -24,7 +24,8 @@ pub(crate) struct Membership {
     pub(crate) joined_now: bool,
 }
 
-/// The node's credentials file. None in an open cluster: the configuration names no file, and the usual one does not exist.
+/// The node's credentials file. None in an open cluster: the configuration names no file, and the
+/// usual one does not exist.
 pub(crate) fn credentials(config: &AgentConfig) -> Result<Option<Credentials>, Error> {
     let file = config.credentials_file();
     if config.credentials.is_none() && !file.exists() {
@@ -83,7 +84,8 @@ fn node_spec(config: &AgentConfig, former: Option<Member>) -> NodeSpec {
     }
 }
 
-/// Gives the node the zone, labels and weight of the file. A join does that too, but only a reboot brings one.
+/// Gives the node the zone, labels and weight of the file. A join does that too, but only a reboot
+/// brings one.
 pub(crate) fn update_node(
     config: &AgentConfig,
     client: Client,
@@ -97,8 +99,8 @@ pub(crate) fn update_node(
 
 /// Returns the agent's identity.
 ///
-/// If an earlier agent process has joined in this boot of the machine, the identity is on disk. Then no
-/// server is needed. Otherwise the node joins now, and retries until it succeeds.
+/// If an earlier agent process has joined in this boot of the machine, the identity is on disk.
+/// Then no server is needed. Otherwise the node joins now, and retries until it succeeds.
 ///
 /// # Errors
 /// [`Error`] if the directory or the servers belong to another node or another cluster.
@@ -177,7 +179,8 @@ pub(crate) fn watch_stores(config: &AgentConfig, client: &Client, tasks: &mut Jo
     }
 }
 
-/// Starts the task that registers the configured instances. Returns its problems, for the status page.
+/// Starts the task that registers the configured instances. Returns its problems, for the status
+/// page.
 pub(crate) fn register(
     config: &AgentConfig,
     client: Client,

@@ -49,26 +49,29 @@ impl Launch {
         }
     }
 
-    /// Adds the driver of a service whose `driver` is [`EMBEDDED`] in the configuration. This is for programs
-    /// that embed the agent and serve requests themselves.
+    /// Adds the driver of a service whose `driver` is [`EMBEDDED`] in the configuration. This is
+    /// for programs that embed the agent and serve requests themselves.
     #[must_use]
     pub fn with_driver(mut self, service: ServiceName, driver: Driver) -> Self {
         self.drivers.insert(service, driver);
         self
     }
 
-    /// Starts the agent on its own thread, so that the rest of the program cannot delay it. The agent joins
-    /// the cluster in the background, and retries until it succeeds. It ends when the handle is dropped.
+    /// Starts the agent on its own thread, so that the rest of the program cannot delay it. The
+    /// agent joins the cluster in the background, and retries until it succeeds. It ends when the
+    /// handle is dropped.
     ///
     /// # Errors
-    /// [`Error`] if the directory or an address cannot be used, or if a driver is missing. A retry is safe, and
-    /// helps once the cause is gone.
+    /// [`Error`] if the directory or an address cannot be used, or if a driver is missing. A retry
+    /// is safe, and helps once the cause is gone.
     pub async fn start(mut self) -> Result<Handle, Error> {
-        // A node that has joined before may have the primary, which the leader replaces only if its agent is silent.
+        // A node that has joined before may have the primary, which the leader replaces only if its
+        // agent is silent.
         if crate::state::Identity::id_in(self.config.state_dir()).is_some() {
             self.check_endpoints()?;
         }
-        // If a new agent refused to start, the cluster would not know of it, and only its log would say why.
+        // If a new agent refused to start, the cluster would not know of it, and only its log would
+        // say why.
         while let Err(Error::Driver { service, why }) = self.check_endpoints() {
             let why = format!("{service} is not registered, because {why}");
             tracing::error!("{why}");
@@ -147,7 +150,8 @@ impl Launch {
         Ok(Directory::lock_out(self.config.state_dir())?)
     }
 
-    /// The operator's tools for each service that has any. Making them connects to nothing and changes nothing.
+    /// The operator's tools for each service that has any. Making them connects to nothing and
+    /// changes nothing.
     ///
     /// # Errors
     /// [`Error`] if the settings of a driver are wrong. A retry cannot help.
@@ -168,8 +172,8 @@ impl Launch {
         Ok(all)
     }
 
-    /// Refuses a loopback endpoint in a cluster of several machines. Every other agent would take its own store for this
-    /// one, and make that store follow itself.
+    /// Refuses a loopback endpoint in a cluster of several machines. Every other agent would take
+    /// its own store for this one, and make that store follow itself.
     fn check_endpoints(&self) -> Result<(), Error> {
         let ip = |endpoint: &Endpoint| {
             endpoint
@@ -298,26 +302,28 @@ impl Handle {
         member.ok().and_then(|member| *member)
     }
 
-    /// Whether the loop that fences answers. This needs neither a server nor a store. It waits while the loop hangs.
+    /// Whether the loop that fences answers. This needs neither a server nor a store. It waits
+    /// while the loop hangs.
     pub async fn is_alive(&self) -> bool {
         let (answer, answered) = oneshot::channel();
         self.control.send(Control::Ping(answer)).await.is_ok() && answered.await.is_ok()
     }
 
-    /// Takes the new services and the drivers' settings of another configuration. Returns each key that differs, with
-    /// whether it is in effect now. The others need a restart.
+    /// Takes the new services and the drivers' settings of another configuration. Returns each key
+    /// that differs, with whether it is in effect now. The others need a restart.
     ///
     /// For that the agent starts anew within this process, as the same member. No role moves.
     ///
     /// # Errors
-    /// [`Error`] if a driver cannot be made. The agent goes on as it was, and a retry is safe. It has ended only if
-    /// even its old configuration no longer starts; [`Handle::ended`] tells.
+    /// [`Error`] if a driver cannot be made. The agent goes on as it was, and a retry is safe. It
+    /// has ended only if even its old configuration no longer starts; [`Handle::ended`] tells.
     pub async fn reload(&mut self, new: AgentConfig) -> Result<Vec<(&'static str, bool)>, Error> {
         let (merged, changes) = self.config.reloaded(new);
         self.restart_with(merged).await.map(|()| changes)
     }
 
-    /// Stops managing a service, and leaves its instance as it is. Nobody fences that instance any more.
+    /// Stops managing a service, and leaves its instance as it is. Nobody fences that instance any
+    /// more.
     ///
     /// # Errors
     /// As for [`Handle::reload`].
@@ -344,7 +350,8 @@ impl Handle {
         }
         let (mut next, mut before) = (Launch::new(merged), Launch::new(self.config.clone()));
         next.check_endpoints()?;
-        // The old drivers write their journals until they end. So these only show that the new ones can be made.
+        // The old drivers write their journals until they end. So these only show that the new ones
+        // can be made.
         next.drivers()?;
         let _ended = self.control.send(Control::Stop).await;
         self.ended().await?;
@@ -370,9 +377,9 @@ impl Handle {
         Ok(())
     }
 
-    /// Hands over all primary roles of the node, and waits at most `within` until other nodes have them.
-    /// Returns whether the node holds none any more. The agent keeps running and gets no new role, so stop it
-    /// afterwards.
+    /// Hands over all primary roles of the node, and waits at most `within` until other nodes have
+    /// them. Returns whether the node holds none any more. The agent keeps running and gets no new
+    /// role, so stop it afterwards.
     pub async fn leave(&mut self, within: Duration) -> bool {
         if self.control.send(Control::Leave).await.is_err() {
             return *self.left.borrow();
@@ -381,8 +388,8 @@ impl Handle {
         matches!(left, Ok(Ok(_)))
     }
 
-    /// Stops the agent, and leaves every instance as it is. An agent that is started soon afterwards continues
-    /// as the same member.
+    /// Stops the agent, and leaves every instance as it is. An agent that is started soon
+    /// afterwards continues as the same member.
     ///
     /// # Errors
     /// [`Error`] if the agent had ended by itself before.
@@ -392,8 +399,8 @@ impl Handle {
         self.ended().await
     }
 
-    /// Stops the agent as the configuration says. If any service has `on_stop = "hand-over"`, the agent first
-    /// hands over all roles. It waits at most `within` for that.
+    /// Stops the agent as the configuration says. If any service has `on_stop = "hand-over"`, the
+    /// agent first hands over all roles. It waits at most `within` for that.
     ///
     /// # Errors
     /// As for [`Handle::stop`].

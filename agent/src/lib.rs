@@ -1,13 +1,13 @@
 //! The agent: the daemon that runs on each node.
 //!
-//! The agent joins its node to the cluster, and holds a session with every server. It observes each of the
-//! node's instances through a [`driver`]. As the leader directs, it promotes instances, fences them and makes
-//! them follow. It makes only one decision itself: it fences an instance whose lease has expired. For that it
-//! needs no server.
+//! The agent joins its node to the cluster, and holds a session with every server. It observes each
+//! of the node's instances through a [`driver`]. As the leader directs, it promotes instances,
+//! fences them and makes them follow. It makes only one decision itself: it fences an instance
+//! whose lease has expired. For that it needs no server.
 //!
-//! [`run`] runs the daemon. [`Launch`] starts an agent inside another program, which may provide its own
-//! driver. That program handles signals itself, with [`Handle::leave`] and [`Handle::stop`]. [`Proxies`] runs the
-//! node's proxies, normally in another process.
+//! [`run`] runs the daemon. [`Launch`] starts an agent inside another program, which may provide
+//! its own driver. That program handles signals itself, with [`Handle::leave`] and
+//! [`Handle::stop`]. [`Proxies`] runs the node's proxies, normally in another process.
 
 mod agent;
 mod audit;

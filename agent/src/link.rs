@@ -72,8 +72,9 @@ impl Servers {
 }
 
 impl Link for Servers {
-    /// Every heartbeat has the configured facts, also one before the first observation. Otherwise a restart would send
-    /// clients past the published proxy, or let the leader replace a primary that only its agent can stop.
+    /// Every heartbeat has the configured facts, also one before the first observation. Otherwise a
+    /// restart would send clients past the published proxy, or let the leader replace a primary
+    /// that only its agent can stop.
     fn beat(&self, mut beat: Heartbeat) {
         for status in &mut beat.statuses {
             let facts = &mut status.report.facts;
@@ -83,7 +84,8 @@ impl Link for Servers {
                 facts.needs_agent = configured.needs_agent;
             }
         }
-        // One instance carries this for the node. With thousands, all of them would swell each heartbeat.
+        // One instance carries this for the node. With thousands, all of them would swell each
+        // heartbeat.
         if let Some(first) = beat.statuses.first_mut() {
             first.report.facts.agent = Some(AgentFacts {
                 version: Note::truncated(env!("CARGO_PKG_VERSION")),

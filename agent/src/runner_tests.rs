@@ -1,4 +1,5 @@
-//! Runs the runner with the real state machine and the agent's state file. The tests control the store and the servers.
+//! Runs the runner with the real state machine and the agent's state file. The tests control the
+//! store and the servers.
 
 mod rig;
 mod store;

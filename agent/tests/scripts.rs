@@ -54,7 +54,8 @@ fn write_program(directory: &Path, text: &str) -> PathBuf {
     let path = directory.join("store");
     let source = directory.join("store.txt");
     std::fs::write(&source, text).unwrap();
-    // If this process wrote the program, a child of another test could inherit the open file, and `exec` would fail.
+    // If this process wrote the program, a child of another test could inherit the open file, and
+    // `exec` would fail.
     let mut install = std::process::Command::new("install");
     assert!(install.arg(source).arg(&path).status().unwrap().success());
     path

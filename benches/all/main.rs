@@ -1,7 +1,7 @@
 //! Runs the other benchmarks, and writes their figures into the performance page and its charts.
 //!
-//! The page's prose is written by hand, and has no figure. Each section replaces what stands between
-//! `<!-- measured: NAME -->` and `<!-- end -->`.
+//! The page's prose is written by hand, and has no figure. Each section replaces what stands
+//! between `<!-- measured: NAME -->` and `<!-- end -->`.
 
 mod chart;
 mod sections;
@@ -20,7 +20,8 @@ use sections::{SECTIONS, Section};
 
 const PAGE: &str = "docs/concepts/performance.md";
 
-/// Measure the release build, and rewrite the performance page. This needs root, and an otherwise idle machine.
+/// Measure the release build, and rewrite the performance page. This needs root, and an otherwise
+/// idle machine.
 #[derive(Parser)]
 struct Options {
     /// Measure only these sections of the page

@@ -76,7 +76,8 @@ fn cells(line: &Line, row: &Row, columns: &[Column]) -> Vec<String> {
     std::iter::once(heading).chain(figures).collect()
 }
 
-/// Compares the first column with the best peer. A peer that wins is bold. None without samples of both.
+/// Compares the first column with the best peer. A peer that wins is bold. None without samples of
+/// both.
 fn winner(row: &Row, columns: &[Column]) -> Option<String> {
     let cost = |column: &Column| {
         let median = median(row.samples(column.system))?;

@@ -1,4 +1,5 @@
-//! Measures the storage nodes of files and repositories beside plain `git` and plain copies, on one disk.
+//! Measures the storage nodes of files and repositories beside plain `git` and plain copies, on one
+//! disk.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -88,7 +89,8 @@ async fn files(deployment: &Deployment, rounds: usize) -> Vec<Vec<String>> {
         let plain = format!(
             "for n in 1 2 3; do dd if=file of={name}-$n bs=512K conv=fsync status=none & done; wait"
         );
-        // Tenure frees a replaced file in the background, which must not slow the plain copies down.
+        // Tenure frees a replaced file in the background, which must not slow the plain copies
+        // down.
         let settle = "rm -f new-*; sleep 2; sync";
         rows.push(compare(deployment, job, rounds, settle, [&ours, &plain]).await);
     }
@@ -97,7 +99,8 @@ async fn files(deployment: &Deployment, rounds: usize) -> Vec<Vec<String>> {
     rows
 }
 
-/// Serves the repositories in the deployment's directory with `git http-backend`. Returns the server and its address.
+/// Serves the repositories in the deployment's directory with `git http-backend`. Returns the
+/// server and its address.
 async fn plain_http_server(deployment: &Deployment) -> (Process, SocketAddr) {
     let address = Host::LOOPBACK.free_address().expect("a port");
     let programs = deployment.shell("git --exec-path", 0).await;
@@ -228,7 +231,8 @@ async fn push_and_clone(
     [push, clone]
 }
 
-/// The highest memory of an agent, after a large file has passed through one of them in both directions.
+/// The highest memory of an agent, after a large file has passed through one of them in both
+/// directions.
 async fn large(deployment: &Deployment, megabytes: usize) -> String {
     let (to, began) = (
         format!("http://{}/large", deployment.stores[0].port(FILES)),

@@ -1,4 +1,5 @@
-//! `--clients`: unmodified client libraries write through failovers, under Tenure and under Sentinel.
+//! `--clients`: unmodified client libraries write through failovers, under Tenure and under
+//! Sentinel.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -31,7 +32,8 @@ const METHOD: &str = "Each client sends SET and WAIT 1 100, then pauses for 10 m
     Gap: the longest time between two acknowledged writes in one round, in ms. Lost: acknowledged, and missing afterwards.\n\
     A stopped primary wakes when all clients have left it, or after 20 s.\n";
 
-/// What each library saw in each round of one data centre, and the error that ended the rounds early.
+/// What each library saw in each round of one data centre, and the error that ended the rounds
+/// early.
 type Rounds = (Vec<Vec<Seen>>, Option<Error>);
 
 /// Runs all rounds and returns the report.
@@ -58,7 +60,8 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
                 deployment(context, setup, fault, (options.rounds + at) / deployments)
             }))
         };
-        // Sentinel's deployments mostly wait, so they run in parallel. Tenure's deployments would compete for the CPU.
+        // Sentinel's deployments mostly wait, so they run in parallel. Tenure's deployments would
+        // compete for the CPU.
         let at_once = if setup == Setup::Tenure {
             1
         } else {

@@ -1,4 +1,5 @@
-//! Inflicts one fault on a settled system, waits until it settles again, and reads every acknowledged write back.
+//! Inflicts one fault on a settled system, waits until it settles again, and reads every
+//! acknowledged write back.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -102,7 +103,8 @@ pub async fn measure<S: Measured>(
         observed.max(Metric::Served, first.at.ms_since(timeline.signal));
         if let Some(receipt) = stack.receipt().await? {
             observed.receipt(&receipt);
-            // Sentinel gets no such figure: its `settled` includes the forced pause between two failovers.
+            // Sentinel gets no such figure: its `settled` includes the forced pause between two
+            // failovers.
             observed.max(Metric::Whole, settled);
         }
     }

@@ -1,5 +1,5 @@
-//! Measures failover under Tenure: the primary is killed, stopped, cut off or switched over, or a server is lost.
-//! For Redis, the same run measures Redis Sentinel and a Valkey cluster.
+//! Measures failover under Tenure: the primary is killed, stopped, cut off or switched over, or a
+//! server is lost. For Redis, the same run measures Redis Sentinel and a Valkey cluster.
 //!
 //! The bench always stops its processes and removes its data, even when it is killed.
 
@@ -54,7 +54,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the bench and prints the report. `no_cut` is the reason why the bench cannot cut the network.
+/// Runs the bench and prints the report. `no_cut` is the reason why the bench cannot cut the
+/// network.
 async fn bench(options: &Options, no_cut: Option<String>) -> Result<(), Error> {
     let data = TempDir::with_prefix_in("failover-", &options.dir)
         .map_err(Error::file("create a directory in", &options.dir))?;
@@ -101,7 +102,8 @@ async fn bench(options: &Options, no_cut: Option<String>) -> Result<(), Error> {
         .map_or(Ok(()), |path| report.to_shared().write(path))
 }
 
-/// Replaces this process by the same command in a new network namespace. Returns only on failure, with the reason.
+/// Replaces this process by the same command in a new network namespace. Returns only on failure,
+/// with the reason.
 fn enter_namespace() -> String {
     let flags = match network::permitted() {
         Ok(flags) => flags,

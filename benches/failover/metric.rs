@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 /// At most one figure for each metric.
 pub type Figures = BTreeMap<Metric, f64>;
 
-/// A measured quantity; [`Metric::name`] describes each. A write waits for a replica, unless it is called plain.
+/// A measured quantity; [`Metric::name`] describes each. A write waits for a replica, unless it is
+/// called plain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Metric {
     // Times.

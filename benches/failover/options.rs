@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
-/// Measure failover under Tenure on this machine. For Redis, also measure Redis Sentinel and a Valkey cluster.
+/// Measure failover under Tenure on this machine. For Redis, also measure Redis Sentinel and a
+/// Valkey cluster.
 ///
 /// Example: cargo xtask bench failover --store mariadb --rounds 10 --json failover.json
 #[derive(Clone, Debug, Parser)]
@@ -17,7 +18,8 @@ pub struct Options {
     /// Measure redis-py, ioredis, node-redis and redis-rs in their Sentinel mode.
     #[arg(long, conflicts_with_all = ["store", "json", "outage_ms", "tls", "anonymous_clients"])]
     pub clients: bool,
-    /// With --clients: share the rounds of each fault among this many deployments, because Sentinel's rounds are slow.
+    /// With --clients: share the rounds of each fault among this many deployments, because
+    /// Sentinel's rounds are slow.
     #[arg(long, value_name = "N", default_value_t = 2)]
     pub sentinel_deployments: u32,
     /// The redis-server program: a name looked up in PATH, or a path.
@@ -44,13 +46,16 @@ pub struct Options {
     /// The valkey-server program, of version 9 or later.
     #[arg(long, value_name = "PATH", default_value_os_t = installed("valkey-server"))]
     pub valkey_server: PathBuf,
-    /// Valkey's cluster-node-timeout; each value gets its own column. Valkey checks its peers every 100 ms.
+    /// Valkey's cluster-node-timeout; each value gets its own column. Valkey checks its peers every
+    /// 100 ms.
     #[arg(long, value_delimiter = ',', value_name = "MS", default_values_t = [300])]
     pub valkey_node_timeout: Vec<u64>,
-    /// Also measure Tenure with this outage objective. Each fault waits until the leader has fitted the leases.
+    /// Also measure Tenure with this outage objective. Each fault waits until the leader has fitted
+    /// the leases.
     #[arg(long, value_name = "MS")]
     pub outage_ms: Option<u64>,
-    /// With the fault `stop`, also freeze the leader of the servers, as if it shared the primary's machine.
+    /// With the fault `stop`, also freeze the leader of the servers, as if it shared the primary's
+    /// machine.
     #[arg(long)]
     pub with_leader: bool,
     /// Inflict no fault: keep all cores busy for this long, and count Tenure's false failovers.
@@ -84,13 +89,15 @@ pub struct Options {
     /// Write conditions, figures and every sample to this file.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// Delay all packets between the hosts, so that a round trip takes at least this long. It needs root.
+    /// Delay all packets between the hosts, so that a round trip takes at least this long. It needs
+    /// root.
     #[arg(long, value_name = "MS", default_value_t = 0)]
     pub round_trip_ms: u64,
     /// Also measure Tenure with TLS and identities.
     #[arg(long)]
     pub tls: bool,
-    /// Also measure it with TLS while this many anonymous clients flood all its ports. Everything runs on loopback then.
+    /// Also measure it with TLS while this many anonymous clients flood all its ports. Everything
+    /// runs on loopback then.
     #[arg(long, value_name = "N")]
     pub anonymous_clients: Option<usize>,
     /// Run one round, as a smoke test.
@@ -139,7 +146,8 @@ impl Setup {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Fault {
-    /// A Sentinel, a voter of Valkey, or the leader of Tenure's servers, is killed: nothing should happen.
+    /// A Sentinel, a voter of Valkey, or the leader of Tenure's servers, is killed: nothing should
+    /// happen.
     ServerLoss,
     /// An operator moves the primary.
     Switchover,

@@ -173,7 +173,8 @@ impl Report {
         text
     }
 
-    /// All samples in the form that the other benchmarks have: once as `FAULT: Metric`, and once for all faults together.
+    /// All samples in the form that the other benchmarks have: once as `FAULT: Metric`, and once
+    /// for all faults together.
     pub fn to_shared(&self) -> shared::Report {
         let mut all = shared::Report::new(self.conditions.clone());
         for Row {
@@ -214,7 +215,8 @@ impl Row {
         self.columns.iter().find(|column| column.name == name)
     }
 
-    /// The cells of a table row. Times also get the ratio of each median to that of the first system.
+    /// The cells of a table row. Times also get the ratio of each median to that of the first
+    /// system.
     fn cells(&self, systems: &[String]) -> Vec<String> {
         let most = self.columns.iter().map(|column| column.samples.len()).max();
         let mut cells = vec![

@@ -1,5 +1,5 @@
-//! Follows the primary as the Redis documentation recommends. The client subscribes to `+switch-master` on every
-//! Sentinel, and asks all Sentinels when a write fails.
+//! Follows the primary as the Redis documentation recommends. The client subscribes to
+//! `+switch-master` on every Sentinel, and asks all Sentinels when a write fails.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -54,7 +54,8 @@ pub trait Stack: Sized {
         Ok(None)
     }
 
-    /// Waits until the system has chosen its settings. Returns what a reader of the figures must know about them.
+    /// Waits until the system has chosen its settings. Returns what a reader of the figures must
+    /// know about them.
     async fn remark(&self) -> Option<String> {
         None
     }

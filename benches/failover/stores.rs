@@ -48,7 +48,8 @@ pub trait Measured: Store + Sized {
     /// The write of the writers that follow the primary. It waits for a replica.
     fn write(options: &Options) -> Self::Write;
 
-    /// The writes that go to the old primary: one that waits for a replica, and one that does not, if possible.
+    /// The writes that go to the old primary: one that waits for a replica, and one that does not,
+    /// if possible.
     fn stale_writes(options: &Options) -> (Self::Write, Option<Self::Write>) {
         (Self::write(options), None)
     }

@@ -1,4 +1,5 @@
-//! The rounds. In each round, each system starts with empty data, runs alone, and suffers each fault once.
+//! The rounds. In each round, each system starts with empty data, runs alone, and suffers each
+//! fault once.
 
 use std::io::Write as _;
 use std::net::SocketAddr;

@@ -102,7 +102,8 @@ impl<S: Measured> Tenure<S> {
             .map_err(|error| error.to_string())
     }
 
-    /// What the leader says about the objective. Fails while the leader measures a node, or a longer lease still runs.
+    /// What the leader says about the objective. Fails while the leader measures a node, or a
+    /// longer lease still runs.
     async fn objective(&self) -> Result<Option<String>, String> {
         let explained = self
             .deployment

@@ -1,6 +1,7 @@
 //! A Valkey cluster. One shard has the three nodes and all keys of the bench.
 //!
-//! Only primaries vote on a failover. So two more shards run on the monitors' hosts, each with one process and one slot.
+//! Only primaries vote on a failover. So two more shards run on the monitors' hosts, each with one
+//! process and one slot.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -23,7 +24,8 @@ use crate::stack::{SETTLE, Stack};
 
 /// The slots of the measured shard, as `CLUSTER NODES` shows them.
 const SLOTS: &str = "2-16383";
-/// How often the writers ask for the primary. Real clients ask only after an error, which is slower.
+/// How often the writers ask for the primary. Real clients ask only after an error, which is
+/// slower.
 const POLL: Duration = Duration::from_millis(5);
 
 fn settings(node_timeout: u64) -> String {

@@ -16,7 +16,8 @@ pub fn measure(proxy: SocketAddr, pid: u32, connections: usize) -> Result<String
     let mut deaf = TcpStream::connect(proxy).map_err(Error::failed("connecting"))?;
     let asked = deaf.write_all("GET large\r\n".repeat(UNREAD).as_bytes());
     asked.map_err(Error::failed("asking"))?;
-    // No condition shows that memory has stopped growing. Loopback carries these answers in a tenth of this time.
+    // No condition shows that memory has stopped growing. Loopback carries these answers in a tenth
+    // of this time.
     std::thread::sleep(Duration::from_secs(3));
     let unread = resident()?;
     let answered = |_| {

@@ -1,5 +1,6 @@
-//! Measures the time from a fault of a singleton's holder to the start of its successor: `tenure run` beside
-//! `etcdctl lock`. Three servers of each, and three machines for the programs, are in network namespaces.
+//! Measures the time from a fault of a singleton's holder to the start of its successor:
+//! `tenure run` beside `etcdctl lock`. Three servers of each, and three machines for the programs,
+//! are in network namespaces.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -55,7 +56,8 @@ enum Fault {
 }
 
 impl Fault {
-    /// How long the holder runs before the fault. The leader measures a node for 10 s before it shortens the lease.
+    /// How long the holder runs before the fault. The leader measures a node for 10 s before it
+    /// shortens the lease.
     fn settle(self) -> Duration {
         match self {
             Self::CleanExit | Self::ProgramKilled | Self::WrapperKilled => {
@@ -189,7 +191,8 @@ fn start_etcd(launcher: &Launcher, network: &Network) -> Result<(Vec<Process>, S
     Ok((all, list(&|ip| format!("{ip}:2379"))))
 }
 
-/// Starts three wrappers, and returns the milliseconds from a fault to the next start of the program.
+/// Starts three wrappers, and returns the milliseconds from a fault to the next start of the
+/// program.
 async fn measure(
     launcher: &Launcher,
     network: &Network,
@@ -251,7 +254,8 @@ async fn measure(
     }
     start(before).await?;
     let took = began.elapsed();
-    // A node that came back now would show the leader a slow renewal, and get a longer lease in later rounds.
+    // A node that came back now would show the leader a slow renewal, and get a longer lease in
+    // later rounds.
     drop(wrappers);
     tokio::time::sleep(Duration::from_secs(1)).await;
     network.heal(3 + at).map_err(Error::failed("healing"))?;

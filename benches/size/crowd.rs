@@ -1,4 +1,5 @@
-//! The agents of peers, and the watchers. They run in child processes, because one process may not open enough files.
+//! The agents of peers, and the watchers. They run in child processes, because one process may not
+//! open enough files.
 
 use std::path::Path;
 
@@ -37,7 +38,8 @@ fn service_of(agent: usize) -> ServiceName {
 }
 
 impl Crowd {
-    /// Returns once each agent has a grant and each watcher has its snapshot. `own` is this program.
+    /// Returns once each agent has a grant and each watcher has its snapshot. `own` is this
+    /// program.
     pub async fn start(
         deployment: &mut Deployment,
         launcher: &Launcher,

@@ -184,7 +184,8 @@ impl Deployment {
         Ok((failovers, peers))
     }
 
-    /// Samples once a second what each server costs, and what the bench itself takes from the same cores.
+    /// Samples once a second what each server costs, and what the bench itself takes from the same
+    /// cores.
     pub async fn idle(
         &self,
         size: &str,

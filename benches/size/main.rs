@@ -1,7 +1,8 @@
-//! Measures a large deployment: many agents, watchers, services and items at once, and a failover under that load.
+//! Measures a large deployment: many agents, watchers, services and items at once, and a failover
+//! under that load.
 //!
-//! The servers, the client library and the core's agent are the real ones. The stores are models that obey at
-//! once. The bench always stops its processes and removes its data.
+//! The servers, the client library and the core's agent are the real ones. The stores are models
+//! that obey at once. The bench always stops its processes and removes its data.
 
 mod crowd;
 mod deployment;
@@ -103,7 +104,8 @@ fn say(line: &str) {
     let _closed = writeln!(std::io::stdout(), "{line}");
 }
 
-/// The two nodes' loads under which a failover is measured. Each heartbeat and each grant covers all instances of its node.
+/// The two nodes' loads under which a failover is measured. Each heartbeat and each grant covers
+/// all instances of its node.
 const FEW: &str = "failover on nodes with few instances";
 const MANY: &str = "failover on nodes with many instances";
 

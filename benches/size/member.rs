@@ -1,5 +1,5 @@
-//! A light member: the core's agent and the library's sessions, with stores that obey at once. It saves no state
-//! and asks for no pledges.
+//! A light member: the core's agent and the library's sessions, with stores that obey at once. It
+//! saves no state and asks for no pledges.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

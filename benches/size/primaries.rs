@@ -26,7 +26,8 @@ pub struct Trio {
 }
 
 impl Trio {
-    /// Adds the nodes and the services with these numbers, and waits until all instances are in sync.
+    /// Adds the nodes and the services with these numbers, and waits until all instances are in
+    /// sync.
     pub async fn start(deployment: &mut Deployment, numbers: Range<usize>) -> Result<Self, Error> {
         let services: Vec<_> = numbers.map(|number| name("db", number)).collect();
         let nodes = deployment.add_nodes(3).await?;
@@ -96,7 +97,8 @@ impl Trio {
         Ok(times)
     }
 
-    /// Lets one primary exit. Returns the milliseconds until a client knows that the new one serves.
+    /// Lets one primary exit. Returns the milliseconds until a client knows that the new one
+    /// serves.
     async fn fail_over(
         &self,
         deployment: &Deployment,

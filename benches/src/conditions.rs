@@ -82,7 +82,8 @@ fn file_system_of(dir: &Path, mounts: &[MountInfo]) -> Option<String> {
         .map(|mount| mount.fs_type.clone())
 }
 
-/// Returns the median `fdatasync` time in milliseconds: on a growing file, then on its preallocated blocks.
+/// Returns the median `fdatasync` time in milliseconds: on a growing file, then on its preallocated
+/// blocks.
 fn time_syncs(dir: &Path) -> io::Result<(f64, f64)> {
     let mut file = tempfile::tempfile_in(dir)?;
     let growing = time_pass(&mut file)?;

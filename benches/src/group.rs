@@ -1,5 +1,5 @@
-//! A process group that does not outlive the bench, however the bench ends: also by SIGKILL, or by a panic that
-//! runs no destructor.
+//! A process group that does not outlive the bench, however the bench ends: also by SIGKILL, or by
+//! a panic that runs no destructor.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;

@@ -7,7 +7,8 @@ use hdrhistogram::Histogram;
 
 const SHORTEST_NS: u64 = 1_000;
 const LONGEST_NS: u64 = 120_000_000_000;
-/// Two digits keep a client's histogram near 30 KB, so that 256 of them do not flush the CPU caches.
+/// Two digits keep a client's histogram near 30 KB, so that 256 of them do not flush the CPU
+/// caches.
 const DIGITS: u8 = 2;
 
 /// The part of a run that counts.
@@ -72,7 +73,8 @@ impl Tally {
         }
     }
 
-    /// Counts one request, sent at `sent` and answered now. A latency beyond two minutes counts as two minutes.
+    /// Counts one request, sent at `sent` and answered now. A latency beyond two minutes counts as
+    /// two minutes.
     pub fn record<E: std::fmt::Display>(&mut self, sent: Instant, answer: &Result<(), E>) {
         let now = Instant::now();
         if !self.window.contains(now) {

@@ -93,7 +93,8 @@ impl Report {
         }
     }
 
-    /// Prints the conditions and a table, in which each later system also has its ratio to the first.
+    /// Prints the conditions and a table, in which each later system also has its ratio to the
+    /// first.
     ///
     /// # Errors
     /// The file `json`, which gets every sample, cannot be written.

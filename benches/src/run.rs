@@ -6,7 +6,8 @@ use std::time::Duration;
 use testkit::Error;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Runs `bench` on a runtime with two threads. An early end drops `bench`, which kills its processes.
+/// Runs `bench` on a runtime with two threads. An early end drops `bench`, which kills its
+/// processes.
 ///
 /// # Errors
 /// The error of `bench`, SIGINT, SIGTERM or the time limit. Running the bench again is safe.

@@ -38,7 +38,8 @@ pub fn range(values: &[f64]) -> Option<(f64, f64)> {
     Some((least, greatest))
 }
 
-/// The median, followed by the least and the greatest value if there are several: `20.0 (12.5 to 31.0)`.
+/// The median, followed by the least and the greatest value if there are several:
+/// `20.0 (12.5 to 31.0)`.
 #[must_use]
 pub fn spread(values: &[f64]) -> String {
     match median(values).zip(range(values)) {

@@ -76,7 +76,8 @@ pub struct EchoProcess {
 }
 
 impl EchoProcess {
-    /// Starts the server and waits until it accepts connections. Its output goes to a file in `dir`.
+    /// Starts the server and waits until it accepts connections. Its output goes to a file in
+    /// `dir`.
     pub async fn start(dir: &Path) -> Result<Self, BenchError> {
         let program = std::env::current_exe().map_err(|source| BenchError::Io {
             what: "find the program of",

@@ -1,4 +1,5 @@
-//! The etcd side: three `etcd` processes with default settings, and plain unary calls to its v3 API.
+//! The etcd side: three `etcd` processes with default settings, and plain unary calls to its v3
+//! API.
 
 use std::path::Path;
 use std::process::Command;
@@ -66,7 +67,8 @@ struct Member {
 #[derive(Debug)]
 pub struct Cluster {
     pub tls: Option<Tls>,
-    // The processes must exit before their files are deleted. So this field stands before `data`, and is dropped first.
+    // The processes must exit before their files are deleted. So this field stands before `data`,
+    // and is dropped first.
     members: Vec<Member>,
     data: TempDir,
 }
@@ -258,7 +260,8 @@ impl Connection {
                 key: key_bytes(key),
             })),
         };
-        // etcd ends a watch when its request stream ends. So keep the stream open after the one message.
+        // etcd ends a watch when its request stream ends. So keep the stream open after the one
+        // message.
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
         let mut changes = Changes {
             stream: self.watch.watch(requests).await?.into_inner(),

@@ -9,13 +9,14 @@ use crate::error::{BenchError, CallError};
 use crate::system::{Cluster, Connection};
 use crate::wire::key_of;
 
-/// The interval between writes to each member until one is acknowledged. It limits the figure's resolution.
+/// The interval between writes to each member until one is acknowledged. It limits the figure's
+/// resolution.
 pub const RETRY: Duration = Duration::from_millis(5);
 const ATTEMPT_BOUND: Duration = Duration::from_secs(2);
 const LOSS_BOUND: Duration = Duration::from_secs(30);
 
-/// Kills the leader once; returns the time until a write that was sent afterwards is acknowledged. The member is
-/// back and has caught up when this returns.
+/// Kills the leader once; returns the time until a write that was sent afterwards is acknowledged.
+/// The member is back and has caught up when this returns.
 pub async fn once(cluster: &mut Cluster) -> Result<Duration, BenchError> {
     let leader = cluster.settled().await?;
     let mut connections = Vec::new();

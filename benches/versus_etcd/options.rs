@@ -7,20 +7,23 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 /// Measures three-member clusters side by side, in turns within one run, on this machine.
 ///
-/// Example: cargo run --release -p tenure-benches --bin versus-etcd -- --rounds 3 --json versus-etcd.json
+/// Example: cargo run --release -p tenure-benches --bin versus-etcd -- --rounds 3 --json
+/// versus-etcd.json
 #[derive(Clone, Debug, Parser)]
 #[command(name = "versus-etcd", args_conflicts_with_subcommands = true)]
 pub struct Options {
     /// The etcd program: a name looked up in PATH, or a path.
     #[arg(long, value_name = "PATH", default_value = "etcd")]
     pub etcd: PathBuf,
-    /// One more argument for every etcd member, for instance --heartbeat-interval=10. May be repeated.
+    /// One more argument for every etcd member, for instance --heartbeat-interval=10. May be
+    /// repeated.
     #[arg(long = "etcd-arg", value_name = "ARG", allow_hyphen_values = true)]
     pub etcd_args: Vec<String>,
     /// The tenure program, built in the same profile as this one.
     #[arg(long, value_name = "PATH", default_value_os_t = beside("tenure"))]
     pub tenure: PathBuf,
-    /// A directory on the disk to measure. The bench keeps all data in a temporary directory below it.
+    /// A directory on the disk to measure. The bench keeps all data in a temporary directory below
+    /// it.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     pub dir: PathBuf,
     /// Which systems to measure, in this order in every round.

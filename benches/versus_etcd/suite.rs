@@ -1,4 +1,5 @@
-//! The order of measurements: in every round each system gets one turn with fresh data, alone on the machine.
+//! The order of measurements: in every round each system gets one turn with fresh data, alone on
+//! the machine.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -177,7 +178,8 @@ async fn load(
     for connection in 0..clients.min(options.connections) {
         let member = match kind.spread(options) {
             Spread::Leader => leader,
-            // A single client would otherwise get the leader in some turns, and a follower in others.
+            // A single client would otherwise get the leader in some turns, and a follower in
+            // others.
             Spread::All => (leader + connection) % addresses.len(),
         };
         connections.push(cluster.connect(&addresses[member]).await?);

@@ -74,8 +74,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until every member runs, agrees on the leader and has applied what the others have, and returns the
-    /// leader's index among the members.
+    /// Waits until every member runs, agrees on the leader and has applied what the others have,
+    /// and returns the leader's index among the members.
     pub async fn settled(&mut self) -> Result<usize, BenchError> {
         match self {
             Self::Etcd(cluster) => cluster.settled().await,

@@ -1,7 +1,8 @@
-//! The Tenure side: three `tenure server` processes with default settings, and calls to the wire API.
+//! The Tenure side: three `tenure server` processes with default settings, and calls to the wire
+//! API.
 //!
-//! A key is a service with one instance; a write replaces that instance's report, which holds the value as an
-//! attribute. Like etcd's put it is unconditional and carries no request id.
+//! A key is a service with one instance; a write replaces that instance's report, which holds the
+//! value as an attribute. Like etcd's put it is unconditional and carries no request id.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Mutual TLS for the bench's clients. Both systems get the same client, and certificates of the same kind.
+//! Mutual TLS for the bench's clients. Both systems get the same client, and certificates of the
+//! same kind.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -37,7 +38,8 @@ impl Tls {
         Ok(Self(Arc::new(config)))
     }
 
-    /// Makes one certificate in `dir` for all members and clients. Also returns the members' arguments.
+    /// Makes one certificate in `dir` for all members and clients. Also returns the members'
+    /// arguments.
     pub fn for_etcd(dir: &Path) -> io::Result<(Self, Vec<String>)> {
         let signer = Signer {
             cluster: "etcd".to_owned(),

@@ -66,7 +66,8 @@ pub async fn run(
     .await
 }
 
-/// Like [`run`], with one server that has neither consensus nor state. No system with gRPC is much faster on this machine.
+/// Like [`run`], with one server that has neither consensus nor state. No system with gRPC is much
+/// faster on this machine.
 pub async fn bare(
     server: &EchoProcess,
     watchers: usize,

@@ -21,10 +21,12 @@ use tokio::time::{Instant, sleep_until};
 /// How long a stopping agent may take to hand its node's primaries over.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long the agent may take to exit after the handover. The agent leaves its instances as they are.
+/// How long the agent may take to exit after the handover. The agent leaves its instances as they
+/// are.
 const END_WITHIN: Duration = Duration::from_secs(5);
 
-/// A reload interrupts the heartbeats. Without this pause, a run of reloads would let a primary's lease expire.
+/// A reload interrupts the heartbeats. Without this pause, a run of reloads would let a primary's
+/// lease expire.
 const RELOAD_EVERY: Duration = Duration::from_secs(2);
 
 /// The options of an agent.

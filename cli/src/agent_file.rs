@@ -149,7 +149,8 @@ impl AgentFile {
         own.find_map(|proxy| text(proxy, "publish"))
     }
 
-    /// Whether the proxy at this address leads durably to the primary of the service. None if there is no proxy.
+    /// Whether the proxy at this address leads durably to the primary of the service. None if there
+    /// is no proxy.
     pub fn is_durable_proxy(&self, listen: &str, service: &ServiceName) -> Option<bool> {
         let proxy = self
             .tables("proxies")

@@ -1,4 +1,5 @@
-//! What every command is run with: the shared options, the output, and the connection to the cluster.
+//! What every command is run with: the shared options, the output, and the connection to the
+//! cluster.
 
 use crate::{
     args::Global,
@@ -109,7 +110,8 @@ impl Context {
         })
     }
 
-    /// A server writes its credentials file before it answers. A command that follows `tenure server &` would fail in between.
+    /// A server writes its credentials file before it answers. A command that follows
+    /// `tenure server &` would fail in between.
     async fn connect(&self, reach: &Reach) -> Result<Result<Client, Error>, CommandError> {
         let is_named = self.global.credentials.is_some() || !self.global.server.is_empty();
         let is_own = reach.credentials.is_some() && !is_named;

@@ -1,4 +1,5 @@
-//! Options and setup that `server` and `agent` share: logging, open files, and what they tell systemd.
+//! Options and setup that `server` and `agent` share: logging, open files, and what they tell
+//! systemd.
 
 mod queue;
 mod repeats;
@@ -19,7 +20,8 @@ use tracing_subscriber::{
 /// The options of a long-running process.
 #[derive(Debug, Args)]
 pub struct DaemonArgs {
-    /// What to log to stderr: off, error, warn, info or debug; also for single modules, as in warn,audit=info
+    /// What to log to stderr: off, error, warn, info or debug; also for single modules, as in
+    /// warn,audit=info
     #[arg(long, value_name = "LEVEL,MODULE=LEVEL,..", default_value = "info", value_parser = filter)]
     log: Targets,
 }
@@ -112,7 +114,8 @@ pub async fn feed_watchdog(is_alive: impl AsyncFn() -> bool) -> Infallible {
     }
 }
 
-/// Tells the log and `systemctl status` what a reload has done. Each changed key comes with whether it is in effect.
+/// Tells the log and `systemctl status` what a reload has done. Each changed key comes with whether
+/// it is in effect.
 pub fn reloaded(result: Result<Vec<(&str, bool)>, String>) {
     let said = match &result {
         Err(why) => {
@@ -146,7 +149,8 @@ pub fn reloaded(result: Result<Vec<(&str, bool)>, String>) {
     notify(NotifyState::Status(&said.replace('\n', " ")));
 }
 
-/// Parses `--log`. The parser of [`Targets`] would take a mistyped level for the name of a module, and log nothing.
+/// Parses `--log`. The parser of [`Targets`] would take a mistyped level for the name of a module,
+/// and log nothing.
 fn filter(text: &str) -> Result<Targets, String> {
     let (mut all, mut modules) = (LevelFilter::INFO, Vec::new());
     for part in text.split(',') {
@@ -155,7 +159,8 @@ fn filter(text: &str) -> Result<Targets, String> {
             None => all = level(part)?,
         }
     }
-    // At `info`, openraft prints its inner state, in lines of 1,500 characters. A later entry replaces this one.
+    // At `info`, openraft prints its inner state, in lines of 1,500 characters. A later entry
+    // replaces this one.
     let quiet = Targets::new().with_target("openraft", all.min(LevelFilter::WARN));
     Ok(quiet.with_default(all).with_targets(modules))
 }
@@ -176,8 +181,8 @@ fn level(word: &str) -> Result<LevelFilter, String> {
 /// The most open files that one process needs: connections of agents, clients and watchers.
 const FILES_MAX: u64 = 1 << 20;
 
-/// With the usual soft limit of 1,024 open files, a process runs out of connections. Raises the limit to the
-/// hard limit, or to [`FILES_MAX`].
+/// With the usual soft limit of 1,024 open files, a process runs out of connections. Raises the
+/// limit to the hard limit, or to [`FILES_MAX`].
 fn allow_more_files() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let wanted = maximum.unwrap_or(FILES_MAX).min(FILES_MAX);

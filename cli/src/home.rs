@@ -33,7 +33,8 @@ pub struct Home {
 }
 
 impl Home {
-    /// `TENURE_DIR` if it is set. Otherwise the system's directories for root, and the user's own for others.
+    /// `TENURE_DIR` if it is set. Otherwise the system's directories for root, and the user's own
+    /// for others.
     pub fn find() -> Self {
         if let Some(dir) =
             std::env::var_os("TENURE_DIR").and_then(|dir| std::path::absolute(dir).ok())
@@ -70,13 +71,14 @@ impl Home {
         self.config.join("agent.toml")
     }
 
-    /// The user that runs the server and the agent: the owner of the data directory. The packages make that directory.
+    /// The user that runs the server and the agent: the owner of the data directory. The packages
+    /// make that directory.
     pub fn owner(&self) -> Option<u32> {
         Some(self.data.metadata().ok()?.uid())
     }
 
-    /// The command that starts `server` or `agent` here. Started by hand as root, it would leave files that its unit
-    /// cannot read.
+    /// The command that starts `server` or `agent` here. Started by hand as root, it would leave
+    /// files that its unit cannot read.
     pub fn start(&self, process: &str) -> String {
         match self.is_of_units() {
             true => format!("systemctl start tenure-{process}"),
@@ -212,8 +214,8 @@ impl Home {
     /// The person's credentials file, or else the server's, or else the node's.
     fn any_credentials(&self) -> Option<PathBuf> {
         let there = |path: PathBuf| path.exists().then_some(path);
-        // The server's credentials file may not exist before its first start. Name the file anyway, or a command would go to
-        // `tenure dev`.
+        // The server's credentials file may not exist before its first start. Name the file anyway,
+        // or a command would go to `tenure dev`.
         let of_server = || {
             let config = tenure_server::ServerConfig::load(&self.server()).ok()?;
             config.is_secure().then(|| config.credentials_file())
@@ -278,8 +280,8 @@ pub struct Reach {
 }
 
 impl Reach {
-    /// The options that were given, completed by this machine's credentials file and the servers in it. A server
-    /// writes its credentials file when it first starts, so this waits for that file.
+    /// The options that were given, completed by this machine's credentials file and the servers in
+    /// it. A server writes its credentials file when it first starts, so this waits for that file.
     ///
     /// # Errors
     /// When this machine's server has not started within the deadline.
@@ -310,14 +312,16 @@ impl Reach {
             .credentials
             .clone()
             .or_else(|| Home::find().any_credentials());
-        // Ignore a damaged file here. A command that needs the credentials file reports the error later.
+        // Ignore a damaged file here. A command that needs the credentials file reports the error
+        // later.
         let known = credentials
             .as_ref()
             .and_then(|path| Credentials::load(path).ok());
         let known = known
             .map(|credentials| credentials.servers())
             .unwrap_or_default();
-        // `--server` with an unknown loopback address means an open cluster, such as that of `tenure dev`.
+        // `--server` with an unknown loopback address means an open cluster, such as that of
+        // `tenure dev`.
         let is_other = |server: &Endpoint| {
             server.as_str().starts_with("127.0.0.1:") && !known.contains(server)
         };

@@ -1,6 +1,7 @@
 //! The program `tenure`. It runs servers and agents, and carries out the commands of operators.
 //!
-//! Cargo compiles a binary only after all its dependencies are done. As a library, this code compiles beside the server.
+//! Cargo compiles a binary only after all its dependencies are done. As a library, this code
+//! compiles beside the server.
 
 mod adoption;
 mod agent;

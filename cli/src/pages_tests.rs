@@ -28,7 +28,8 @@ fn pages() -> Vec<String> {
     pages
 }
 
-/// The first subcommand or long option in `arguments` that does not exist. Values may be placeholders.
+/// The first subcommand or long option in `arguments` that does not exist. Values may be
+/// placeholders.
 fn unknown_word<'a>(mut command: &clap::Command, arguments: &'a str) -> Option<&'a str> {
     let arguments = arguments.split(['#', '|', ';', '>', '&']).next()?;
     let mut words = arguments
@@ -104,7 +105,8 @@ fn documented(heading: &str) -> BTreeMap<String, String> {
     section.lines().filter_map(row).collect()
 }
 
-/// The keys that a parser takes at the top and in `tables`. Its error for an unknown key lists them.
+/// The keys that a parser takes at the top and in `tables`. Its error for an unknown key lists
+/// them.
 fn accepted(error: fn(&str) -> Option<String>, tables: &[&str]) -> Vec<String> {
     let keys_of = |table: &str| -> Vec<String> {
         let error = error(&format!("{table}\nno_such_key = 1")).unwrap();

@@ -51,7 +51,8 @@ pub async fn run(args: ProxyArgs, json: bool) -> Result<Exit, CommandError> {
     }
     Home::find().refuse_root("proxy", &file)?;
     let (mut stop, mut reload) = (signals::Stop::new(false)?, signals::Reload::new()?);
-    // An operator may send the agent's signal for an upgrade to every process with this program's name.
+    // An operator may send the agent's signal for an upgrade to every process with this program's
+    // name.
     let _ignored = signals::Upgrade::new()?;
     let state_dir = config.state_dir().to_owned();
     let mut proxies = Proxies::start(config).map_err(CommandError::fatal)?;

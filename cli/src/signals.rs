@@ -12,8 +12,8 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// Handles the signals, which by default would end the process at once. A server or an agent must outlive SIGHUP,
-    /// which a closed terminal or a rotation of logs sends.
+    /// Handles the signals, which by default would end the process at once. A server or an agent
+    /// must outlive SIGHUP, which a closed terminal or a rotation of logs sends.
     ///
     /// # Errors
     /// When the system refuses; a retry cannot help.
@@ -40,7 +40,8 @@ impl Stop {
     }
 }
 
-/// Receives SIGUSR2: another version of this process takes over. No signal is missed after [`Upgrade::new`].
+/// Receives SIGUSR2: another version of this process takes over. No signal is missed after
+/// [`Upgrade::new`].
 pub struct Upgrade(Signal);
 
 impl Upgrade {

@@ -1,4 +1,5 @@
-//! The systemd units of the package, and the rights that `tenure adopt` gives them for one database.
+//! The systemd units of the package, and the rights that `tenure adopt` gives them for one
+//! database.
 
 use crate::{
     exit::CommandError,
@@ -15,7 +16,8 @@ use tenure_core::ServiceName;
 use tenure_host::pinned::{self, Pinned};
 
 const DROP_INS: &str = "/etc/systemd/system";
-/// Where distributions keep further option files of MariaDB and MySQL. The server reads the first of these last.
+/// Where distributions keep further option files of MariaDB and MySQL. The server reads the first
+/// of these last.
 const OPTION_DIRECTORIES: [&str; 3] = [
     "/etc/mysql/mariadb.conf.d",
     "/etc/mysql/mysql.conf.d",
@@ -81,8 +83,8 @@ impl Units {
         self.systemctl(&["start", unit]).map(|()| true)
     }
 
-    /// Lets the agent read one file of a store, and write another. Its sandbox keeps everything else read-only. Returns
-    /// whether the agent needs a restart for that.
+    /// Lets the agent read one file of a store, and write another. Its sandbox keeps everything
+    /// else read-only. Returns whether the agent needs a restart for that.
     pub fn grant_files(
         self,
         service: &ServiceName,
@@ -148,7 +150,8 @@ impl Units {
         ))
     }
 
-    /// Sets the helper up, and makes the server stop and start safely. Returns whether anything has changed.
+    /// Sets the helper up, and makes the server stop and start safely. Returns whether anything has
+    /// changed.
     pub fn prepare_sql(
         self,
         service: &ServiceName,
@@ -200,7 +203,8 @@ impl Units {
         Ok(changed)
     }
 
-    /// Takes back all that was set up for a service. Returns the file that makes its server start read-only, which stays.
+    /// Takes back all that was set up for a service. Returns the file that makes its server start
+    /// read-only, which stays.
     pub fn revoke(self, service: &ServiceName) -> Result<Option<PathBuf>, CommandError> {
         let helper = fs::read_to_string(own_file(service, "helper.toml")).ok();
         if helper.is_some() {
@@ -241,7 +245,8 @@ impl Units {
     }
 }
 
-/// While it shuts down, a server can report success for commits that no replica has. `docs/guides/mysql.md` explains both.
+/// While it shuts down, a server can report success for commits that no replica has.
+/// `docs/guides/mysql.md` explains both.
 fn stop_command(server: SqlServer, login: &Path) -> String {
     let (client, statements) = match server {
         SqlServer::MariaDb => ("mariadb", "SET GLOBAL read_only = 1"),
@@ -250,7 +255,8 @@ fn stop_command(server: SqlServer, login: &Path) -> String {
             "SET GLOBAL offline_mode = 1; SET GLOBAL rpl_semi_sync_source_enabled = 0; SET GLOBAL super_read_only = 1",
         ),
     };
-    // Only root can read the login. So the client uses TCP, where no link leads it astray, and sends the server no file.
+    // Only root can read the login. So the client uses TCP, where no link leads it astray, and
+    // sends the server no file.
     format!(
         "[Service]\nExecStop=-+/bin/sh -c '[ -z \"$$MAINPID\" ] || timeout 10 {client} --defaults-file={} --local-infile=0 \
          --execute=\"{statements}\" || [ $$? != 124 ] || kill -9 $$MAINPID'\n",

@@ -1,6 +1,8 @@
-//! The orders of a storage node of your own: `storage_node NODE HOST:PORT`, for the service `notes` of the kind `copies`.
+//! The orders of a storage node of your own: `storage_node NODE HOST:PORT`, for the service `notes`
+//! of the kind `copies`.
 //!
-//! Its data are in memory, so each start is a new directory. `fetch` stands for your service's own transfer.
+//! Its data are in memory, so each start is a new directory. `fetch` stands for your service's own
+//! transfer.
 
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;

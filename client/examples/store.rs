@@ -1,6 +1,7 @@
 //! A replicated list of words, as the service `words`: `store NODE HOST:PORT`.
 //!
-//! A client connects, and sends one line: `ADD WORD` or `LIST`. A word is safe once the answer is `OK`.
+//! A client connects, and sends one line: `ADD WORD` or `LIST`. A word is safe once the answer is
+//! `OK`.
 
 use std::{io, sync::Arc, time::Duration};
 use tenure_client::store::{

@@ -9,9 +9,9 @@ const FIRST: Duration = Duration::from_millis(4);
 const LONGEST: Duration = Duration::from_millis(24);
 const LONGEST_IN_CROWD: Duration = Duration::from_secs(1);
 
-/// Pauses with jitter. During an election, a client with many open calls could flood the servers with
-/// retries. So the pauses grow with the number of calls that pause at the same time. The first call that
-/// finds the leader wakes the others.
+/// Pauses with jitter. During an election, a client with many open calls could flood the servers
+/// with retries. So the pauses grow with the number of calls that pause at the same time. The first
+/// call that finds the leader wakes the others.
 pub(crate) struct Backoff {
     seed: AtomicU64,
     pausing: AtomicUsize,
@@ -41,7 +41,8 @@ impl Backoff {
 
     /// The length of the next pause. `pauses` is the number of earlier pauses of this call.
     ///
-    /// With many paused calls, the longest pause grows. The shortest pause stays that of a single call.
+    /// With many paused calls, the longest pause grows. The shortest pause stays that of a single
+    /// call.
     pub(crate) fn pause(&self, pauses: u32) -> Duration {
         let alone = FIRST.saturating_mul(1 << pauses.min(8)).min(LONGEST);
         let crowd = u32::try_from(self.pausing.load(Ordering::Relaxed) / 8).unwrap_or(u32::MAX);
@@ -58,8 +59,8 @@ impl Backoff {
         Duration::from_micros(self.number() % 1_000)
     }
 
-    /// A random time between half of `pause` and all of it. Clients that lost the same server then do not all
-    /// retry at the same moment.
+    /// A random time between half of `pause` and all of it. Clients that lost the same server then
+    /// do not all retry at the same moment.
     pub(crate) fn jittered(&self, pause: Duration) -> Duration {
         let certain = pause / 2;
         let chance = u64::try_from((pause - certain).as_micros()).unwrap_or(u64::MAX - 1);

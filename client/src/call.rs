@@ -15,8 +15,8 @@ use tonic::Status;
 /// The servers that may answer a call.
 #[derive(Clone)]
 pub(crate) enum Route {
-    /// Only the leader. The first attempt goes to the last known leader, the next to the leader that an
-    /// answer names.
+    /// Only the leader. The first attempt goes to the last known leader, the next to the leader
+    /// that an answer names.
     Leader,
     /// The known leader, or else any server.
     Read,
@@ -90,7 +90,8 @@ pub(crate) async fn ask<R: Request>(
 /// The answer to a request that may have been sent more than once.
 pub(crate) struct Resent<T> {
     pub(crate) answer: T,
-    /// Whether an earlier attempt may have reached a server. The answer does not say what that attempt did.
+    /// Whether an earlier attempt may have reached a server. The answer does not say what that
+    /// attempt did.
     pub(crate) sent_before: bool,
 }
 
@@ -183,8 +184,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Classifies a timeout. If the call's deadline cut the attempt short, the server may be healthy.
-    /// The client then does not avoid the server, and reports the previous error instead.
+    /// Classifies a timeout. If the call's deadline cut the attempt short, the server may be
+    /// healthy. The client then does not avoid the server, and reports the previous error instead.
     fn no_answer(&self, server: &Arc<Server>, until: Instant) -> Classified {
         let is_cut_short = until == self.plan.deadline;
         if !is_cut_short {
@@ -202,7 +203,8 @@ impl<'a> Run<'a> {
         self.attempts += 1;
         self.failures += 1;
         match classified {
-            // Promise 6: an earlier attempt may have taken effect before the caller lost its rights.
+            // Promise 6: an earlier attempt may have taken effect before the caller lost its
+            // rights.
             Classified::Final(Error::Refused {
                 reason: Refusal::NotAllowed | Refusal::UnknownCaller,
                 detail: last,
@@ -266,8 +268,8 @@ impl<'a> Run<'a> {
         self.again(true)
     }
 
-    /// Goes to the leader that an answer named. If that leader has just failed to answer, the call pauses
-    /// instead: the other servers have not noticed the failure yet.
+    /// Goes to the leader that an answer named. If that leader has just failed to answer, the call
+    /// pauses instead: the other servers have not noticed the failure yet.
     fn follow(&self, asked: &Arc<Server>, named: &ServerAddress) -> Next {
         let Ok(api) = Endpoint::new(&named.api) else {
             return Next::Pause;
@@ -284,7 +286,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Decides when to retry. The call retries at once until it has asked every server since its last pause.
+    /// Decides when to retry. The call retries at once until it has asked every server since its
+    /// last pause.
     fn again(&self, elsewhere_may_help: bool) -> Next {
         if matches!(self.plan.route, Route::One(_)) {
             return if self.failures < 2 {
@@ -326,7 +329,8 @@ impl<'a> Run<'a> {
         Next::Now
     }
 
-    /// An error of the transport names no server, so it would not tell where a firewall drops the packets.
+    /// An error of the transport names no server, so it would not tell where a firewall drops the
+    /// packets.
     fn last_with_addresses(&self) -> String {
         let silent = self.tried.iter().map(String::as_str);
         let unnamed = Vec::from_iter(silent.filter(|address| !self.last.contains(address)));

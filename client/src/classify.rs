@@ -29,7 +29,8 @@ pub(crate) fn classify(status: &Status) -> Classified {
     }
 }
 
-/// Judges a status without a refusal. It comes from the transport, from a proxy, or from a foreign server.
+/// Judges a status without a refusal. It comes from the transport, from a proxy, or from a foreign
+/// server.
 fn classify_bare(status: &Status) -> Classified {
     let why = sentence(status);
     match status.code() {
@@ -39,8 +40,9 @@ fn classify_bare(status: &Status) -> Classified {
         | Code::Cancelled
         | Code::DeadlineExceeded
         | Code::Aborted
-        // After a long pause, a server may see many cancelled requests at once. It then closes the connection
-        // with "enhance your calm". Requests that it has already accepted fail with this code too.
+        // After a long pause, a server may see many cancelled requests at once. It then closes the
+        // connection with "enhance your calm". Requests that it has already accepted fail with this
+        // code too.
         | Code::ResourceExhausted
         | Code::DataLoss => Classified::Broken {
             sent: !is_connect_error(status),
@@ -58,7 +60,8 @@ fn classify_bare(status: &Status) -> Classified {
     }
 }
 
-/// The message of the status with its causes. For transport errors, the causes have the useful details.
+/// The message of the status with its causes. For transport errors, the causes have the useful
+/// details.
 pub(crate) fn sentence(status: &Status) -> String {
     let mut words = if status.message().is_empty() {
         status.code().to_string()

@@ -26,11 +26,13 @@ impl Client {
     /// The servers that `tenure dev` starts when its ports are free.
     pub const DEV_SERVERS: [&str; 3] = ["127.0.0.1:7410", "127.0.0.1:7420", "127.0.0.1:7430"];
 
-    /// Connects with the default options to the cluster that the environment names. `TENURE_CREDENTIALS` is the path of a
-    /// credentials file, which names its servers. `TENURE_SERVERS` is `HOST:PORT,..`. Without both, it connects to `tenure dev`.
+    /// Connects with the default options to the cluster that the environment names.
+    /// `TENURE_CREDENTIALS` is the path of a credentials file, which names its servers.
+    /// `TENURE_SERVERS` is `HOST:PORT,..`. Without both, it connects to `tenure dev`.
     ///
     /// # Errors
-    /// As for [`Client::connect`]. [`Error::Invalid`] also when the credentials file cannot be used.
+    /// As for [`Client::connect`]. [`Error::Invalid`] also when the credentials file cannot be
+    /// used.
     pub async fn from_env() -> Result<Self, Error> {
         let options = Options::default();
         #[cfg(feature = "tls")]
@@ -51,9 +53,9 @@ impl Client {
         Self::connect(servers, options).await
     }
 
-    /// Connects to a cluster. `endpoints` (`HOST:PORT`) names one or more of its servers; the client learns
-    /// the others from them. Name several, so that the program can start while one server is down. Without
-    /// any, the client takes those of its credentials file.
+    /// Connects to a cluster. `endpoints` (`HOST:PORT`) names one or more of its servers; the
+    /// client learns the others from them. Name several, so that the program can start while one
+    /// server is down. Without any, the client takes those of its credentials file.
     ///
     /// # Errors
     /// [`Error::Invalid`] when there is no endpoint, or when an endpoint or an option is invalid.
@@ -67,8 +69,8 @@ impl Client {
         Ok(client)
     }
 
-    /// Creates a client without contacting the servers at `endpoints` (`HOST:PORT`). Use it in a program that
-    /// must start even if no server answers. Call it within a Tokio runtime.
+    /// Creates a client without contacting the servers at `endpoints` (`HOST:PORT`). Use it in a
+    /// program that must start even if no server answers. Call it within a Tokio runtime.
     ///
     /// # Errors
     /// [`Error::Invalid`] when there is no endpoint, or when an endpoint or an option is invalid.
@@ -104,8 +106,8 @@ impl Client {
         )
     }
 
-    /// Begins to describe this program as the node of this name. No other process may use the name. In a secure
-    /// cluster, the client needs that node's credentials file.
+    /// Begins to describe this program as the node of this name. No other process may use the name.
+    /// In a secure cluster, the client needs that node's credentials file.
     pub fn node(&self, name: &str) -> crate::NodeBuilder {
         crate::NodeBuilder::new(self.clone(), name)
     }
@@ -150,14 +152,14 @@ impl Client {
     /// The items of a service of the kind `copies`, and the nodes that store them.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when the name is malformed. This call asks no server, so only the calls of [`Copies`] fail if
-    /// the service does not exist.
+    /// [`Error::Invalid`] when the name is malformed. This call asks no server, so only the calls
+    /// of [`Copies`] fail if the service does not exist.
     pub fn copies(&self, service: &str) -> Result<Copies, Error> {
         Ok(Copies::new(self, names::service(service)?))
     }
 
-    /// Watches the records that match a filter: first a snapshot, then every change. The watch starts when it
-    /// is first polled.
+    /// Watches the records that match a filter: first a snapshot, then every change. The watch
+    /// starts when it is first polled.
     #[must_use]
     pub fn watch(&self, filter: &Filter) -> Watch {
         Watch::new(self.shared.clone(), filter)
@@ -172,9 +174,10 @@ impl Client {
     /// Follows the primary of a service. Returns after the first answer of a server.
     ///
     /// # Errors
-    /// [`Error::Refused`] with `NotFound` when the service does not exist, or with `WrongKind` when it is of another
-    /// kind. [`Error::Invalid`] when the name is malformed. [`Error::Deadline`] or [`Error::Unreachable`] when no server
-    /// answers within the deadline, or no leader can confirm that the service is missing. A retry is safe.
+    /// [`Error::Refused`] with `NotFound` when the service does not exist, or with `WrongKind` when
+    /// it is of another kind. [`Error::Invalid`] when the name is malformed. [`Error::Deadline`] or
+    /// [`Error::Unreachable`] when no server answers within the deadline, or no leader can confirm
+    /// that the service is missing. A retry is safe.
     pub async fn follow(&self, service: &str) -> Result<PrimaryWatcher, Error> {
         let service = names::service(service)?;
         PrimaryWatcher::begin(self, service).await
@@ -212,8 +215,9 @@ impl Client {
         })
     }
 
-    /// Removes the registration of this client and its clones from the cluster. Call it after the last
-    /// change. Otherwise the cluster drops the registration only when it has too many registrations.
+    /// Removes the registration of this client and its clones from the cluster. Call it after the
+    /// last change. Otherwise the cluster drops the registration only when it has too many
+    /// registrations.
     ///
     /// # Errors
     /// As for any change. A retry is not needed.
@@ -229,7 +233,8 @@ fn parse(text: String) -> Result<Endpoint, Error> {
         .map_err(|why| Error::Invalid(format!("a server address is invalid ({why})")))
 }
 
-/// Succeeds as soon as one server gives any answer. Even without a leader, the cluster can still be read.
+/// Succeeds as soon as one server gives any answer. Even without a leader, the cluster can still be
+/// read.
 async fn reach(shared: &Arc<Shared>) -> Result<(), Error> {
     let all = shared.servers.all();
     let ask = |server: &Arc<Server>| {

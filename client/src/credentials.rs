@@ -18,8 +18,8 @@ use crate::Error;
 /// How often a client reads its file again. Another process may have replaced the key.
 pub(crate) const RELOAD_EVERY: Duration = Duration::from_millis(500);
 
-/// The file that `tenure join` has written: a key, its certificate, the CAs and the servers. Clones share
-/// the key. A client notices when the file changes.
+/// The file that `tenure join` has written: a key, its certificate, the CAs and the servers. Clones
+/// share the key. A client notices when the file changes.
 #[derive(Debug, Clone)]
 pub struct Credentials(Arc<Inner>);
 
@@ -100,7 +100,8 @@ impl Credentials {
         (!self.0.is_in_memory).then(|| self.0.path.clone())
     }
 
-    /// Reads the file that the variable `TENURE_CREDENTIALS` names. None if the variable is not set.
+    /// Reads the file that the variable `TENURE_CREDENTIALS` names. None if the variable is not
+    /// set.
     ///
     /// # Errors
     /// As for [`Credentials::load`].
@@ -159,7 +160,8 @@ impl Credentials {
         &self.0.tls_identity
     }
 
-    /// Starts a task that reloads the file regularly, unless one runs already. The task ends with the last clone.
+    /// Starts a task that reloads the file regularly, unless one runs already. The task ends with
+    /// the last clone.
     #[doc(hidden)]
     pub fn follow_file(&self) {
         let mut reloader = self.0.reloader.lock();
@@ -173,7 +175,8 @@ impl Credentials {
                 let Some(credentials) = credentials.upgrade() else {
                     return;
                 };
-                // Promise 7: if the file is missing or damaged, the client keeps using the key in memory.
+                // Promise 7: if the file is missing or damaged, the client keeps using the key in
+                // memory.
                 if let Err(why) = Self(credentials).reload().await {
                     tracing::debug!(%why, "cannot reload the credentials file");
                 }
@@ -199,7 +202,8 @@ impl Credentials {
         .await
     }
 
-    /// Writes the file. The client uses the new credentials file only after the write has succeeded.
+    /// Writes the file. The client uses the new credentials file only after the write has
+    /// succeeded.
     pub(crate) async fn save(&self, file: CredentialsFile) -> Result<(), Error> {
         let Some(path) = self.own_file() else {
             return self.tls_identity().replace(file).map_err(local);
@@ -209,7 +213,8 @@ impl Credentials {
     }
 }
 
-/// Runs file IO on another thread. Otherwise a disk that hangs would stop the thread that sends heartbeats.
+/// Runs file IO on another thread. Otherwise a disk that hangs would stop the thread that sends
+/// heartbeats.
 pub(crate) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Error> {

@@ -148,9 +148,9 @@ impl Discovery {
     /// Returns all records of one service.
     ///
     /// # Errors
-    /// [`Error::Refused`] with `NotFound` when the service does not exist, or with `TooStale` when no server
-    /// is up to date enough. [`Error::Deadline`] or [`Error::Unreachable`] when no server answered. A retry
-    /// is always safe.
+    /// [`Error::Refused`] with `NotFound` when the service does not exist, or with `TooStale` when
+    /// no server is up to date enough. [`Error::Deadline`] or [`Error::Unreachable`] when no server
+    /// answered. A retry is always safe.
     pub async fn resolve(
         &self,
         service: &str,

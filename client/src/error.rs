@@ -27,8 +27,8 @@ pub enum Refusal {
     NoLeader,
     /// The state of every server is older than the read permits.
     TooStale {
-        /// The age of the answering server's state in milliseconds. `u64::MAX` if the server was never up to
-        /// date.
+        /// The age of the answering server's state in milliseconds. `u64::MAX` if the server was
+        /// never up to date.
         age_ms: u64,
     },
     /// The server is shutting down.
@@ -54,7 +54,8 @@ pub enum Refusal {
         /// The numeric code of the blocker.
         code: u32,
     },
-    /// The cluster rejected the command for a reason that this build does not know. Nothing changed.
+    /// The cluster rejected the command for a reason that this build does not know. Nothing
+    /// changed.
     RejectedForNewReason,
     /// This build cannot read the answer, because the server is newer.
     Unreadable,
@@ -95,8 +96,8 @@ pub enum Error {
         leader: Option<ServerAddress>,
         /// With [`Refusal::Blocked`]: the blocker and its values, if this build knows its kind.
         blocker: Option<Box<Blocker>>,
-        /// With [`Refusal::NotAllowed`] or [`Refusal::UnknownCaller`]: why the caller is refused, if this build knows
-        /// the reason.
+        /// With [`Refusal::NotAllowed`] or [`Refusal::UnknownCaller`]: why the caller is refused,
+        /// if this build knows the reason.
         denied: Option<Box<Denied>>,
     },
     /// No server was reachable. The call had no effect.
@@ -165,7 +166,8 @@ impl Error {
         matches!(self, Self::OutcomeUnknown { .. })
     }
 
-    /// The leader that the servers named, if any. This is for people: the client finds the leader by itself.
+    /// The leader that the servers named, if any. This is for people: the client finds the leader
+    /// by itself.
     #[must_use]
     pub fn leader_hint(&self) -> Option<&ServerAddress> {
         match self {
@@ -177,8 +179,8 @@ impl Error {
         }
     }
 
-    /// The reason if the leader decided not to act. The call had no effect. A retry can succeed once the
-    /// reason no longer applies.
+    /// The reason if the leader decided not to act. The call had no effect. A retry can succeed
+    /// once the reason no longer applies.
     #[must_use]
     pub fn blocked(&self) -> Option<Blocked<'_>> {
         match self {

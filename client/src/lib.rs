@@ -90,7 +90,8 @@ pub use {
     storage_node::OrderBook,
 };
 
-/// The cluster's records, and the commands that change them: for [`Client::watch`] and [`Client::admin`].
+/// The cluster's records, and the commands that change them: for [`Client::watch`] and
+/// [`Client::admin`].
 pub mod records {
     pub use tenure_core::{
         Assignment, Command, CopiesPolicy, Done, Event, Filter, Instance, Key, LossPolicy,

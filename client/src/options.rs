@@ -10,26 +10,30 @@ use tenure_core::Note;
 pub struct Options {
     /// Timeout of a call with all its retries. Default: 5 s.
     pub deadline: Duration,
-    /// Timeout of a checkpoint, and of changes of the servers: add, remove, transfer leadership. It is long
-    /// because a new server first has to catch up. Default: 2 min.
+    /// Timeout of a checkpoint, and of changes of the servers: add, remove, transfer leadership. It
+    /// is long because a new server first has to catch up. Default: 2 min.
     pub change_deadline: Duration,
-    /// How long to wait for the answer of one server before the client asks another one. Default: 1 s.
+    /// How long to wait for the answer of one server before the client asks another one. Default:
+    /// 1 s.
     pub attempt: Duration,
     /// Timeout of a connect to a server. Default: 300 ms.
     pub connect: Duration,
-    /// How long a connection may be silent before the client pings its server. Sessions wait half as long.
-    /// Default: 1 s. A member that never holds a primary should use [`Options::KEEPALIVE_SLOW`].
+    /// How long a connection may be silent before the client pings its server. Sessions wait half
+    /// as long. Default: 1 s. A member that never holds a primary should use
+    /// [`Options::KEEPALIVE_SLOW`].
     pub keepalive: Duration,
-    /// How long a watched server may be silent, or its state may be outdated, before the watch moves to
-    /// another server. Servers send three messages in this time, but at most one a second. Default: 3 s.
+    /// How long a watched server may be silent, or its state may be outdated, before the watch
+    /// moves to another server. Servers send three messages in this time, but at most one a second.
+    /// Default: 3 s.
     pub watch_silence: Duration,
-    /// Follow primaries and peers with two watches at two servers. A server that hangs or is cut off then
-    /// delays no update. Default: true.
+    /// Follow primaries and peers with two watches at two servers. A server that hangs or is cut
+    /// off then delays no update. Default: true.
     pub watch_twice: bool,
-    /// Spread linearizable reads over all servers. If false, reads go to the known leader, which answers
-    /// fastest. Default: false.
+    /// Spread linearizable reads over all servers. If false, reads go to the known leader, which
+    /// answers fastest. Default: false.
     pub spread_reads: bool,
-    /// The author of changes in the history: up to 512 bytes without control characters. Default: empty.
+    /// The author of changes in the history: up to 512 bytes without control characters. Default:
+    /// empty.
     pub actor: String,
     /// The identity for a secure cluster. With None the client uses no TLS. Default: None.
     #[cfg(feature = "tls")]
@@ -58,8 +62,8 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The `keepalive` for peers. With the default one, a peer's pings cost the servers more than its heartbeats.
-    /// The kernel still closes a connection that accepts no heartbeat for 5 s.
+    /// The `keepalive` for peers. With the default one, a peer's pings cost the servers more than
+    /// its heartbeats. The kernel still closes a connection that accepts no heartbeat for 5 s.
     pub const KEEPALIVE_SLOW: Duration = Duration::from_secs(120);
 
     pub(crate) fn check(&self) -> Result<(), Error> {

@@ -1,5 +1,5 @@
-//! Pledges between agents. A primary that hears no leader asks the other agents to refuse promotion for a
-//! while.
+//! Pledges between agents. A primary that hears no leader asks the other agents to refuse promotion
+//! for a while.
 
 mod pool;
 
@@ -39,7 +39,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_millis(500);
 const KEEPALIVE_ANSWER: Duration = Duration::from_secs(1);
 
-/// Maximum number of connections of all anonymous clients together. `PER_AGENT_MAX` limits those of each agent.
+/// Maximum number of connections of all anonymous clients together. `PER_AGENT_MAX` limits those of
+/// each agent.
 #[cfg(feature = "tls")]
 const ANONYMOUS_CLIENTS_MAX: usize = 128;
 #[cfg(feature = "tls")]
@@ -68,11 +69,12 @@ impl IncomingPledge {
     }
 }
 
-/// Listens for questions of other agents at an address. Port 0 takes a free port. Call it within a runtime.
+/// Listens for questions of other agents at an address. Port 0 takes a free port. Call it within a
+/// runtime.
 ///
 /// # Errors
-/// The error of the system when it cannot listen at the address. If another process uses the address, a retry
-/// can succeed after that process ends.
+/// The error of the system when it cannot listen at the address. If another process uses the
+/// address, a retry can succeed after that process ends.
 pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
     serve_through(listen, |incoming| incoming).await
 }
@@ -85,8 +87,9 @@ pub(crate) async fn serve_for(listen: SocketAddr, client: &Client) -> io::Result
     serve(listen).await
 }
 
-/// Like [`serve`]. With a credentials file, only other nodes of the cluster may ask, and each only for itself. The listener checks
-/// only the CA's signature, because pledges must work while no server answers.
+/// Like [`serve`]. With a credentials file, only other nodes of the cluster may ask, and each only
+/// for itself. The listener checks only the CA's signature, because pledges must work while no
+/// server answers.
 ///
 /// # Errors
 /// As for [`serve`].
@@ -154,8 +157,8 @@ impl PledgeListener {
         self.address
     }
 
-    /// Waits for the next question. None when the runtime is shutting down. You may drop the future and call
-    /// again; no question is lost.
+    /// Waits for the next question. None when the runtime is shutting down. You may drop the future
+    /// and call again; no question is lost.
     pub async fn next(&mut self) -> Option<IncomingPledge> {
         self.questions.recv().await
     }
@@ -211,7 +214,8 @@ impl PledgeSender {
         Self::default()
     }
 
-    /// Creates a sender that presents its credentials file, and verifies that the right node answers.
+    /// Creates a sender that presents its credentials file, and verifies that the right node
+    /// answers.
     #[must_use]
     #[cfg(feature = "tls")]
     pub fn with_credentials(credentials: Option<Credentials>) -> Self {
@@ -230,19 +234,20 @@ impl PledgeSender {
         }
     }
 
-    /// Asks an agent for a pledge. Returns false when the agent refuses, or does not answer within `within`.
-    /// The agent may have pledged even then, which does no harm.
+    /// Asks an agent for a pledge. Returns false when the agent refuses, or does not answer within
+    /// `within`. The agent may have pledged even then, which does no harm.
     ///
-    /// A broken connection would delay later questions too. So if it is silent for an eighth of the time, later
-    /// questions use new connections until one answers. This call still waits for its answer. Call it within a
-    /// runtime.
+    /// A broken connection would delay later questions too. So if it is silent for an eighth of the
+    /// time, later questions use new connections until one answers. This call still waits for its
+    /// answer. Call it within a runtime.
     pub async fn ask(&self, agent: &Endpoint, request: &PledgeRequest, within: Duration) -> bool {
         let began = Instant::now();
         let used = self.connection(agent, request.of, within);
         let mut client = PledgeClient::new(used.channel.clone());
         let asked = client.ask(v1::PledgeRequest::from(request));
         tokio::pin!(asked);
-        // The next round of questions may begin after a quarter of the lease, and can be the last one in time.
+        // The next round of questions may begin after a quarter of the lease, and can be the last
+        // one in time.
         let early = tokio::time::timeout(within / 8, &mut asked).await;
         let answered = match early {
             Ok(answered) => Ok(answered),
@@ -266,8 +271,8 @@ impl PledgeSender {
         }
     }
 
-    /// Sends a request on a new connection, because a firewall may let only established ones through. Returns why the
-    /// agent has not agreed.
+    /// Sends a request on a new connection, because a firewall may let only established ones
+    /// through. Returns why the agent has not agreed.
     pub(crate) async fn test(
         &self,
         agent: &Endpoint,
@@ -305,7 +310,8 @@ impl PledgeSender {
             .keep_alive_timeout(KEEPALIVE_ANSWER);
         let channel = self.security(node).connect_lazy(&target);
         let new = Arc::new(Connection { node, channel });
-        // With the default timing this is less than a heartbeat, so each round of questions tries a new connection.
+        // With the default timing this is less than a heartbeat, so each round of questions tries a
+        // new connection.
         connections.opened(agent, new.clone(), now + within / 16);
         new
     }

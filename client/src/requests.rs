@@ -1,8 +1,8 @@
 //! Request ids. They let the servers recognize a retry, so that each request takes effect once.
 //!
-//! A client registers before its first write, and numbers its requests. The servers keep the answers to a
-//! window of requests. A new request waits until it fits into the window. So the answer to a request is kept
-//! as long as the client may retry it.
+//! A client registers before its first write, and numbers its requests. The servers keep the
+//! answers to a window of requests. A new request waits until it fits into the window. So the
+//! answer to a request is kept as long as the client may retry it.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ const WORDS: usize = CLIENT_WINDOW_MAX.div_ceil(64);
 #[derive(Default)]
 pub(crate) struct Requests {
     present: Mutex<Option<Arc<Registration>>>,
-    /// Locked during a registration. Several first writes at the same time would otherwise register several
-    /// times.
+    /// Locked during a registration. Several first writes at the same time would otherwise register
+    /// several times.
     pub(crate) opening: tokio::sync::Mutex<()>,
 }
 
@@ -28,7 +28,8 @@ pub(crate) struct Registration {
     window: Mutex<Window>,
 }
 
-/// The open requests: all from `lowest` up to, but not including, `next`, except those marked in `settled`.
+/// The open requests: all from `lowest` up to, but not including, `next`, except those marked in
+/// `settled`.
 struct Window {
     lowest: u64,
     next: u64,
@@ -91,8 +92,8 @@ impl Registration {
 }
 
 impl Ticket {
-    /// The request id for the next attempt. The id also names the lowest open request, which may have grown
-    /// since the last attempt. The servers drop their answers to all lower requests.
+    /// The request id for the next attempt. The id also names the lowest open request, which may
+    /// have grown since the last attempt. The servers drop their answers to all lower requests.
     pub(crate) fn id(&self) -> RequestId {
         RequestId {
             client: self.registration.client,

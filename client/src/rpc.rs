@@ -11,8 +11,8 @@ pub(crate) trait Request: Clone {
 
     /// Sends the request.
     ///
-    /// Rust compiles an `async fn` in each program that awaits it. Without the box, each program would
-    /// compile the HTTP client again for each of these calls.
+    /// Rust compiles an `async fn` in each program that awaits it. Without the box, each program
+    /// would compile the HTTP client again for each of these calls.
     fn send(self, to: &Server) -> BoxFuture<'static, Result<Self::Answer, Status>>;
 }
 

@@ -1,5 +1,5 @@
-//! The servers that a client knows, with a channel to each. Also notes the leader, and the servers that
-//! recently did not answer.
+//! The servers that a client knows, with a channel to each. Also notes the leader, and the servers
+//! that recently did not answer.
 
 use crate::Options;
 use parking_lot::{Mutex, RwLock};
@@ -24,9 +24,11 @@ use tonic::transport;
 
 pub(crate) use tenure_proto::calls::ANSWER_BYTES_MAX;
 
-/// Interval of keepalive pings on a watch's connection. It is long, because the watch detects silence itself.
+/// Interval of keepalive pings on a watch's connection. It is long, because the watch detects
+/// silence itself.
 const KEEPALIVE_WATCH: Duration = Duration::from_secs(60);
-/// Timeout of keepalive pings. It is longer than an attempt, so that a busy server keeps its connections.
+/// Timeout of keepalive pings. It is longer than an attempt, so that a busy server keeps its
+/// connections.
 const KEEPALIVE_ANSWER: Duration = Duration::from_secs(2);
 
 /// How long the client avoids a server after a failed connection, and after a timeout.
@@ -89,8 +91,8 @@ impl Server {
         CopiesClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    /// Opens a separate connection. On the shared one, a slow reader would fill the flow-control window and
-    /// block all other calls.
+    /// Opens a separate connection. On the shared one, a slow reader would fill the flow-control
+    /// window and block all other calls.
     pub(crate) fn own_discovery(&self) -> DiscoveryClient<Channel> {
         let target = self
             .target
@@ -104,7 +106,8 @@ impl Server {
         u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Avoids the server for a while. `silent` means that the server accepted a request and did not answer.
+    /// Avoids the server for a while. `silent` means that the server accepted a request and did not
+    /// answer.
     pub(crate) fn avoid(&self, silent: bool) {
         let pause = if silent { AVOID_SILENT } else { AVOID_REFUSING };
         let until = self.now() + u64::try_from(pause.as_millis()).unwrap_or(0);
@@ -146,7 +149,8 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Starts with the servers at these endpoints. Call it within a runtime, because the channels need one.
+    /// Starts with the servers at these endpoints. Call it within a runtime, because the channels
+    /// need one.
     pub(crate) fn new(
         given: &[Endpoint],
         options: &Options,
@@ -227,14 +231,16 @@ impl Servers {
         server
     }
 
-    /// The server at this endpoint. A new server is not added to the list, so other calls do not use it.
+    /// The server at this endpoint. A new server is not added to the list, so other calls do not
+    /// use it.
     pub(crate) fn visit(&self, api: &Endpoint) -> Arc<Server> {
         let all = self.all();
         let known = all.iter().find(|server| server.api == *api);
         known.cloned().unwrap_or_else(|| self.open(api, 0, false))
     }
 
-    /// Replaces the list by the servers that the cluster named. Keeps the servers that the caller named.
+    /// Replaces the list by the servers that the cluster named. Keeps the servers that the caller
+    /// named.
     pub(crate) fn replace(&self, named: &[(ServerId, Endpoint)]) {
         let all = self.all();
         let mut kept: Vec<Arc<Server>> = Vec::new();
@@ -298,17 +304,20 @@ impl Servers {
             .cloned()
     }
 
-    /// A place in the list at which to begin a search. Each caller gets the next one, which spreads the load.
+    /// A place in the list at which to begin a search. Each caller gets the next one, which spreads
+    /// the load.
     pub(crate) fn take_turn(&self) -> usize {
         self.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The next server in turn. Skips avoided servers and the last asked one, if another one is left.
+    /// The next server in turn. Skips avoided servers and the last asked one, if another one is
+    /// left.
     pub(crate) fn next(&self, last: Option<&Arc<Server>>) -> Arc<Server> {
         self.next_from(self.take_turn(), last)
     }
 
-    /// Like [`Servers::next`], for a caller that counts its own turns. `start` may exceed the number of servers.
+    /// Like [`Servers::next`], for a caller that counts its own turns. `start` may exceed the
+    /// number of servers.
     pub(crate) fn next_from(&self, start: usize, last: Option<&Arc<Server>>) -> Arc<Server> {
         let all = self.all();
         let turn = |step: usize| &all[start.wrapping_add(step) % all.len()];

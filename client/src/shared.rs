@@ -54,7 +54,8 @@ impl Shared {
         options: Options,
         security: Security,
     ) -> Result<Self, Error> {
-        // A joining client has no right to list the servers. The server would log each attempt as a refusal.
+        // A joining client has no right to list the servers. The server would log each attempt as a
+        // refusal.
         let refresh_after_ms = match security {
             #[cfg(feature = "tls")]
             Security::Pinned(_) => u64::MAX,

@@ -1,5 +1,5 @@
-//! The automation settings: intervals, timeouts and limits. They are replicated, so every leader decides
-//! in the same way.
+//! The automation settings: intervals, timeouts and limits. They are replicated, so every leader
+//! decides in the same way.
 
 use crate::{
     Millis, PolicyError, Revision,
@@ -17,7 +17,8 @@ use std::fmt;
 #[cbor(index_only)]
 #[rustfmt::skip]
 pub enum ControlLoss {
-    /// The primary keeps serving while every member that could be promoted in its place pledges to refuse promotion.
+    /// The primary keeps serving while every member that could be promoted in its place pledges to
+    /// refuse promotion.
     #[n(0)] Pledge,
     /// The primary stops when its lease expires.
     #[n(1)] Fence,
@@ -34,8 +35,8 @@ impl fmt::Display for ControlLoss {
 
 /// The automation settings of the cluster.
 ///
-/// The defaults suit nodes of one data centre: round trips well below a millisecond, stalls well below half a
-/// second.
+/// The defaults suit nodes of one data centre: round trips well below a millisecond, stalls well
+/// below half a second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
@@ -43,21 +44,23 @@ pub struct Automation {
     /// The heartbeat interval of members that are primary or can become primary; 10 to 10,000.
     #[serde(rename = "fast_heartbeat_ms")]
     #[n(0)] pub fast_heartbeat: Millis,
-    /// The lease of members that are or can become primary; at least three heartbeats, at most 60,000.
+    /// The lease of members that are or can become primary; at least three heartbeats, at most
+    /// 60,000.
     #[serde(rename = "fast_lease_ms")]
     #[n(1)] pub fast_lease: Millis,
     /// The heartbeat interval of every other member; 100 to 60,000.
     #[serde(rename = "slow_heartbeat_ms")]
     #[n(2)] pub slow_heartbeat: Millis,
-    /// How long every other member may be silent before it counts as lost; at least three heartbeats.
+    /// How long every other member may be silent before it counts as lost; at least three
+    /// heartbeats.
     #[serde(rename = "slow_lease_ms")]
     #[n(3)] pub slow_lease: Millis,
     /// By how many thousandths two clocks may differ in rate; 0 to 100.
     #[n(4)] pub drift_permille: u32,
     /// What a primary does when no leader can be reached.
     #[n(5)] pub control_loss: ControlLoss,
-    /// How long a node may be silent while its instance still serves replicas, such as during a restart
-    /// of its agent. At least the fast lease, at most an hour.
+    /// How long a node may be silent while its instance still serves replicas, such as during a
+    /// restart of its agent. At least the fast lease, at most an hour.
     #[serde(rename = "agent_grace_ms")]
     #[n(6)] pub agent_grace: Millis,
     /// How long a replica may be silent, or behind, before its acknowledgement no longer counts.
@@ -75,17 +78,17 @@ pub struct Automation {
     /// Members that are lost within this time count as one storm.
     #[serde(rename = "storm_window_ms")]
     #[n(11)] pub storm_window: Millis,
-    /// How many members of one zone may be lost within the storm window; 1 to 10,000. Beyond that, a service fails over
-    /// only to a candidate that is proven complete.
+    /// How many members of one zone may be lost within the storm window; 1 to 10,000. Beyond that,
+    /// a service fails over only to a candidate that is proven complete.
     #[n(12)] pub storm_budget: u32,
-    /// The longest lease that was ever set for the cluster or for a service, if it is longer than the fast lease; else 0.
-    /// The cluster maintains this value and ignores the one in a command.
+    /// The longest lease that was ever set for the cluster or for a service, if it is longer than
+    /// the fast lease; else 0. The cluster maintains this value and ignores the one in a command.
     #[serde(skip)]
     #[n(13)] pub earlier_lease: Millis,
     /// The revision that last changed these settings.
     #[n(14)] pub modified: Revision,
-    /// How long a node may be away before it gets no role until an operator lets it in; 0 means for ever. Otherwise
-    /// at least `agent_grace`, and at most a year.
+    /// How long a node may be away before it gets no role until an operator lets it in; 0 means for
+    /// ever. Otherwise at least `agent_grace`, and at most a year.
     #[serde(rename = "away_max_ms")]
     #[n(15)] pub away_max: Millis,
 }
@@ -137,8 +140,8 @@ fn check_grace(name: &str, value: Millis, least: Millis) -> Result<(), PolicyErr
 }
 
 impl Automation {
-    /// The longest time that any grant or pledge may run. Promise 1: a member that hears no leader keeps
-    /// the lease that it heard last, which may be longer than the present one.
+    /// The longest time that any grant or pledge may run. Promise 1: a member that hears no leader
+    /// keeps the lease that it heard last, which may be longer than the present one.
     #[must_use]
     pub fn longest_lease(&self) -> Millis {
         self.fast_lease.max(self.earlier_lease)

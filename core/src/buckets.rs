@@ -1,4 +1,5 @@
-//! The upper bounds of the histograms in `/metrics`. Servers, their storage and agents use the same ones.
+//! The upper bounds of the histograms in `/metrics`. Servers, their storage and agents use the same
+//! ones.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A change in progress. It remembers what it replaced, so it can be rolled back or turned into events.
+//! A change in progress. It remembers what it replaced, so it can be rolled back or turned into
+//! events.
 
 use crate::copies::{Accepted, CopiesRefusal};
 use crate::{Event, Key, LogIndex, Record, Revision, State};

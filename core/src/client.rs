@@ -1,7 +1,8 @@
 //! Registrations of clients, by which a retried request is recognised and applied once.
 //!
-//! The scheme is that of section 6.3 of Ongaro's dissertation, "Consensus: Bridging Theory and Practice"
-//! (2014), with a window instead of a single outstanding request, as in RIFL (Lee et al., SOSP 2015).
+//! The scheme is that of section 6.3 of Ongaro's dissertation, "Consensus: Bridging Theory and
+//! Practice" (2014), with a window instead of a single outstanding request, as in RIFL (Lee et al.,
+//! SOSP 2015).
 
 use crate::{ClientId, LogIndex, Outcome, access::Principal};
 use minicbor::{Decode, Encode};
@@ -26,9 +27,11 @@ pub struct RequestId {
 pub struct ClientRecord {
     /// The client's id: the index of the entry that registered the client.
     #[n(0)] pub id: ClientId,
-    /// The last entry in which the client was active. Over the limit, the least recently active client is dropped.
+    /// The last entry in which the client was active. Over the limit, the least recently active
+    /// client is dropped.
     #[n(1)] pub last_active: LogIndex,
-    /// The client has received the answers to all requests below this number. They are not answered again.
+    /// The client has received the answers to all requests below this number. They are not answered
+    /// again.
     #[n(2)] pub first_incomplete: u64,
     /// The kept answers, by the number of their request.
     #[n(3)] pub answers: BTreeMap<u64, Outcome>,

@@ -1,5 +1,5 @@
-//! Commands: the changes that log entries ask for. Each names the fact that it was decided on. Otherwise
-//! a repeated or late command would undo a newer change.
+//! Commands: the changes that log entries ask for. Each names the fact that it was decided on.
+//! Otherwise a repeated or late command would undo a newer change.
 
 mod batch;
 
@@ -13,8 +13,8 @@ use crate::{
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
 
-/// The change that a log entry asks for. `expected` is the record's `modified` revision when the caller read it. The
-/// command is rejected if the record has changed since.
+/// The change that a log entry asks for. `expected` is the record's `modified` revision when the
+/// caller read it. The command is rejected if the record has changed since.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub enum Command {
@@ -147,7 +147,8 @@ pub enum Command {
         #[n(1)] node: NodeRef,
         /// The address of the instance.
         #[n(2)] endpoint: Endpoint,
-        /// The instance's preference as primary. Higher comes first, 0 means never, and 100 is usual.
+        /// The instance's preference as primary. Higher comes first, 0 means never, and 100 is
+        /// usual.
         #[n(3)] preference: u32,
     },
     /// Changes an instance.
@@ -178,12 +179,14 @@ pub enum Command {
         #[n(0)] service: ServiceName,
         /// The node, in the incarnation that sends the report.
         #[n(1)] member: Member,
-        /// Revision of the instance that the report follows. With None, the report replaces any earlier one.
+        /// Revision of the instance that the report follows. With None, the report replaces any
+        /// earlier one.
         #[n(2)] expected: Option<Revision>,
         /// The instance's health, role and position.
         #[n(3)] report: Report,
     },
-    /// Changes the primary by hand, or assigns the first primary. For the first primary, `succeeds` is 0.
+    /// Changes the primary by hand, or assigns the first primary. For the first primary, `succeeds`
+    /// is 0.
     #[n(19)] SetPrimary {
         /// The service whose primary changes.
         #[n(0)] service: ServiceName,
@@ -191,14 +194,14 @@ pub enum Command {
         #[n(1)] to: NodeRef,
         /// The current epoch, as the caller read it.
         #[n(2)] succeeds: Epoch,
-        /// Whether the change may lose acknowledged writes. It counts as a loss unless the candidate is
-        /// in sync.
+        /// Whether the change may lose acknowledged writes. It counts as a loss unless the
+        /// candidate is in sync.
         #[n(3)] accept_loss: bool,
         /// The caller's reason, for the history.
         #[n(4)] reason: Note,
     },
-    /// States which instances hold every acknowledged write. Commit this before the primary acknowledges
-    /// with fewer replicas.
+    /// States which instances hold every acknowledged write. Commit this before the primary
+    /// acknowledges with fewer replicas.
     #[n(20)] SetInSync {
         /// The service whose in-sync set changes.
         #[n(0)] service: ServiceName,
@@ -264,7 +267,8 @@ pub enum Command {
         #[n(2)] succeeds: Epoch,
         /// The revision of the assignment for which the evidence was gathered.
         #[n(7)] expected: Revision,
-        /// The instances that are known to hold what the new primary holds, including the new primary.
+        /// The instances that are known to hold what the new primary holds, including the new
+        /// primary.
         #[n(3)] in_sync: BTreeSet<NodeId>,
         /// The other instances that may follow the new primary and acknowledge its writes.
         #[n(4)] syncing: BTreeSet<NodeId>,
@@ -273,9 +277,9 @@ pub enum Command {
         /// The reason for the change, in one sentence.
         #[n(6)] reason: Note,
     },
-    /// States which instances hold every acknowledged write, and which others may acknowledge. Commit
-    /// this before an instance follows the primary. To leave an instance out, the primary must detach it
-    /// first.
+    /// States which instances hold every acknowledged write, and which others may acknowledge.
+    /// Commit this before an instance follows the primary. To leave an instance out, the primary
+    /// must detach it first.
     #[n(27)] SetMembers {
         /// The service whose members change.
         #[n(0)] service: ServiceName,
@@ -288,8 +292,8 @@ pub enum Command {
         /// The other instances that may acknowledge.
         #[n(4)] syncing: BTreeSet<NodeId>,
     },
-    /// Records the longest lease that the primary may get. The leader keeps to a shorter limit from the moment when it
-    /// proposes it, and to the old limit until a longer one is committed.
+    /// Records the longest lease that the primary may get. The leader keeps to a shorter limit from
+    /// the moment when it proposes it, and to the old limit until a longer one is committed.
     #[n(37)] LimitLease {
         /// The service whose primary has the lease.
         #[n(0)] service: ServiceName,
@@ -347,7 +351,8 @@ pub enum Command {
     #[n(32)] Batch(#[cbor(n(0), with = "batch")] Vec<Command>),
     /// A command on identities, invites or CAs.
     #[n(33)] Access(#[n(0)] Box<AccessCommand>),
-    /// Begins a new era, because the log lacks decisions. Each service with a primary then waits for its roll call.
+    /// Begins a new era, because the log lacks decisions. Each service with a primary then waits
+    /// for its roll call.
     #[n(34)] BeginEra {
         /// The present era, as the leader read it.
         #[n(0)] succeeds: Era,
@@ -375,8 +380,8 @@ pub enum Command {
         /// The era that they follow.
         #[n(0)] era: Era,
     },
-    /// Gives an admin's word where a recovery has no proof. A restored log stops waiting for silent agents, and the
-    /// warning about a recovery that the leader made by itself ends.
+    /// Gives an admin's word where a recovery has no proof. A restored log stops waiting for silent
+    /// agents, and the warning about a recovery that the leader made by itself ends.
     #[n(39)] ConfirmRecovery {
         /// The present era, as the caller read it.
         #[n(0)] era: Era,
@@ -403,8 +408,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// The lowest feature level that allows the command. A command that is added after a release needs a
-    /// new level, because an older server would stop at its entry.
+    /// The lowest feature level that allows the command. A command that is added after a release
+    /// needs a new level, because an older server would stop at its entry.
     #[must_use]
     pub fn feature_level(&self) -> u32 {
         match self {

@@ -1,4 +1,5 @@
-//! Programs come and go. This says which instances have left on purpose, and which nodes are not expected back.
+//! Programs come and go. This says which instances have left on purpose, and which nodes are not
+//! expected back.
 
 use crate::access::Principal;
 use crate::{Attributes, Instance, InstanceFacts, NodeId, NodeRecord, Policy, ServiceName, State};
@@ -32,7 +33,8 @@ impl State {
         }
     }
 
-    /// Whether an instance has left by a clean exit, and its node has not joined again. Nothing waits for it.
+    /// Whether an instance has left by a clean exit, and its node has not joined again. Nothing
+    /// waits for it.
     #[must_use]
     pub fn has_left(&self, instance: &Instance) -> bool {
         let is_current =
@@ -61,7 +63,8 @@ impl State {
             .as_ref()
     }
 
-    /// Whether the leader removes a node once its process is gone. A node with data is never ephemeral.
+    /// Whether the leader removes a node once its process is gone. A node with data is never
+    /// ephemeral.
     #[must_use]
     pub fn is_ephemeral(&self, node: NodeId) -> bool {
         let has_label = self

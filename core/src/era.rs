@@ -1,7 +1,8 @@
 //! Eras, and what agents remember for the day on which the log is lost.
 //!
-//! A log that was restored or set back lacks decisions. It must not repeat the numbers that these decisions used. So it
-//! begins a new era, and every counter continues far above those of all earlier eras.
+//! A log that was restored or set back lacks decisions. It must not repeat the numbers that these
+//! decisions used. So it begins a new era, and every counter continues far above those of all
+//! earlier eras.
 
 use crate::recovery::{Lineage, Signature};
 use crate::{
@@ -13,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 const REVISIONS_PER_ERA: u64 = 1_000_000_000_000;
-/// Epochs, terms and incarnations. Each takes a log entry, so they last as long as the revisions do.
+/// Epochs, terms and incarnations. Each takes a log entry, so they last as long as the revisions
+/// do.
 const NUMBERS_PER_ERA: u64 = REVISIONS_PER_ERA;
 const NODES_PER_ERA: u64 = 1_000_000;
 // Removed nodes count toward the limit, so the ids of one era cannot reach those of the next.
@@ -61,7 +63,8 @@ impl Era {
         ServerId(self.0.saturating_mul(SERVERS_PER_ERA)).next()
     }
 
-    /// The epoch that follows `epoch` in this era. A service that never had a primary begins with 1.
+    /// The epoch that follows `epoch` in this era. A service that never had a primary begins
+    /// with 1.
     #[must_use]
     pub fn epoch_after(self, epoch: Epoch) -> Epoch {
         match epoch {
@@ -78,8 +81,9 @@ impl Era {
 }
 
 impl State {
-    /// The epoch of a service's next primary. The nodes of a stateless service may keep no file. So after a restore none
-    /// may be left to tell of the epochs that a resource has seen, and even a first primary begins above the earlier eras.
+    /// The epoch of a service's next primary. The nodes of a stateless service may keep no file. So
+    /// after a restore none may be left to tell of the epochs that a resource has seen, and even a
+    /// first primary begins above the earlier eras.
     pub(crate) fn epoch_after(&self, now: &Assignment) -> Epoch {
         let (era, service) = (self.era(), self.services().get(&now.service));
         let next = era.epoch_after(now.epoch);
@@ -106,7 +110,8 @@ impl Incarnation {
     }
 }
 
-/// How far a leader's log went. Each grant carries it, and an agent reports the furthest one that it has heard.
+/// How far a leader's log went. Each grant carries it, and an agent reports the furthest one that
+/// it has heard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HighWaterMark {
     /// The lineage of the log.
@@ -132,8 +137,8 @@ pub struct Ballot {
 }
 
 impl Ballot {
-    /// Whether an agent that follows `other` may change to this log. Two logs of one era would give out the same epochs,
-    /// so neither supersedes the other.
+    /// Whether an agent that follows `other` may change to this log. Two logs of one era would give
+    /// out the same epochs, so neither supersedes the other.
     #[must_use]
     pub fn supersedes(self, other: Self) -> bool {
         self.era > other.era
@@ -157,7 +162,8 @@ impl HighWaterMark {
     }
 }
 
-/// The facts of an assignment that a roll call needs. Each directive carries them, and agents keep them across boots.
+/// The facts of an assignment that a roll call needs. Each directive carries them, and agents keep
+/// them across boots.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 #[allow(missing_docs, reason = "the fields mean what they mean in `Assignment`")]
 #[rustfmt::skip]
@@ -202,8 +208,8 @@ impl State {
         self.revision.era()
     }
 
-    /// Whether a service's catalog may lack what its storage nodes have. So it is from the beginning of an era, until an
-    /// operator ends the pause that began then.
+    /// Whether a service's catalog may lack what its storage nodes have. So it is from the
+    /// beginning of an era, until an operator ends the pause that began then.
     #[must_use]
     pub fn is_catalog_suspect(&self, service: &ServiceName) -> bool {
         let era = self.era();

@@ -2,7 +2,8 @@
 
 use crate::{Key, Record};
 
-/// One record that has changed. An event holds the new state, so only the latest event of a key matters.
+/// One record that has changed. An event holds the new state, so only the latest event of a key
+/// matters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// The key of the changed record.

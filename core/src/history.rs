@@ -7,7 +7,8 @@ use crate::{
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// One change that an operator would want to read about later. Reports of instances are not among them.
+/// One change that an operator would want to read about later. Reports of instances are not among
+/// them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
@@ -78,7 +79,8 @@ pub enum HistoryEvent {
     #[n(16)] Enrolled(#[n(0)] Subject),
     /// An admin revoked an identity or a join token.
     #[n(17)] Revoked(#[n(0)] Subject),
-    /// An admin changed the rights of an identity. The values are its new role and its first few services.
+    /// An admin changed the rights of an identity. The values are its new role and its first few
+    /// services.
     #[n(18)] RightsSet { #[n(0)] of: Subject, #[n(1)] role: AccessRole, #[n(2)] services: Vec<ServiceName> },
     /// A node or user replaced its key.
     #[n(19)] KeyRenewed(#[n(0)] Subject),
@@ -86,7 +88,8 @@ pub enum HistoryEvent {
     #[n(20)] RotationFinished,
     /// An operator acknowledged a change of primary.
     #[n(21)] Acknowledged { #[n(0)] service: ServiceName, #[n(1)] epoch: Epoch },
-    /// An agent began an act that destroys something in its store. `what` names the act, its reason and its time.
+    /// An agent began an act that destroys something in its store. `what` names the act, its reason
+    /// and its time.
     #[n(22)] Destroyed { #[n(0)] instance: Subject, #[n(1)] what: Note },
     /// The log had lost decisions, so this era began.
     #[n(23)] EraBegun(#[n(0)] u64),
@@ -128,7 +131,8 @@ impl HistoryEvent {
         }
     }
 
-    /// Whether an admin changed who may do what. Owners renew their keys at will, so a renewal does not count.
+    /// Whether an admin changed who may do what. Owners renew their keys at will, so a renewal does
+    /// not count.
     #[must_use]
     pub fn is_about_access(&self) -> bool {
         matches!(

@@ -57,7 +57,8 @@ number!(
     Loss
 );
 number!(
-    /// Index of the last applied log entry that changed visible state, plus the first revision of its era.
+    /// Index of the last applied log entry that changed visible state, plus the first revision of
+    /// its era.
     Revision
 );
 number!(

@@ -86,7 +86,8 @@ pub struct Report {
     #[n(2)] pub position: Position,
     /// A remark, such as the error that makes the instance fail.
     #[n(3)] pub note: Note,
-    /// Free-form values for clients that resolve the service. No decision of the leader depends on them.
+    /// Free-form values for clients that resolve the service. No decision of the leader depends on
+    /// them.
     #[n(4)] pub attributes: Attributes,
     /// The other facts on which Tenure decides.
     #[n(5)] pub facts: InstanceFacts,
@@ -102,7 +103,8 @@ pub struct Instance {
     #[n(1)] pub node: NodeId,
     /// The address of the instance.
     #[n(2)] pub endpoint: Endpoint,
-    /// The preference as primary among equally complete instances: higher first, 0 never. 100 is usual.
+    /// The preference as primary among equally complete instances: higher first, 0 never. 100 is
+    /// usual.
     #[n(3)] pub preference: u32,
     /// The latest report of the instance.
     #[n(4)] pub report: Report,

@@ -4,7 +4,8 @@ use crate::{Endpoint, Epoch, Millis, Note};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// What an agent knows of its instance beyond health, role and position. None means that the agent has not said it.
+/// What an agent knows of its instance beyond health, role and position. None means that the agent
+/// has not said it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cbor(map)]
@@ -14,7 +15,8 @@ pub struct InstanceFacts {
     #[n(0)] pub version: Option<Note>,
     /// The load, in any unit that all instances of the service share. Less is better.
     #[n(1)] pub load: Option<u32>,
-    /// As replica: the store's own estimate of its lag. It counts until the leader has measured one.
+    /// As replica: the store's own estimate of its lag. It counts until the leader has measured
+    /// one.
     #[n(2)] pub apply_lag: Option<Millis>,
     /// Whether the store's own state forbids a promotion, as `replica-priority 0` does in Redis.
     #[n(3)] pub never_primary: bool,
@@ -36,7 +38,8 @@ pub struct InstanceFacts {
     #[n(11)] pub published: Option<Endpoint>,
     /// What a durable proxy must do before it passes a reply of this instance on.
     #[n(12)] pub barrier: BarrierKind,
-    /// Whether only its own agent can stop the instance. It may then serve on after its lease has ended.
+    /// Whether only its own agent can stop the instance. It may then serve on after its lease has
+    /// ended.
     #[n(13)] pub needs_agent: bool,
     /// Whether the instance has stopped, and never serves again in this incarnation.
     #[n(14)] pub ended: bool,
@@ -44,23 +47,29 @@ pub struct InstanceFacts {
     #[n(15)] pub resigned: bool,
     /// The node's agent. Only one instance of each node reports it.
     #[n(16)] pub agent: Option<AgentFacts>,
-    /// Whether an agent or the client library has made this report. An operator makes those of a manual service.
+    /// Whether an agent or the client library has made this report. An operator makes those of a
+    /// manual service.
     #[n(17)] pub from_agent: bool,
-    /// Whether the driver has seen a restarted replica reach a position that its primary had after the restart. Without
-    /// this, the leader makes that comparison itself, for which it needs the primary's agent.
+    /// Whether the driver has seen a restarted replica reach a position that its primary had after
+    /// the restart. Without this, the leader makes that comparison itself, for which it needs the
+    /// primary's agent.
     #[cbor(n(18), default)] pub has_caught_up: bool,
     /// The setting behind `never_primary`. None if the instance's data are the reason.
     #[n(19)] pub opt_out: Option<OptOut>,
-    /// What the driver can do about the acknowledgements of a replica that must not take over. None if nothing.
+    /// What the driver can do about the acknowledgements of a replica that must not take over. None
+    /// if nothing.
     #[n(20)] pub ack_control: Option<AckControl>,
-    /// Whether the leader has found the replica's data to be older than the policy `max_lag` allows. It then gets no reads.
+    /// Whether the leader has found the replica's data to be older than the policy `max_lag`
+    /// allows. It then gets no reads.
     #[cbor(n(21), default)] pub lags: bool,
-    /// What a program has done with its latest lease. None for any other instance. A program takes a pause as the request
-    /// to stop, and keeps its lease until it has.
+    /// What a program has done with its latest lease. None for any other instance. A program takes
+    /// a pause as the request to stop, and keeps its lease until it has.
     #[n(22)] pub program: Option<ProgramLease>,
-    /// Whether this storage node makes the writes for its callers. Applications must then leave the catalog alone.
+    /// Whether this storage node makes the writes for its callers. Applications must then leave the
+    /// catalog alone.
     #[cbor(n(23), default)] pub is_gateway: bool,
-    /// Whether this primary may have confirmed writes that no replica will ever get. No replica is proven complete then.
+    /// Whether this primary may have confirmed writes that no replica will ever get. No replica is
+    /// proven complete then.
     #[cbor(n(24), default)] pub wrote_alone: bool,
 }
 
@@ -98,8 +107,8 @@ pub enum OptOut {
 pub enum AckControl {
     /// Such a replica can follow without acknowledging, as in MySQL.
     #[n(0)] PerReplica,
-    /// Every replica acknowledges, as in Redis. But a primary with too few replicas refuses each write, so that the
-    /// successor can catch up from an interim primary that takes none.
+    /// Every replica acknowledges, as in Redis. But a primary with too few replicas refuses each
+    /// write, so that the successor can catch up from an interim primary that takes none.
     #[n(1)] RefusesWrites,
 }
 
@@ -129,8 +138,9 @@ pub struct MemoryLimit {
 
 /// Identifies a test write of a primary's agent. Later writes are greater.
 ///
-/// Test writes are stored with the data. So they show which of two instances has the later data, even after a restart
-/// has taken their positions away. They are too rare to prove that nothing is missing.
+/// Test writes are stored with the data. So they show which of two instances has the later data,
+/// even after a restart has taken their positions away. They are too rare to prove that nothing is
+/// missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[derive(Serialize, Deserialize, Encode, Decode)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -142,7 +152,8 @@ pub struct TestWrite {
     #[n(1)] pub number: u64,
 }
 
-/// The state of an instance before its first role. Somebody may have set up its replication by hand.
+/// The state of an instance before its first role. Somebody may have set up its replication by
+/// hand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[rustfmt::skip]
@@ -153,7 +164,8 @@ pub struct Unmanaged {
     #[n(1)] pub attached: u32,
     /// Whether the instance receives writes from a primary.
     #[n(2)] pub follows: bool,
-    /// The latest epoch that the data record, if the store keeps its epochs there and Tenure has managed these data before.
+    /// The latest epoch that the data record, if the store keeps its epochs there and Tenure has
+    /// managed these data before.
     #[n(3)] pub recorded_epoch: Option<Epoch>,
 }
 
@@ -166,7 +178,8 @@ pub enum BarrierKind {
     /// Nobody has said it. A durable proxy serves no client then.
     #[default]
     #[n(0)] Unknown,
-    /// Nothing: the proxy has no barrier for this store. MySQL, for one, replies only after a replica has the write.
+    /// Nothing: the proxy has no barrier for this store. MySQL, for one, replies only after a
+    /// replica has the write.
     #[n(1)] None,
     /// The proxy must wait for a barrier of the driver with this name.
     #[n(2)] Driver(#[n(0)] Note),
@@ -186,7 +199,8 @@ pub struct AgentFacts {
 }
 
 impl InstanceFacts {
-    /// The highest feature level that the agent supports, if this is the instance whose reports carry it.
+    /// The highest feature level that the agent supports, if this is the instance whose reports
+    /// carry it.
     pub(crate) fn feature_level(&self) -> Option<u32> {
         Some(self.agent.as_ref()?.feature_level)
     }

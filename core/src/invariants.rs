@@ -1,4 +1,5 @@
-//! The numbered invariants of the state. Tests and the simulation check all of them after every entry.
+//! The numbered invariants of the state. Tests and the simulation check all of them after every
+//! entry.
 //!
 //! | number | what must hold | promise |
 //! |---|---|---|

@@ -1,9 +1,9 @@
-//! Lease arithmetic. Two primaries could take writes at once if a lease ended at the granter first. So
-//! the holder always stops first.
+//! Lease arithmetic. Two primaries could take writes at once if a lease ended at the granter first.
+//! So the holder always stops first.
 //!
 //! Both sides count the same duration, each on its own clock. The holder starts when it sends the
-//! request, before the granter knows of it. The granter starts when it sends the grant, and adds the
-//! allowed clock drift.
+//! request, before the granter knows of it. The granter starts when it sends the grant, and adds
+//! the allowed clock drift.
 //!
 //! Gray and Cheriton, "Leases: an efficient fault-tolerant mechanism for distributed file cache
 //! consistency" (SOSP 1989), with the drift counted on the granter's side alone.
@@ -19,8 +19,8 @@ pub fn leaseholder_until(sent: Moment, lease: Millis) -> Moment {
     sent.after(lease)
 }
 
-/// Until when the granter must assume that the holder still acts. `spoke` is when the granter sent the
-/// grant. The drift is added because the holder's clock may be slower.
+/// Until when the granter must assume that the holder still acts. `spoke` is when the granter sent
+/// the grant. The drift is added because the holder's clock may be slower.
 #[must_use]
 pub fn granter_until(spoke: Moment, lease: Millis, drift_permille: u32) -> Moment {
     spoke.after(cautious(lease, drift_permille))

@@ -1,9 +1,9 @@
 //! The pure domain of Tenure: the stored state, the commands that change it, and its invariants.
 //!
-//! Nothing here reads a clock, does IO, spawns, draws randomness or iterates in an unordered way. So
-//! every server that applies the same entries ends in the same state, and a test can simulate years in a
-//! second. Time, ids and randomness are arguments. The lints below and `clippy.toml` beside this crate
-//! enforce this.
+//! Nothing here reads a clock, does IO, spawns, draws randomness or iterates in an unordered way.
+//! So every server that applies the same entries ends in the same state, and a test can simulate
+//! years in a second. Time, ids and randomness are arguments. The lints below and `clippy.toml`
+//! beside this crate enforce this.
 //!
 //! Start at [`State`]: [`State::apply`] is the only way to change it.
 #![deny(

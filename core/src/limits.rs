@@ -1,7 +1,8 @@
-//! Limits on everything that can grow. A request over one of them is rejected; none of them is a target.
+//! Limits on everything that can grow. A request over one of them is rejected; none of them is a
+//! target.
 //!
-//! `apply` checks some of these limits. If they differed between two servers, the servers would reject
-//! different commands. So a change of such a limit needs a new feature level.
+//! `apply` checks some of these limits. If they differed between two servers, the servers would
+//! reject different commands. So a change of such a limit needs a new feature level.
 
 /// Longest name of a node, service or zone, in bytes: a DNS label.
 pub const NAME_BYTES_MAX: usize = 63;
@@ -15,13 +16,15 @@ pub const ANCESTRY_MAX: usize = 4;
 pub const ATTRIBUTES_MAX: usize = 32;
 /// Longest attribute value, in bytes.
 pub const ATTRIBUTE_VALUE_BYTES_MAX: usize = 1024;
-/// All attributes of one node or instance together, in bytes. Keeps a record well below one stored row.
+/// All attributes of one node or instance together, in bytes. Keeps a record well below one stored
+/// row.
 pub const ATTRIBUTES_BYTES_MAX: usize = 8 * 1024;
 /// Longest host part of an endpoint, in bytes: what DNS allows.
 pub const HOST_BYTES_MAX: usize = 253;
 /// Most nodes, removed ones included (a removed node's id stays known).
 pub const NODES_MAX: usize = 100_000;
-/// Most services. The same limit applies to assignments, which stay after their services are removed.
+/// Most services. The same limit applies to assignments, which stay after their services are
+/// removed.
 pub const SERVICES_MAX: usize = 10_000;
 /// Most instances over all services.
 pub const INSTANCES_MAX: usize = 4_000_000;
@@ -38,7 +41,8 @@ pub const CLIENT_WINDOW_MAX: usize = 512;
 pub const CLIENT_TEXT_BYTES_MAX: usize = 24 * 1024;
 /// Most hooks whose cursor the state keeps.
 pub const DELIVERIES_MAX: usize = 64;
-/// Most entries that the history keeps for a hook: one change of primary for every possible service.
+/// Most entries that the history keeps for a hook: one change of primary for every possible
+/// service.
 pub const HOOK_QUEUE_MAX: u32 = 10_000;
 /// Most entries about access that the history keeps, beside its other entries.
 pub const ACCESS_HISTORY_MAX: usize = 10_000;
@@ -48,9 +52,11 @@ pub const PAUSES_MAX: usize = 10_000;
 pub const RECEIPTS_PER_SERVICE_MAX: usize = 32;
 /// Most sentences of evidence in one receipt.
 pub const EVIDENCE_MAX: usize = 16;
-/// Most candidates named in one receipt. With [`EVIDENCE_MAX`] it keeps a receipt within one stored row.
+/// Most candidates named in one receipt. With [`EVIDENCE_MAX`] it keeps a receipt within one stored
+/// row.
 pub const CONSIDERED_MAX: usize = 32;
-/// Most answers that one proof of completeness counts. The receipt must list them all, and the chosen candidate.
+/// Most answers that one proof of completeness counts. The receipt must list them all, and the
+/// chosen candidate.
 pub const PROOF_ANSWERS_MAX: usize = CONSIDERED_MAX - 1;
 /// Most orders for one storage node in one grant.
 pub const ORDERS_PER_GRANT_MAX: usize = 256;

@@ -17,9 +17,11 @@ pub enum Lifecycle {
     #[n(0)] Joining,
     /// In use.
     #[n(1)] Active,
-    /// The node's roles and copies move to other nodes. The node serves each one until it has moved.
+    /// The node's roles and copies move to other nodes. The node serves each one until it has
+    /// moved.
     #[n(2)] Draining,
-    /// An operator works on the node. The node gets no roles or copies, and its silence raises no alarm.
+    /// An operator works on the node. The node gets no roles or copies, and its silence raises no
+    /// alarm.
     #[n(3)] Maintenance,
     /// Gone for good. Its id is never used again.
     #[n(4)] Removed,
@@ -35,7 +37,8 @@ impl Lifecycle {
         Self::Removed,
     ];
 
-    /// Whether a node may go from `self` to `to`. Removal has a command of its own, with conditions.
+    /// Whether a node may go from `self` to `to`. Removal has a command of its own, with
+    /// conditions.
     #[must_use]
     pub fn may_become(self, to: Self) -> bool {
         match (self, to) {

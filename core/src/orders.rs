@@ -1,9 +1,9 @@
 //! The orders for storage nodes, and the reports on them. Grants contain the orders, and heartbeats
 //! the reports.
 //!
-//! An order is identified by its kind, item and version. So a new leader continues with the orders of the old one.
-//! A grant has all orders of a node. The node cancels an order that is missing in the next grant. Until then its
-//! heartbeats report on the order.
+//! An order is identified by its kind, item and version. So a new leader continues with the orders
+//! of the old one. A grant has all orders of a node. The node cancels an order that is missing in
+//! the next grant. Until then its heartbeats report on the order.
 
 use crate::copies::{Checksum, ItemName};
 use crate::{Endpoint, NodeId};
@@ -26,10 +26,11 @@ pub struct CopyOrder {
     pub kind: OrderKind,
     /// The item to fetch, delete or verify.
     pub item: ItemName,
-    /// Fetch: the version to get. Drop: a copy of a later version is kept. Verify: the version expected.
+    /// Fetch: the version to get. Drop: a copy of a later version is kept. Verify: the version
+    /// expected.
     pub version: u64,
-    /// The checksum of the fetched data. The storage node discards data with another one. None if the service
-    /// reports none.
+    /// The checksum of the fetched data. The storage node discards data with another one. None if
+    /// the service reports none.
     pub checksum: Option<Checksum>,
     /// The size of that version in bytes, if known.
     pub size: u64,
@@ -64,12 +65,13 @@ pub struct OrderReport {
 pub enum OrderProgress {
     /// The storage node has not started the order.
     Waiting,
-    /// The order is running, and has moved this many bytes so far. Any change of the number counts as progress.
+    /// The order is running, and has moved this many bytes so far. Any change of the number counts
+    /// as progress.
     Moved(u64),
     /// The order is done. The value describes the copy that the node has stored durably.
     Stored(StoredCopy),
-    /// After a drop: the node has no copy any more. After a verification: the node should have a copy,
-    /// but has none.
+    /// After a drop: the node has no copy any more. After a verification: the node should have a
+    /// copy, but has none.
     Missing,
     /// The order failed, for this reason. The node does not retry by itself.
     Failed(String),
@@ -102,8 +104,8 @@ pub struct StorageNodeStatus {
 }
 
 impl StorageNodeStatus {
-    /// The part of a report whose change triggers a heartbeat at once. It omits the progress of transfers, the free
-    /// space and the load.
+    /// The part of a report whose change triggers a heartbeat at once. It omits the progress of
+    /// transfers, the free space and the load.
     pub(crate) fn essence(&self) -> Self {
         let report = |report: &OrderReport| {
             let progress = match &report.progress {

@@ -80,6 +80,7 @@ pub struct Applied {
     pub outcome: Outcome,
     /// How the visible state differs from before, in key order. Empty when it does not.
     pub events: Vec<Event>,
-    /// Keys of records that changed without being visible to watchers; they too must reach the disk.
+    /// Keys of records that changed without being visible to watchers; they too must reach the
+    /// disk.
     pub hidden: Vec<Key>,
 }

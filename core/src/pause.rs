@@ -44,8 +44,9 @@ pub struct Pause {
 }
 
 impl Pause {
-    /// The reason with which `tenure service leave` pauses a service. Such a pause orders each node to give its instance back to
-    /// the operator. The order is a pause, because no failover may begin while only some instances are released.
+    /// The reason with which `tenure service leave` pauses a service. Such a pause orders each node
+    /// to give its instance back to the operator. The order is a pause, because no failover may
+    /// begin while only some instances are released.
     pub const LEAVING: &str =
         "the service is leaving Tenure; run `tenure service leave` to finish that";
 

@@ -39,8 +39,8 @@ pub struct Pin {
     /// Whether the node keeps its roles or gets none.
     #[serde(rename = "pin")]
     #[n(1)] pub kind: PinKind,
-    /// When the pin ends. None if it lasts until an operator removes it. The leader proposes the removal
-    /// when its own clock has passed this time, because `apply` compares no clocks.
+    /// When the pin ends. None if it lasts until an operator removes it. The leader proposes the
+    /// removal when its own clock has passed this time, because `apply` compares no clocks.
     #[serde(rename = "until_ms")]
     #[n(2)] pub until: Option<Timestamp>,
     /// The operator's reason for the pin.
@@ -50,6 +50,7 @@ pub struct Pin {
 }
 
 impl Pin {
-    /// The reason of the pin that the leader sets on a node that was away for longer than `away_max`.
+    /// The reason of the pin that the leader sets on a node that was away for longer than
+    /// `away_max`.
     pub const AWAY: &str = "it was away for longer than away_max";
 }

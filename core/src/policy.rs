@@ -1,4 +1,5 @@
-//! The policies of services. Each kind of service has its own policy, so every setting has a meaning.
+//! The policies of services. Each kind of service has its own policy, so every setting has a
+//! meaning.
 //!
 //! The names of the fields are also the keys of topology files and of the JSON output.
 
@@ -38,8 +39,8 @@ impl fmt::Display for ServiceKind {
 #[serde(rename_all = "lowercase")]
 #[rustfmt::skip]
 pub enum LossPolicy {
-    /// Only an instance that is proven to hold every acknowledged write takes over. Otherwise the service
-    /// is blocked.
+    /// Only an instance that is proven to hold every acknowledged write takes over. Otherwise the
+    /// service is blocked.
     #[n(0)] Never,
     /// An instance may take over if it lacks at most this many bytes (or transactions) of position.
     #[n(1)] Bounded(#[n(0)] u64),
@@ -79,24 +80,25 @@ pub struct PrimaryPolicy {
     #[n(0)] pub loss: LossPolicy,
     /// How many replicas there should be; fewer is a warning. 0 to 64.
     #[n(1)] pub replicas: u32,
-    /// How many replicas must have a write before it is acknowledged, under loss=never; 0 to `replicas`.
+    /// How many replicas must have a write before it is acknowledged, under loss=never; 0 to
+    /// `replicas`.
     #[n(2)] pub write_acks: u32,
     /// How long the leader limits automatic failovers after a failover; up to a day.
     #[n(3)] pub anti_flap_ms: Millis,
-    /// The longest outage that the loss of the primary's node should cause; up to a minute. The leader
-    /// shortens leases to meet it, as far as that is safe. 0 means no objective.
+    /// The longest outage that the loss of the primary's node should cause; up to a minute. The
+    /// leader shortens leases to meet it, as far as that is safe. 0 means no objective.
     #[n(4)] pub outage_ms: Millis,
-    /// Whether the instances have no data. Then any of them may take over, and the leader picks the first primary.
-    /// It cannot change.
+    /// Whether the instances have no data. Then any of them may take over, and the leader picks the
+    /// first primary. It cannot change.
     #[n(5)] pub stateless: bool,
-    /// Whether the primary stops when no leader renews its lease. It asks for no pledges. So an expired lease is always
-    /// a proof that it has stopped. It cannot change.
+    /// Whether the primary stops when no leader renews its lease. It asks for no pledges. So an
+    /// expired lease is always a proof that it has stopped. It cannot change.
     #[n(6)] pub needs_quorum: bool,
-    /// The shortest lease of the service's nodes; up to a minute. A node has one lease, so this applies to its other
-    /// services too. 0 means the cluster's lease.
+    /// The shortest lease of the service's nodes; up to a minute. A node has one lease, so this
+    /// applies to its other services too. 0 means the cluster's lease.
     #[n(7)] pub lease_ms: Millis,
-    /// How long the primary may take no write before it counts as stuck; 100 ms to an hour. 0 means the cluster's
-    /// setting.
+    /// How long the primary may take no write before it counts as stuck; 100 ms to an hour. 0 means
+    /// the cluster's setting.
     #[n(8)] pub stuck_after_ms: Millis,
     /// The replication lag at which a replica gets no more reads; 1 s to a week. 0 means 5 s.
     #[cbor(n(9), default)] pub max_lag_ms: Millis,
@@ -151,7 +153,8 @@ impl PrimaryPolicy {
         }
     }
 
-    /// The defaults of a service without data. Its failovers lose nothing, so none has to wait for an operator.
+    /// The defaults of a service without data. Its failovers lose nothing, so none has to wait for
+    /// an operator.
     #[must_use]
     pub fn stateless() -> Self {
         Self {
@@ -191,12 +194,13 @@ pub struct CopiesPolicy {
     #[n(1)] pub write_min: u32,
     /// Whether copies go to distinct zones where there are enough.
     #[n(2)] pub spread_zones: bool,
-    /// How long the leader waits for a lost node before it replaces the copies; up to a week. Items with
-    /// one fresh copy left, or fewer than a write must reach, do not wait.
+    /// How long the leader waits for a lost node before it replaces the copies; up to a week. Items
+    /// with one fresh copy left, or fewer than a write must reach, do not wait.
     #[n(3)] pub repair_grace_ms: Millis,
     /// How many transfers one node may send at once, and as many that it may receive; 1 to 128.
     #[n(4)] pub transfers_per_node: u32,
-    /// How often the storage nodes read each copy and compare its checksum; up to a year. 0 means never.
+    /// How often the storage nodes read each copy and compare its checksum; up to a year. 0 means
+    /// never.
     #[n(5)] pub verify_every_ms: Millis,
 }
 

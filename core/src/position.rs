@@ -9,8 +9,8 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::{fmt, iter, sync::Arc};
 
-/// The name of a history of writes, such as a replication id of Redis. One primary writes each history, so instances in
-/// the same history have prefixes of one another's data.
+/// The name of a history of writes, such as a replication id of Redis. One primary writes each
+/// history, so instances in the same history have prefixes of one another's data.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
@@ -66,8 +66,9 @@ impl From<HistoryId> for String {
 pub struct Ancestor {
     /// The earlier history.
     #[n(0)] pub history: HistoryId,
-    /// Both histories have the same writes up to this offset. A primary reports the exact offset, because it began the
-    /// later history there. A replica may report a lower one: Redis names the offset at which the replica attached.
+    /// Both histories have the same writes up to this offset. A primary reports the exact offset,
+    /// because it began the later history there. A replica may report a lower one: Redis names the
+    /// offset at which the replica attached.
     #[n(1)] pub until: u64,
 }
 
@@ -84,11 +85,14 @@ pub enum Position {
     #[n(1)] Empty,
     /// The instance has the writes of a history up to an offset.
     #[n(2)] Known {
-        /// The history that the instance writes or receives. A replica may name it before it has caught up.
+        /// The history that the instance writes or receives. A replica may name it before it has
+        /// caught up.
         #[n(0)] history: HistoryId,
-        /// The offset, in the store's unit: bytes or transactions. It continues across the histories of the ancestry.
+        /// The offset, in the store's unit: bytes or transactions. It continues across the
+        /// histories of the ancestry.
         #[n(1)] offset: u64,
-        /// The history from which `history` has branched off, then the parent of that one, and so on; 4 at most.
+        /// The history from which `history` has branched off, then the parent of that one, and so
+        /// on; 4 at most.
         #[n(2)] ancestry: Vec<Ancestor>,
     },
 }
@@ -115,7 +119,8 @@ impl Position {
         Self::descended(history, offset, [])
     }
 
-    /// A position with its ancestry, the parent first. Only the first [`ANCESTRY_MAX`] ancestors are kept.
+    /// A position with its ancestry, the parent first. Only the first [`ANCESTRY_MAX`] ancestors
+    /// are kept.
     #[must_use]
     pub fn descended(
         history: HistoryId,
@@ -138,7 +143,8 @@ impl Position {
         }
     }
 
-    /// The offset of a known position. Use [`Self::compare`] to find out which of two instances has more.
+    /// The offset of a known position. Use [`Self::compare`] to find out which of two instances has
+    /// more.
     #[must_use]
     pub fn offset(&self) -> Option<u64> {
         match self {
@@ -196,7 +202,8 @@ impl Position {
         matches!(self.compare(other), Comparison::Equal | Comparison::Ahead)
     }
 
-    /// The offset up to which both positions are known to have the same writes. None without a common history.
+    /// The offset up to which both positions are known to have the same writes. None without a
+    /// common history.
     #[must_use]
     pub fn shared_with(&self, other: &Self) -> Option<u64> {
         let shared = self.shares().filter_map(|(history, own)| {
@@ -206,13 +213,15 @@ impl Position {
         shared.max()
     }
 
-    /// How much of `other` an instance at this position lacks, in the unit of offsets. None without a common history.
+    /// How much of `other` an instance at this position lacks, in the unit of offsets. None without
+    /// a common history.
     #[must_use]
     pub fn lacks_of(&self, other: &Self) -> Option<u64> {
         Some(other.offset()?.saturating_sub(self.shared_with(other)?))
     }
 
-    /// Whether this position has followed one of the histories of `other` beyond the offset of `other`.
+    /// Whether this position has followed one of the histories of `other` beyond the offset of
+    /// `other`.
     pub(crate) fn goes_beyond(&self, other: &Self) -> bool {
         self.shares()
             .any(|(history, until)| other.names(history) && Some(until) > other.offset())
@@ -233,10 +242,12 @@ impl Position {
             })
     }
 
-    /// The part of this position that lies in the history of `primary`, with the primary's exact ancestry.
+    /// The part of this position that lies in the history of `primary`, with the primary's exact
+    /// ancestry.
     ///
-    /// The primary has every acknowledged write. So what an instance has beyond the offset at which the primary left a
-    /// history was never acknowledged, and no successor needs it. A position in any other history stays as it is.
+    /// The primary has every acknowledged write. So what an instance has beyond the offset at which
+    /// the primary left a history was never acknowledged, and no successor needs it. A position in
+    /// any other history stays as it is.
     pub(crate) fn seen_from(&self, primary: &Self) -> Self {
         let Self::Known {
             history,
@@ -262,10 +273,12 @@ impl Position {
         Self::descended(history.clone(), offset, ancestry.iter().cloned())
     }
 
-    /// This position, with the ancestors that an earlier position of the same primary has named. Redis names only one.
+    /// This position, with the ancestors that an earlier position of the same primary has named.
+    /// Redis names only one.
     ///
-    /// If there are too many, the oldest for which `is_in_use` is false is dropped. A primary that is cut off begins a
-    /// history whenever it resumes, and its replicas would otherwise soon have none in common with it.
+    /// If there are too many, the oldest for which `is_in_use` is false is dropped. A primary that
+    /// is cut off begins a history whenever it resumes, and its replicas would otherwise soon have
+    /// none in common with it.
     pub(crate) fn continuing(
         &self,
         earlier: &Self,
@@ -319,7 +332,8 @@ impl Position {
 pub(crate) mod tests {
     use super::*;
 
-    /// Reads a position such as `b:90 a:50`: history `b` at offset 90, which has left `a` at offset 50.
+    /// Reads a position such as `b:90 a:50`: history `b` at offset 90, which has left `a` at
+    /// offset 50.
     pub(crate) fn position(text: &str) -> Position {
         let point = |text: &str| {
             let (history, until) = text.split_once(':').expect("HISTORY:OFFSET");

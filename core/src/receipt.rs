@@ -71,7 +71,8 @@ impl Cause {
         }
     }
 
-    /// Whether the change is automatic. The anti-flap window delays an automatic change that follows another one.
+    /// Whether the change is automatic. The anti-flap window delays an automatic change that
+    /// follows another one.
     #[must_use]
     pub fn is_failover(self) -> bool {
         match self {
@@ -95,16 +96,19 @@ pub enum FenceProof {
     #[n(0)] Nobody,
     /// The old primary's agent confirmed that its instance takes no writes.
     #[n(1)] Confirmed,
-    /// The old primary's agent saw the process exit, and does not let the instance return as primary.
+    /// The old primary's agent saw the process exit, and does not let the instance return as
+    /// primary.
     #[n(2)] Exited,
-    /// The old primary's lease has expired, with the clock drift added. No member can have pledged to it.
+    /// The old primary's lease has expired, with the clock drift added. No member can have pledged
+    /// to it.
     #[n(3)] LeaseOver {
         /// How long the old primary had been silent when the leader had this proof.
         #[n(0)] silent: Millis,
     },
     /// An operator vouched that the old primary no longer serves.
     #[n(4)] Operator,
-    /// The old primary's node says that its lease has run out, and that its program had not let go by then.
+    /// The old primary's node says that its lease has run out, and that its program had not let go
+    /// by then.
     #[n(5)] LeaseRanOut,
 }
 
@@ -117,9 +121,11 @@ pub enum Completeness {
     #[n(0)] First,
     /// The new primary reached the position of the old primary, whose writes were paused.
     #[n(1)] Equal,
-    /// The new primary has all writes of some surveyed instances. Each acknowledged write is on at least one of them.
+    /// The new primary has all writes of some surveyed instances. Each acknowledged write is on at
+    /// least one of them.
     #[n(2)] Proven {
-        /// The nodes of those instances. They reported their positions after the old primary was fenced.
+        /// The nodes of those instances. They reported their positions after the old primary was
+        /// fenced.
         #[n(0)] heard: BTreeSet<NodeId>,
     },
     /// The new primary lacks a bounded part of what the old primary last reported.
@@ -156,7 +162,8 @@ pub struct Considered {
     #[n(1)] pub position: Position,
     /// Why the candidate was not chosen. None for the chosen one.
     #[n(2)] pub passed_over: Option<PassedOver>,
-    /// Whether the candidate had been restarted, and might have lacked writes that it had acknowledged.
+    /// Whether the candidate had been restarted, and might have lacked writes that it had
+    /// acknowledged.
     #[n(3)] pub restarted: bool,
 }
 
@@ -252,16 +259,19 @@ pub struct Receipt {
     #[n(4)] pub account: Account,
     /// The proposer's wall clock, for people and for the anti-flap window.
     #[n(5)] pub stamp: Timestamp,
-    /// Whether an operator has acknowledged the change. Then the service may fail over automatically again.
+    /// Whether an operator has acknowledged the change. Then the service may fail over
+    /// automatically again.
     #[n(6)] pub acknowledged: bool,
     /// What became of the old primary when it returned. None until then.
     #[n(7)] pub returned: Option<Returned>,
-    /// Whether the old primary returned with extra writes, and no operator has acknowledged the receipt since.
+    /// Whether the old primary returned with extra writes, and no operator has acknowledged the
+    /// receipt since.
     #[n(8)] pub amended: bool,
 }
 
 impl Account {
-    /// Whether the change counts for the anti-flap window. A restart that has kept the role and all data does not.
+    /// Whether the change counts for the anti-flap window. A restart that has kept the role and all
+    /// data does not.
     pub(crate) fn is_failover(&self) -> bool {
         self.cause.is_failover() && self.completeness != Completeness::Kept
     }
@@ -302,7 +312,8 @@ impl Receipt {
         chosen.map_or(&Position::Unknown, |chosen| &chosen.position)
     }
 
-    /// Whether an operator has yet to acknowledge something: a failover, a possible loss, or writes that came back.
+    /// Whether an operator has yet to acknowledge something: a failover, a possible loss, or writes
+    /// that came back.
     #[must_use]
     pub fn is_open(&self) -> bool {
         let account = &self.account;

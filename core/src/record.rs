@@ -54,8 +54,8 @@ pub enum Key {
 }
 
 impl Key {
-    /// Whether changes of the record raise the revision, and become events. Watchers get all events but those
-    /// about access.
+    /// Whether changes of the record raise the revision, and become events. Watchers get all events
+    /// but those about access.
     #[must_use]
     pub fn is_visible(&self) -> bool {
         !matches!(

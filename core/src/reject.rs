@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
-        /// Why a command was rejected. The numbers are part of the format on disk; the wire has the names.
+        /// Why a command was rejected. The numbers are part of the format on disk; the wire has the
+        /// names.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[derive(Encode, Decode)]
         #[serde(rename_all = "snake_case")]
@@ -71,8 +72,8 @@ codes! {
     ServerIdUsed = 21;
     /// The server's data directory is not the one that it was bound to.
     DirectoryMismatch = 22;
-    /// The client is not registered, or its registration was dropped. So it is unknown whether an earlier
-    /// try was applied.
+    /// The client is not registered, or its registration was dropped. So it is unknown whether an
+    /// earlier try was applied.
     UnknownClient = 23;
     /// The client has confirmed already that this request was answered.
     RequestSettled = 24;
@@ -175,7 +176,8 @@ impl Reject {
         self
     }
 
-    /// Replaces the id of each node that `state` knows by its name, because an operator knows only the names.
+    /// Replaces the id of each node that `state` knows by its name, because an operator knows only
+    /// the names.
     pub(crate) fn with_names(mut self, state: &State) -> Self {
         let name = |node: &mut NodeRef| {
             if let NodeRef::Id(id) = *node {

@@ -1,4 +1,5 @@
-//! The access rules. A server checks them before it acts or proposes, and `apply` checks them again.
+//! The access rules. A server checks them before it acts or proposes, and `apply` checks them
+//! again.
 //!
 //! Everything is denied unless a rule allows it. A new command does not compile without a rule.
 
@@ -153,7 +154,8 @@ impl Rules<'_> {
         match what {
             CopiesCommand::Place(_) | CopiesCommand::Report(_) | CopiesCommand::Remove(_) => {
                 self.own_service(service)?;
-                // An application could otherwise report a version that no disk has, and the true one would be lost.
+                // An application could otherwise report a version that no disk has, and the true
+                // one would be lost.
                 let has_gateways = || {
                     self.state
                         .instances(service)
@@ -228,7 +230,8 @@ impl Rules<'_> {
         require(self.caller.principal == *principal, Denied::NotOwn)
     }
 
-    /// A reader could fill the log with commands that change nothing. So only nodes, operators and higher roles pass.
+    /// A reader could fill the log with commands that change nothing. So only nodes, operators and
+    /// higher roles pass.
     fn writes(&self) -> Result<(), Denied> {
         if self.caller.rights.role == AccessRole::Node {
             return Ok(());
@@ -236,8 +239,8 @@ impl Rules<'_> {
         self.at_least(AccessRole::Operator)
     }
 
-    /// Checks that the caller owns a registration. Otherwise an attacker could plant the answers to a victim's next
-    /// requests.
+    /// Checks that the caller owns a registration. Otherwise an attacker could plant the answers to
+    /// a victim's next requests.
     fn own_client(&self, id: ClientId) -> Result<(), Denied> {
         self.writes()?;
         let owner = self

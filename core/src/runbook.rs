@@ -1,7 +1,8 @@
 //! The stable codes of findings and blocked failovers. Each has a page in `docs/runbook/`.
 //!
-//! `tenure status` prints the code, the metrics have it as a label, and alerts link to its page. So a code is never
-//! renamed or given another meaning. Reasons that call for the same steps share one code.
+//! `tenure status` prints the code, the metrics have it as a label, and alerts link to its page. So
+//! a code is never renamed or given another meaning. Reasons that call for the same steps share one
+//! code.
 
 use crate::Problem;
 use crate::access::AccessProblem;
@@ -295,7 +296,8 @@ impl Blocker {
     }
 }
 
-/// A replica that does not answer comes first, because its return may end the outage without any loss.
+/// A replica that does not answer comes first, because its return may end the outage without any
+/// loss.
 pub(crate) fn of_gap(gap: &ProofGap) -> RunbookCode {
     match gap {
         ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing } => {

@@ -1,5 +1,5 @@
-//! What an agent finds by trying the things that only a failure would use. Each heartbeat carries the latest results, and
-//! none of them is written to the log.
+//! What an agent finds by trying the things that only a failure would use. Each heartbeat carries
+//! the latest results, and none of them is written to the log.
 
 use crate::{Endpoint, InstanceRole, Millis, NodeId, Note, ServiceName};
 
@@ -40,7 +40,8 @@ pub enum FaultKind {
     Instance(ServiceName),
     /// It cannot log in at the instance on `other`, so its own instance could not follow that one.
     Unreachable { service: ServiceName, other: NodeId },
-    /// Its instance differs from that on `other` where they should be alike, or is alike where they must differ.
+    /// Its instance differs from that on `other` where they should be alike, or is alike where they
+    /// must differ.
     Mismatch { service: ServiceName, other: NodeId },
 }
 

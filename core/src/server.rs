@@ -15,8 +15,8 @@ use std::fmt;
 pub enum ServerStatus {
     /// May be a learner or voter.
     #[n(0)] Admitted,
-    /// Was removed. Its id is never used again. Otherwise a replayed old configuration could count the votes of a
-    /// server that has forgotten its earlier votes.
+    /// Was removed. Its id is never used again. Otherwise a replayed old configuration could count
+    /// the votes of a server that has forgotten its earlier votes.
     #[n(1)] Retired,
 }
 
@@ -40,8 +40,9 @@ pub struct ServerRecord {
     #[n(1)] pub raft: Endpoint,
     /// Where clients reach it.
     #[n(2)] pub api: Endpoint,
-    /// The random id of its data directory. None before the directory was first seen. A server with another
-    /// directory has forgotten its votes, so it is refused. Clients get 0 in place of the id.
+    /// The random id of its data directory. None before the directory was first seen. A server with
+    /// another directory has forgotten its votes, so it is refused. Clients get 0 in place of the
+    /// id.
     #[serde(skip)]
     #[cbor(with = "crate::stored::optional_directory_id")]
     #[n(3)] pub directory_id: Option<u128>,

@@ -4,8 +4,8 @@ use crate::{Policy, Revision, ServiceKind, ServiceName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// Something that the nodes run. Its instances say on which nodes, and its assignment says which instance
-/// is primary.
+/// Something that the nodes run. Its instances say on which nodes, and its assignment says which
+/// instance is primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Service {

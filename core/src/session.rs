@@ -1,8 +1,9 @@
-//! The messages between members and servers: members send heartbeats, and the leader answers with grants.
+//! The messages between members and servers: members send heartbeats, and the leader answers with
+//! grants.
 //!
-//! A member sends the same heartbeat to every server. Only the peers of a large deployment skip the followers. Each
-//! message has the complete state. So a lost one costs a little time but no information. No message is written to
-//! the log.
+//! A member sends the same heartbeat to every server. Only the peers of a large deployment skip the
+//! followers. Each message has the complete state. So a lost one costs a little time but no
+//! information. No message is written to the log.
 
 use crate::recovery::LeaderContact;
 use crate::{
@@ -18,12 +19,13 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The session of the agent. It is larger than that of every earlier agent of the member. The
-    /// sequence starts again with each session, so the leader ignores late heartbeats of an earlier one.
+    /// sequence starts again with each session, so the leader ignores late heartbeats of an earlier
+    /// one.
     pub session: u64,
     /// The number of the heartbeat in its session. It grows by one each time.
     pub sequence: u64,
-    /// The term and the number of the latest grant that the agent has handled. Both are 0 before the
-    /// first one.
+    /// The term and the number of the latest grant that the agent has handled. Both are 0 before
+    /// the first one.
     pub heard: (u64, u64),
     /// The furthest log that an agent of this node has heard of, in any boot.
     pub high_water_mark: HighWaterMark,
@@ -40,7 +42,8 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// The highest feature level that the agent supports. None for a program that has joined through the library.
+    /// The highest feature level that the agent supports. None for a program that has joined
+    /// through the library.
     #[must_use]
     pub fn feature_level(&self) -> Option<u32> {
         self.statuses.first()?.report.facts.feature_level()
@@ -68,16 +71,18 @@ pub struct InstanceStatus {
     pub primary_state: PrimaryState,
     /// As primary: the members whose acknowledgements count. All others were detached.
     pub permits: Vec<NodeId>,
-    /// As primary: whether it may take writes beyond its granted leases, on pledges for which a member may not have been
-    /// asked. That member would tell a survey that it has pledged nothing, so it must not count as in sync yet.
+    /// As primary: whether it may take writes beyond its granted leases, on pledges for which a
+    /// member may not have been asked. That member would tell a survey that it has pledged nothing,
+    /// so it must not count as in sync yet.
     pub has_uncovered_pledges: bool,
     /// As replica: whether the link to its assigned primary is up.
     pub linked: bool,
-    /// Whether the instance still has every write that it acknowledged as replica. After a restart of its process, this
-    /// is false until the instance is linked again.
+    /// Whether the instance still has every write that it acknowledged as replica. After a restart
+    /// of its process, this is false until the instance is linked again.
     pub data_intact: bool,
-    /// After a restart: a position that covers every write which earlier processes of the instance have taken or
-    /// acknowledged. Empty if they have acknowledged nothing since the instance last became a member. Unknown after a crash.
+    /// After a restart: a position that covers every write which earlier processes of the instance
+    /// have taken or acknowledged. Empty if they have acknowledged nothing since the instance last
+    /// became a member. Unknown after a crash.
     pub before_restart: Position,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
@@ -95,13 +100,14 @@ pub struct InstanceStatus {
     pub returned: Option<Returned>,
     /// As holder of copies: the report on itself.
     pub storage_node: Option<StorageNodeStatus>,
-    /// While no leader directs the instance: the latest membership record that it was told. This answers a roll call, and
-    /// proves the epoch in `primary_state`.
+    /// While no leader directs the instance: the latest membership record that it was told. This
+    /// answers a roll call, and proves the epoch in `primary_state`.
     pub membership_record: Option<MembershipRecord>,
 }
 
 impl InstanceStatus {
-    /// Whether a process of the instance runs. A restarted primary does, although its presence says that it has exited.
+    /// Whether a process of the instance runs. A restarted primary does, although its presence says
+    /// that it has exited.
     pub(crate) fn has_process(&self) -> bool {
         let health = self.report.health;
         self.presence == Presence::Running || health.serves() || health == crate::Health::Starting
@@ -123,8 +129,8 @@ pub struct RebuildAnswer {
 pub enum Presence {
     /// The process answers, or its connection is open.
     Running,
-    /// The agent saw the process exit, or the process restarted and may have lost acknowledged writes. The agent does
-    /// not let the instance return as primary.
+    /// The agent saw the process exit, or the process restarted and may have lost acknowledged
+    /// writes. The agent does not let the instance return as primary.
     Exited,
     /// The agent cannot tell.
     Unknown,
@@ -135,7 +141,8 @@ pub enum Presence {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Writes {
-    /// There is no recent evidence. For example, the driver makes no test write, or the store refuses its login.
+    /// There is no recent evidence. For example, the driver makes no test write, or the store
+    /// refuses its login.
     #[default]
     Unknown,
     /// The write was confirmed, by as many replicas as the policy demands.
@@ -148,8 +155,8 @@ pub enum Writes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PrimaryState {
-    /// The member takes no writes. Only a grant that answers this heartbeat or a later one can change that. The epoch
-    /// is the latest one that the agent has heard of.
+    /// The member takes no writes. Only a grant that answers this heartbeat or a later one can
+    /// change that. The epoch is the latest one that the agent has heard of.
     Idle(Epoch),
     /// The member may be taking writes in this epoch.
     Primary(Epoch),
@@ -175,7 +182,8 @@ impl PrimaryState {
     }
 }
 
-/// The answer of an instance to a survey. In a failover the instance is detached from its primary first.
+/// The answer of an instance to a survey. In a failover the instance is detached from its primary
+/// first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Surveyed {
     /// The number of the survey.
@@ -221,7 +229,8 @@ pub enum Rejoin {
     #[n(0)] Identical,
     /// The former primary lacks the successor's latest writes.
     #[n(1)] Behind,
-    /// The former primary has more than its successor began with, and the successor has written nothing yet.
+    /// The former primary has more than its successor began with, and the successor has written
+    /// nothing yet.
     #[n(2)] Ahead,
     /// Each has writes that the other lacks.
     #[n(3)] Diverged,
@@ -234,10 +243,11 @@ pub enum Rejoin {
 pub struct Grant {
     /// The leader that sends the grant.
     pub server: ServerId,
-    /// The leader's log and term. An agent ignores a grant of an earlier log, or of an earlier term of the same log.
+    /// The leader's log and term. An agent ignores a grant of an earlier log, or of an earlier term
+    /// of the same log.
     pub high_water_mark: HighWaterMark,
-    /// The number of the grant among all grants of the term. An agent ignores a grant that is not newer
-    /// than the latest one that it has handled.
+    /// The number of the grant among all grants of the term. An agent ignores a grant that is not
+    /// newer than the latest one that it has handled.
     pub number: u64,
     /// The member that gets the grant.
     pub member: Member,
@@ -253,12 +263,13 @@ pub struct Grant {
     pub drift_permille: u32,
     /// What a primary does when no leader can be reached.
     pub control_loss: ControlLoss,
-    /// The longest pledge that the member may give. A primary's lease may be longer than the member's own.
+    /// The longest pledge that the member may give. A primary's lease may be longer than the
+    /// member's own.
     pub pledge_max: Millis,
     /// The lifecycle of the member's node. The agent passes it on to load balancers.
     pub lifecycle: Lifecycle,
-    /// What each instance should be. If the grant has a lease, the agent forgets the directive of every
-    /// other instance: the service or the instance was removed.
+    /// What each instance should be. If the grant has a lease, the agent forgets the directive of
+    /// every other instance: the service or the instance was removed.
     pub directives: Vec<Directive>,
 }
 
@@ -267,10 +278,11 @@ pub struct Grant {
 pub struct Directive {
     /// The service of the instance that the directive is for.
     pub service: ServiceName,
-    /// The epoch of this decision. An agent ignores a directive with an earlier epoch than it has seen.
+    /// The epoch of this decision. An agent ignores a directive with an earlier epoch than it has
+    /// seen.
     pub epoch: Epoch,
-    /// The primary of this epoch, as the log names it. The instance pledges to no other member. With None it neither
-    /// gives pledges nor asks for any.
+    /// The primary of this epoch, as the log names it. The instance pledges to no other member.
+    /// With None it neither gives pledges nor asks for any.
     pub leaseholder: Option<Member>,
     /// The assignment, if the service has one.
     pub membership_record: Option<MembershipRecord>,
@@ -283,14 +295,17 @@ pub struct Directive {
     pub survey: Option<u64>,
     /// As replica: check whether the primary answers.
     pub probe: bool,
-    /// Whether the instance's data are older than the policy `max_lag` allows, so that it must get no reads.
+    /// Whether the instance's data are older than the policy `max_lag` allows, so that it must get
+    /// no reads.
     pub lags: bool,
-    /// While the primary lacks replicas: check whether the instance at this endpoint, which would replace it, answers.
+    /// While the primary lacks replicas: check whether the instance at this endpoint, which would
+    /// replace it, answers.
     pub successor: Option<Endpoint>,
-    /// Replace all data by a copy of the primary's, because an operator has ordered it. This is the number of the order.
+    /// Replace all data by a copy of the primary's, because an operator has ordered it. This is the
+    /// number of the order.
     pub rebuild: Option<u64>,
-    /// As holder of copies: the complete list of orders. The holder cancels every order that is no longer in the
-    /// list.
+    /// As holder of copies: the complete list of orders. The holder cancels every order that is no
+    /// longer in the list.
     pub orders: Vec<CopyOrder>,
 }
 
@@ -301,11 +316,14 @@ pub enum DesiredRole {
     Primary {
         /// How many replicas must have a write before it is acknowledged.
         write_acks: u32,
-        /// Whether the primary must refuse to acknowledge a write that fewer than `write_acks` replicas have.
+        /// Whether the primary must refuse to acknowledge a write that fewer than `write_acks`
+        /// replicas have.
         strict: bool,
-        /// The members that may acknowledge writes according to the log. Each could replace this primary.
+        /// The members that may acknowledge writes according to the log. Each could replace this
+        /// primary.
         members: BTreeMap<NodeId, Pledger>,
-        /// The members that the primary must detach. The log may drop a member only after it was detached.
+        /// The members that the primary must detach. The log may drop a member only after it was
+        /// detached.
         detached: BTreeSet<NodeId>,
     },
     /// Follow the primary.
@@ -344,8 +362,8 @@ pub struct Pledger {
     pub agent: Option<Endpoint>,
 }
 
-/// A primary's request to a member that could be promoted in its place. The member agrees only if the
-/// leader's latest directive names this holder and this epoch, and for `fast_lease` at most.
+/// A primary's request to a member that could be promoted in its place. The member agrees only if
+/// the leader's latest directive names this holder and this epoch, and for `fast_lease` at most.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PledgeRequest {
     /// The service of the primary that asks.

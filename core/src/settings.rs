@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 pub struct Settings {
     /// How many entries of history are kept, beside those about access; 1 to 100,000.
     #[n(0)] pub history_max: u32,
-    /// How many clients' registrations are kept; 16 to 1,000,000. Beyond that, the least recently active
-    /// one is dropped, and its client must register again.
+    /// How many clients' registrations are kept; 16 to 1,000,000. Beyond that, the least recently
+    /// active one is dropped, and its client must register again.
     #[n(1)] pub clients_max: u32,
     /// Which kinds of command may be used: the lowest level that every server understands.
     #[n(2)] pub feature_level: u32,
@@ -42,7 +42,8 @@ pub type SharedTables = std::collections::BTreeMap<String, SharedTable>;
 pub struct SharedTable {
     /// The server in whose file the table is, or was.
     #[n(0)] pub source: ServerId,
-    /// The table as TOML. None if a restore lacked the key to it. It may contain a secret, so `Debug` leaves it out.
+    /// The table as TOML. None if a restore lacked the key to it. It may contain a secret, so
+    /// `Debug` leaves it out.
     #[n(1)] pub text: Option<String>,
     /// Whether the table comes from a restore, and so no longer follows the file of `source`.
     #[n(2)] pub is_restored: bool,
@@ -58,11 +59,13 @@ impl Settings {
     /// The level up to which this build understands commands.
     pub const FEATURE_LEVEL_SUPPORTED: u32 = 1;
 
-    /// Checks that the cluster's feature level allows a command. A leader must do this before it proposes the command,
-    /// because an older server stops at a log entry that it cannot read, even at one that would be rejected.
+    /// Checks that the cluster's feature level allows a command. A leader must do this before it
+    /// proposes the command, because an older server stops at a log entry that it cannot read, even
+    /// at one that would be rejected.
     ///
     /// # Errors
-    /// [`RejectCode::FeatureLevelTooLow`]. A retry is safe, and succeeds once the upgrade is finalized.
+    /// [`RejectCode::FeatureLevelTooLow`]. A retry is safe, and succeeds once the upgrade is
+    /// finalized.
     pub fn admit(&self, command: &Command) -> Result<(), Reject> {
         let needed = command.feature_level();
         if needed > self.feature_level {
@@ -106,8 +109,9 @@ impl State {
         own.find_map(|instance| instance.report.facts.agent.as_ref())
     }
 
-    /// The highest feature level that all these servers and all agents support. None if a server's level is unknown.
-    /// A program that has joined through the library names no level, and does not count.
+    /// The highest feature level that all these servers and all agents support. None if a server's
+    /// level is unknown. A program that has joined through the library names no level, and does not
+    /// count.
     pub fn common_level(&self, of_servers: impl IntoIterator<Item = Option<u32>>) -> Option<u32> {
         let level = |node: &NodeId| Some(self.of_agent(*node)?.feature_level);
         let of_agents = self.nodes().keys().filter_map(level).map(Some);

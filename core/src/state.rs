@@ -109,8 +109,9 @@ impl State {
         self.instances.get(service)?.get(&node)
     }
 
-    /// Whether agents manage a service. Either an instance reports a role, or a receipt shows an earlier
-    /// change with agents. Such agents may be silent now while their primary lives on pledges.
+    /// Whether agents manage a service. Either an instance reports a role, or a receipt shows an
+    /// earlier change with agents. Such agents may be silent now while their primary lives on
+    /// pledges.
     #[must_use]
     pub fn is_kept_by_agents(&self, service: &ServiceName) -> bool {
         let mut instances = self.instances(service);
@@ -227,8 +228,8 @@ impl State {
         }
     }
 
-    /// Sets a record as it is, to load what `apply` made on this or another server. `apply` itself uses a
-    /// change that can be rolled back.
+    /// Sets a record as it is, to load what `apply` made on this or another server. `apply` itself
+    /// uses a change that can be rolled back.
     pub fn put(&mut self, record: Record) {
         match record {
             Record::Settings(settings) => self.settings = settings,
@@ -399,8 +400,8 @@ impl State {
         let Some(old) = self.nodes.remove(&id) else {
             return;
         };
-        // Another node may have the name now. A roll-back restores records in key order. So the old owner
-        // of the name can return while the new one is still here.
+        // Another node may have the name now. A roll-back restores records in key order. So the old
+        // owner of the name can return while the new one is still here.
         if self.derived.node_names.get(&old.name) == Some(&id) {
             self.derived.node_names.remove(&old.name);
         }
@@ -494,8 +495,8 @@ impl State {
         self.rebalances.get(service)
     }
 
-    /// The catalog of a service, for changes. A server holds no other reference to the catalog, so `Arc::make_mut` does
-    /// not clone it.
+    /// The catalog of a service, for changes. A server holds no other reference to the catalog, so
+    /// `Arc::make_mut` does not clone it.
     pub(crate) fn catalog_mut(&mut self, service: &ServiceName) -> Option<&mut Catalog> {
         self.catalogs.get_mut(service).map(Arc::make_mut)
     }
@@ -571,7 +572,8 @@ impl State {
         let Some(catalog) = self.catalog_mut(&record.service) else {
             return;
         };
-        // These calls cannot fail: `apply` and the stored image ensure that the record's node is a store.
+        // These calls cannot fail: `apply` and the stored image ensure that the record's node is a
+        // store.
         drop(catalog.set_directory(record.node, record.directory));
         drop(if record.lost {
             catalog.lose(record.node)
@@ -714,7 +716,8 @@ impl State {
     /// The identity of a caller that has proven to own `key`.
     ///
     /// # Errors
-    /// The identity or the key is not valid. Only the key's owner learns of a removal, revocation or expiry.
+    /// The identity or the key is not valid. Only the key's owner learns of a removal, revocation
+    /// or expiry.
     pub fn identify(
         &self,
         who: &Principal,
@@ -729,7 +732,8 @@ impl State {
         self.identity(who, now)
     }
 
-    /// The join token of this id, if it has not expired and its author may still invite. It may be used up.
+    /// The join token of this id, if it has not expired and its author may still invite. It may be
+    /// used up.
     ///
     /// # Errors
     /// The join token is unknown or expired, or its author may no longer invite.
@@ -740,7 +744,8 @@ impl State {
             .get(id)
             .ok_or(Denied::UnknownJoinToken)?;
         let until = invite.until;
-        // A leader whose clock was far ahead could leave a join token that is valid for years. So refuse such a join token.
+        // A leader whose clock was far ahead could leave a join token that is valid for years. So
+        // refuse such a join token.
         require(
             until.0.saturating_sub(now.0) <= JOIN_TOKEN_LASTS_MAX.plus(DAY).0,
             Denied::UnknownJoinToken,

@@ -1,4 +1,5 @@
-//! The health: what is wrong with a cluster, as findings with a severity that monitoring understands.
+//! The health: what is wrong with a cluster, as findings with a severity that monitoring
+//! understands.
 //!
 //! | evidence | judged by |
 //! |---|---|
@@ -168,7 +169,8 @@ pub enum Problem {
     },
     /// A node's agent has an error that belongs to no registered instance.
     AgentFails { why: Note },
-    /// The servers refuse a node's agent, because it supports a lower feature level than the cluster uses.
+    /// The servers refuse a node's agent, because it supports a lower feature level than the
+    /// cluster uses.
     AgentTooOld { supported: u32, needed: u32 },
     /// A node's agent cannot reach a server that is up.
     NoSession { api: Endpoint, why: Note },
@@ -251,7 +253,8 @@ pub enum Problem {
         program_failure: Option<Note>,
         completeness: Completeness,
     },
-    /// The primary before `epoch` has come back with writes that its successor lacks. `tail` quotes its agent.
+    /// The primary before `epoch` has come back with writes that its successor lacks. `tail` quotes
+    /// its agent.
     WritesLost {
         service: ServiceName,
         node: NodeRef,
@@ -264,13 +267,16 @@ pub enum Problem {
     CatalogSuspect(ServiceName),
     /// A server should write backups, and its latest is this old. `why` is its latest error.
     BackupOld { age: Millis, why: String },
-    /// Nobody has taken a backup for more than a day. The value is the time of the latest one, if there was any.
+    /// Nobody has taken a backup for more than a day. The value is the time of the latest one, if
+    /// there was any.
     NoRecentBackup(Option<Timestamp>),
     /// The latest backup is older than the latest rotation of the CA.
     BackupBeforeRotation,
-    /// The restored servers have not taken over, because only `available` of `all` agents are free to follow them.
+    /// The restored servers have not taken over, because only `available` of `all` agents are free
+    /// to follow them.
     AwaitsAgents { available: u64, all: u64 },
-    /// A node claims to know of later decisions in this era, but has no leader's signature for them.
+    /// A node claims to know of later decisions in this era, but has no leader's signature for
+    /// them.
     EraUnproven(Era),
     /// A node follows other servers, which were restored into this era.
     FollowsOtherRestore(Era),
@@ -292,7 +298,8 @@ pub enum Problem {
 }
 
 impl Problem {
-    /// Whether the problem quotes a receipt or an explanation. Only a caller who may read those gets to see it.
+    /// Whether the problem quotes a receipt or an explanation. Only a caller who may read those
+    /// gets to see it.
     #[must_use]
     pub fn needs_inspection(&self) -> bool {
         matches!(
@@ -336,8 +343,9 @@ pub struct LogState {
 }
 
 impl LogState {
-    /// Compares this log with the leader's. Read `committed` before this log, and `leader` after it. In another order,
-    /// a write between the readings makes a healthy log look too short or too long.
+    /// Compares this log with the leader's. Read `committed` before this log, and `leader` after
+    /// it. In another order, a write between the readings makes a healthy log look too short or too
+    /// long.
     #[must_use]
     pub fn finding(&self, committed: LogIndex, leader: &Self) -> Option<Finding> {
         let Self {
@@ -392,8 +400,8 @@ impl DiskUsage {
     /// An election needs several syncs, and a leader's lease lasts only 130 ms by default.
     const SLOW: Millis = Millis(80);
 
-    /// Whether only the reserve is left: a tenth of the disk, and at most 256 MiB. The server keeps it for checkpoints,
-    /// failovers, and the commands that end the trouble.
+    /// Whether only the reserve is left: a tenth of the disk, and at most 256 MiB. The server keeps
+    /// it for checkpoints, failovers, and the commands that end the trouble.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.free < (self.total / 10).min(256 << 20)
@@ -420,7 +428,8 @@ impl From<Unknown> for Problem {
 }
 
 impl State {
-    /// The warning that there is no recent backup. A new cluster gets as long for its first one as for each further one.
+    /// The warning that there is no recent backup. A new cluster gets as long for its first one as
+    /// for each further one.
     #[must_use]
     pub fn backup_finding(&self, now: Timestamp) -> Option<Finding> {
         /// A day, and time for a daily job to be late.
@@ -435,8 +444,8 @@ impl State {
             .then(|| Problem::NoRecentBackup(latest).of(Subject::Cluster, Warning))
     }
 
-    /// When a rotation of the CA last began or finished. A server that is restored from an earlier backup and the agents
-    /// would not trust each other.
+    /// When a rotation of the CA last began or finished. A server that is restored from an earlier
+    /// backup and the agents would not trust each other.
     ///
     /// Entries from after `now` do not count, because no backup could ever be newer than they are.
     #[must_use]
@@ -462,8 +471,8 @@ impl State {
         }
     }
 
-    /// The health of an instance that no agent reports now. An old report may still show that it fails, but never that
-    /// it serves.
+    /// The health of an instance that no agent reports now. An old report may still show that it
+    /// fails, but never that it serves.
     pub(crate) fn unheard_health(&self, service: &ServiceName, node: NodeId) -> Health {
         let instance = self
             .instance(service, node)
@@ -487,8 +496,8 @@ impl State {
         node.is_some_and(|node| node.lifecycle == Lifecycle::Active && node.weight > 0) && !is_down
     }
 
-    /// Whether the log says that a service's primary has taken its role in the present epoch. That does not prove that
-    /// it takes writes.
+    /// Whether the log says that a service's primary has taken its role in the present epoch. That
+    /// does not prove that it takes writes.
     #[must_use]
     pub fn has_confirmed_primary(&self, service: &ServiceName) -> bool {
         self.assignment(service).is_some_and(|assignment| {
@@ -537,7 +546,8 @@ impl State {
         found
     }
 
-    /// Compares the admitted servers with the group, whose members are given with whether they vote.
+    /// Compares the admitted servers with the group, whose members are given with whether they
+    /// vote.
     #[must_use]
     pub fn server_findings(&self, group: &[(ServerId, bool)]) -> Vec<Finding> {
         let admitted = self
@@ -583,7 +593,8 @@ impl State {
         found
     }
 
-    /// The latest failover of a service and each return with lost writes, unless an operator has acknowledged them.
+    /// The latest failover of a service and each return with lost writes, unless an operator has
+    /// acknowledged them.
     pub(crate) fn unacknowledged(&self, service: &ServiceName) -> impl Iterator<Item = Finding> {
         let mut all = self
             .receipts(service)

@@ -1,5 +1,5 @@
-//! Whether a server and a node may stop now. The answer follows from the leader's findings and forecasts, and in doubt it
-//! is no.
+//! Whether a server and a node may stop now. The answer follows from the leader's findings and
+//! forecasts, and in doubt it is no.
 
 use crate::controller::Forecast;
 use crate::decision::NodeProblem;
@@ -35,7 +35,8 @@ pub enum StopObstacle {
     },
 }
 
-/// The findings which mean that Tenure cannot tell the health of all services. They forbid any stop.
+/// The findings which mean that Tenure cannot tell the health of all services. They forbid any
+/// stop.
 #[must_use]
 pub fn of_cluster(findings: &[Finding]) -> Vec<StopObstacle> {
     let hides_health = |finding: &&Finding| {
@@ -200,7 +201,8 @@ fn is_handing_over(state: &State, node: NodeId) -> bool {
     node.is_some_and(|node| matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance))
 }
 
-/// The nodes whose instances of a service send heartbeats, are healthy, have their role and keep up.
+/// The nodes whose instances of a service send heartbeats, are healthy, have their role and keep
+/// up.
 #[must_use]
 pub fn serving_nodes(findings: &[Finding], state: &State, service: &ServiceName) -> Vec<NodeId> {
     let is_unheard = |node| {
@@ -218,8 +220,8 @@ pub fn serving_nodes(findings: &[Finding], state: &State, service: &ServiceName)
     serving.map(|instance| instance.node).collect()
 }
 
-/// With a primary, whether the instance is in sync and reports a role in the current epoch. Without one, whether its
-/// node takes load.
+/// With a primary, whether the instance is in sync and reports a role in the current epoch. Without
+/// one, whether its node takes load.
 fn has_its_role(state: &State, instance: &Instance) -> bool {
     let Some(assignment) = state.assignment(&instance.service) else {
         return state.takes_load(instance.node);

@@ -1,11 +1,12 @@
 //! The stored form of the values that cannot derive it.
 //!
-//! Commands and records derive `Encode` and `Decode`. Their numbers, `#[n(..)]`, are the format of log, image
-//! and snapshot. Never change or reuse a number. A stored type must not contain itself, or garbage could
-//! overflow the decoder's stack. `#[rustfmt::skip]` keeps each number on the line of its field.
+//! Commands and records derive `Encode` and `Decode`. Their numbers, `#[n(..)]`, are the format of
+//! log, image and snapshot. Never change or reuse a number. A stored type must not contain itself,
+//! or garbage could overflow the decoder's stack. `#[rustfmt::skip]` keeps each number on the line
+//! of its field.
 
-/// Stores a type as the plain value that `$plain` returns. A derived decoder would accept invalid values, so
-/// this one calls the type's `new`.
+/// Stores a type as the plain value that `$plain` returns. A derived decoder would accept invalid
+/// values, so this one calls the type's `new`.
 macro_rules! validated {
     ($name:ident, $plain:ident, $write:ident, $read:ident) => {
         impl<C> minicbor::Encode<C> for $name {

@@ -1,5 +1,5 @@
-//! Text that people or programs attach to records: notes, attributes, endpoints. Its length is limited,
-//! and it has no control characters.
+//! Text that people or programs attach to records: notes, attributes, endpoints. Its length is
+//! limited, and it has no control characters.
 
 use crate::limits::{
     ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, ATTRIBUTES_MAX, HOST_BYTES_MAX,
@@ -58,7 +58,8 @@ pub(crate) fn check(text: &str, max: usize) -> Result<(), TextError> {
             max,
         });
     }
-    // Fast path for printable ASCII. `fold` has no early exit, so the compiler can check many bytes at once.
+    // Fast path for printable ASCII. `fold` has no early exit, so the compiler can check many bytes
+    // at once.
     if text
         .bytes()
         .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
@@ -200,7 +201,8 @@ impl From<Attributes> for BTreeMap<String, String> {
     }
 }
 
-/// Where something can be reached: `HOST:PORT`, the host an IP address (IPv6 in brackets) or a host name.
+/// Where something can be reached: `HOST:PORT`, the host an IP address (IPv6 in brackets) or a host
+/// name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
@@ -212,8 +214,8 @@ impl Endpoint {
     /// Takes `HOST:PORT`.
     ///
     /// # Errors
-    /// [`TextError`] when the host is empty, too long or has an invalid character, or the port is not 1
-    /// to 65535; a retry cannot help.
+    /// [`TextError`] when the host is empty, too long or has an invalid character, or the port is
+    /// not 1 to 65535; a retry cannot help.
     pub fn new(text: &str) -> Result<Self, TextError> {
         let refused = || TextError::NotAnEndpoint(text.chars().take(HOST_BYTES_MAX).collect());
         let (host, port) = text.rsplit_once(':').ok_or_else(refused)?;

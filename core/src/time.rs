@@ -15,8 +15,8 @@ use std::time::{Duration, UNIX_EPOCH};
 pub struct Millis(#[n(0)] pub u64);
 
 impl fmt::Display for Millis {
-    /// Prints the time as people say it, rounded down: `350 ms`, `1.5 s`, `59 s`, `12 min`, `3 h`, `7 days`.
-    /// [`Period`] is the exact form, for settings.
+    /// Prints the time as people say it, rounded down: `350 ms`, `1.5 s`, `59 s`, `12 min`, `3 h`,
+    /// `7 days`. [`Period`] is the exact form, for settings.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ms = self.0;
         let (seconds, tenths) = (ms / 1_000, ms % 1_000 / 100);
@@ -76,7 +76,8 @@ impl std::str::FromStr for Timestamp {
 }
 
 impl Millis {
-    /// The next time that prints without rounding. An upper bound must be printed this way, or it would promise too much.
+    /// The next time that prints without rounding. An upper bound must be printed this way, or it
+    /// would promise too much.
     #[must_use]
     pub fn rounded_up(self) -> Self {
         let step = match self.0 {
@@ -103,8 +104,8 @@ impl Millis {
     }
 }
 
-/// A moment on one process's own clock, in microseconds. That clock never goes back, and keeps running while the
-/// machine sleeps. Moments of two processes are never compared.
+/// A moment on one process's own clock, in microseconds. That clock never goes back, and keeps
+/// running while the machine sleeps. Moments of two processes are never compared.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -125,8 +126,8 @@ impl Moment {
     }
 }
 
-/// A length of time as people write it in flags and files: a whole number and a unit, such as `350ms`, `10s`, `2m`,
-/// `1h` or `7d`. At most a year. Zero needs no unit.
+/// A length of time as people write it in flags and files: a whole number and a unit, such as
+/// `350ms`, `10s`, `2m`, `1h` or `7d`. At most a year. Zero needs no unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Period(pub Millis);
 

@@ -97,8 +97,8 @@ impl Filter {
 
     /// Up to `max` selected records whose keys come after `after`, in key order.
     ///
-    /// The cost depends on the page and not on the state. Only a filter on services also iterates over the services
-    /// that it skips.
+    /// The cost depends on the page and not on the state. Only a filter on services also iterates
+    /// over the services that it skips.
     #[must_use]
     pub fn page(&self, state: &State, after: Option<&Key>, max: usize) -> Vec<Record> {
         let mut page = Vec::new();

@@ -1,5 +1,6 @@
-//! The watch ring: a bounded list of the latest events, read by cursor. Watchers pull events, so a slow
-//! one costs the others nothing. It gets [`Compacted`] if the events that it missed are no longer kept.
+//! The watch ring: a bounded list of the latest events, read by cursor. Watchers pull events, so a
+//! slow one costs the others nothing. It gets [`Compacted`] if the events that it missed are no
+//! longer kept.
 
 use crate::{Event, Revision};
 use std::{collections::VecDeque, fmt, sync::Arc};
@@ -42,7 +43,8 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// An empty ring after `floor` that keeps at most `events_max` events (and always the latest batch).
+    /// An empty ring after `floor` that keeps at most `events_max` events (and always the latest
+    /// batch).
     #[must_use]
     pub fn new(floor: Revision, events_max: usize) -> Self {
         Self {
@@ -60,7 +62,8 @@ impl Ring {
             "revision {revision} comes after {}",
             self.latest()
         );
-        // A cursor of an earlier era may come from the lost part of the log. These events would not undo that part.
+        // A cursor of an earlier era may come from the lost part of the log. These events would not
+        // undo that part.
         if revision.era() > self.latest().era() {
             return self.reset(revision);
         }
@@ -74,7 +77,8 @@ impl Ring {
         }
     }
 
-    /// Forgets all events, because the whole state was replaced. The new state is at revision `floor`.
+    /// Forgets all events, because the whole state was replaced. The new state is at revision
+    /// `floor`.
     pub fn reset(&mut self, floor: Revision) {
         self.batches.clear();
         self.events = 0;

@@ -1,4 +1,5 @@
-//! Commands on assignments: which instance is primary, and which instances hold every acknowledged write.
+//! Commands on assignments: which instance is primary, and which instances hold every acknowledged
+//! write.
 
 use crate::fixture::*;
 use tenure_core::{

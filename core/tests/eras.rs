@@ -93,7 +93,8 @@ fn a_node_that_joined_a_later_restore_returns_once_an_admin_has_chosen_this_log(
     assert_eq!(known.map(|node| node.member()), Some(member));
 }
 
-/// Promise 1: the next restore continues at the ceiling of this era. A counter that had passed it would then fall.
+/// Promise 1: the next restore continues at the ceiling of this era. A counter that had passed it
+/// would then fall.
 #[test]
 fn no_counter_reaches_the_numbers_of_the_next_era() {
     let mut world = World::small();

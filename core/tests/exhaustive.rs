@@ -15,7 +15,8 @@ use tenure_core::{
 const LENGTH: usize = 3;
 /// The length of the sequences when each distinct state is explored once.
 const DEPTH: usize = 9;
-/// Like `DEPTH`, for the commands in `DECISIONS`. Each decision makes a new epoch, so few states are equal.
+/// Like `DEPTH`, for the commands in `DECISIONS`. Each decision makes a new epoch, so few states
+/// are equal.
 const DECISIONS_DEPTH: usize = 6;
 
 /// Builds a command from the current state. A stale command acts on an earlier state.
@@ -244,7 +245,8 @@ fn explore(
         let now = after.assignment(&db());
         if let Some((epoch, primary)) = now.and_then(|now| Some((now.epoch, now.primary?))) {
             let known = holders.entry(epoch).or_insert(primary);
-            // A node gets no lease before its first join. Its first agent is the epoch's only holder.
+            // A node gets no lease before its first join. Its first agent is the epoch's only
+            // holder.
             if !known.has_joined() {
                 known.incarnation = primary.incarnation;
             }

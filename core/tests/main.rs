@@ -1,7 +1,8 @@
-//! Tests of the core: a table for each area, planted violations, all short command sequences, and a random walk.
+//! Tests of the core: a table for each area, planted violations, all short command sequences, and a
+//! random walk.
 //!
-//! `TENURE_WALK_STEPS` sets the length of the walk, and `TENURE_WALK_SEED` repeats one walk. For random faults, see
-//! `tests/world/src/faults/mod.rs`.
+//! `TENURE_WALK_STEPS` sets the length of the walk, and `TENURE_WALK_SEED` repeats one walk. For
+//! random faults, see `tests/world/src/faults/mod.rs`.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_macros,

@@ -61,7 +61,8 @@ pub fn heard(of: &[u64]) -> Completeness {
     Completeness::Proven { heard: nodes(of) }
 }
 
-/// The small world, in which the writes of `sql` wait for a replica. Only then can there be a proof.
+/// The small world, in which the writes of `sql` wait for a replica. Only then can there be a
+/// proof.
 pub fn strict() -> World {
     let mut world = World::small();
     world.must(policy_of(&world, LossPolicy::Never, 1));

@@ -263,7 +263,8 @@ fn under_available_every_loss_is_allowed_and_counted() {
     }
 }
 
-/// Promise 3: `apply` does not take the planner's word. The positions in the receipt must bear the claim out.
+/// Promise 3: `apply` does not take the planner's word. The positions in the receipt must bear the
+/// claim out.
 #[test]
 fn a_claim_that_nothing_is_lost_must_follow_from_the_positions() {
     let foreign = Position::at(HistoryId::of_epoch(Epoch(9)), 900);

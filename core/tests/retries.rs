@@ -23,7 +23,8 @@ fn rejected(outcome: Outcome) -> Reject {
     }
 }
 
-/// Applies one request twice. Checks that the retry gets the same answer and changes only the applied index.
+/// Applies one request twice. Checks that the retry gets the same answer and changes only the
+/// applied index.
 fn twice(world: &mut World, id: Option<RequestId>, command: &Command) -> Outcome {
     let first = world.apply_as(id, command.clone()).outcome;
     let mut before = world.state.clone();

@@ -1,4 +1,5 @@
-//! The findings on servers, and on what operators have decided. `failover/scenarios/assessments.rs` has those on services.
+//! The findings on servers, and on what operators have decided. `failover/scenarios/assessments.rs`
+//! has those on services.
 
 use crate::fixture::*;
 use tenure_core::{DiskUsage, Finding, Lifecycle, Millis, ServerId, Severity};

@@ -1,4 +1,5 @@
-//! Which steps of a store's plan may be taken, and what the journal records of the destructive ones (promise 11).
+//! Which steps of a store's plan may be taken, and what the journal records of the destructive ones
+//! (promise 11).
 
 use tenure_core::Timestamp;
 use tenure_core::store::{

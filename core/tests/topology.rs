@@ -327,7 +327,8 @@ fn instances_that_cannot_be_placed_are_blocked() {
     );
 }
 
-/// One row per reason for which `apply` would reject the first primary: the plan has a blocker instead.
+/// One row per reason for which `apply` would reject the first primary: the plan has a blocker
+/// instead.
 #[test]
 fn an_invalid_first_primary_is_blocked() {
     let only = |first: &str, preference: u32, kind: ServiceKind| {

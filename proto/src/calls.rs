@@ -1,7 +1,9 @@
-//! The client side of `Calls.Exchange`. Opening an HTTP/2 stream for each call costs more than most calls do.
+//! The client side of `Calls.Exchange`. Opening an HTTP/2 stream for each call costs more than most
+//! calls do.
 //!
-//! A call uses the stream only if the stream is open already. Every other call is a plain one. So a failed
-//! connect still proves that nothing was sent, and a server without the service still answers.
+//! A call uses the stream only if the stream is open already. Every other call is a plain one. So a
+//! failed connect still proves that nothing was sent, and a server without the service still
+//! answers.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -27,13 +29,15 @@ pub const CALLS_MAX: usize = 256;
 pub const CALL_BYTES_MAX: usize = 16 << 10;
 /// The largest answer, in bytes. A plan or a history of the largest clusters fits.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// Plain calls before each attempt to open a stream. A program with fewer calls gains nothing from one.
+/// Plain calls before each attempt to open a stream. A program with fewer calls gains nothing from
+/// one.
 const OPEN_AFTER: u32 = 16;
 
 /// The answer to a call. Dropping it leaves the outcome unknown.
 pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send>>;
 
-/// Makes the frequent calls on one channel. Clones share the stream, which ends with the last clone.
+/// Makes the frequent calls on one channel. Clones share the stream, which ends with the last
+/// clone.
 #[derive(Debug, Clone)]
 pub struct CallStream {
     channel: Channel,
@@ -53,7 +57,8 @@ enum State {
 struct Open {
     calls: mpsc::Sender<v1::Call>,
     next_id: u64,
-    /// The unanswered calls. A call stays here even if its caller gives up, because the server still counts it.
+    /// The unanswered calls. A call stays here even if its caller gives up, because the server
+    /// still counts it.
     waiting: BTreeMap<u64, oneshot::Sender<Result<bytes::Bytes, Status>>>,
 }
 
@@ -112,7 +117,8 @@ impl CallStream {
         method: &str,
         request: &impl Message,
     ) -> Option<Answer<T>> {
-        // The call must also fit its id and method name. So the request may take only half of the limit.
+        // The call must also fit its id and method name. So the request may take only half of the
+        // limit.
         if request.encoded_len() > CALL_BYTES_MAX / 2 {
             return None;
         }
@@ -157,7 +163,8 @@ async fn run(channel: Channel, state: Weak<Mutex<State>>) {
             let why = "this server is shutting down, and did not run the request";
             status(Code::Unavailable, because(Reason::ShuttingDown, why))
         }
-        // A refusal of the stream says nothing about its calls. Callers would mistake it for "nothing happened".
+        // A refusal of the stream says nothing about its calls. Callers would mistake it for
+        // "nothing happened".
         Err(broken) => unknown(broken.message()),
     };
     let Some(state) = state.upgrade() else { return };

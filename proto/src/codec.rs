@@ -1,6 +1,7 @@
 //! The codec of the API: protobuf with small buffers.
 //!
-//! By default each stream takes 8 KiB in each direction. That is 240 MB for 10,000 sessions and 10,000 watches.
+//! By default each stream takes 8 KiB in each direction. That is 240 MB for 10,000 sessions and
+//! 10,000 watches.
 
 use std::any::TypeId;
 use std::marker::PhantomData;
@@ -43,7 +44,8 @@ impl<T: Message + 'static, U: Message + Default + 'static> Codec for Small<T, U>
     }
 }
 
-/// Refuses a request whose lists would take gigabytes. An empty element has two bytes on the wire, but up to 1 KB in memory.
+/// Refuses a request whose lists would take gigabytes. An empty element has two bytes on the wire,
+/// but up to 1 KB in memory.
 pub(crate) struct Bounded<D>(D);
 
 /// The most elements in all lists of one request together, not counting the first of each list.
@@ -77,7 +79,8 @@ impl<D: Decoder<Item: 'static, Error = Status>> Decoder for Bounded<D> {
     }
 }
 
-/// Counts the length-delimited fields whose number has already occurred in the same message, up to the first malformed one.
+/// Counts the length-delimited fields whose number has already occurred in the same message, up to
+/// the first malformed one.
 fn repeats(mut message: &[u8], depth: u32) -> usize {
     let (mut seen, mut count) = (0_u64, 0);
     while let Ok((number, kind)) = decode_key(&mut message) {

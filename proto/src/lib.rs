@@ -1,11 +1,11 @@
-//! The wire protocol of Tenure: generated messages and services, and their conversion to and from the core's types.
-//! Conversion validates, so every converted value is valid.
+//! The wire protocol of Tenure: generated messages and services, and their conversion to and from
+//! the core's types. Conversion validates, so every converted value is valid.
 //!
-//! From the wire, `TryFrom` consumes a message and refuses with a [`ParseError`] that names the field.
-//! To the wire, `From` takes a reference. A value without a message gives [`NotOnWire`].
+//! From the wire, `TryFrom` consumes a message and refuses with a [`ParseError`] that names the
+//! field. To the wire, `From` takes a reference. A value without a message gives [`NotOnWire`].
 //!
-//! The comments in `proto/proto` are the reference of the API. After a change there, `cargo run -p tenure-generate`
-//! writes `src/generated` again.
+//! The comments in `proto/proto` are the reference of the API. After a change there,
+//! `cargo run -p tenure-generate` writes `src/generated` again.
 
 pub mod calls;
 mod codec;

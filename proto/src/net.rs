@@ -1,7 +1,8 @@
-//! Accepts and opens connections, over TCP or over the network of a whole-system simulation. The code above the
-//! connection is the same for both.
+//! Accepts and opens connections, over TCP or over the network of a whole-system simulation. The
+//! code above the connection is the same for both.
 //!
-//! All TLS is here too: [`Security`] for the end that opens a connection, [`Acceptor`] for the end that accepts it.
+//! All TLS is here too: [`Security`] for the end that opens a connection, [`Acceptor`] for the end
+//! that accepts it.
 
 // Without TLS, no port limits its connections.
 #![cfg_attr(not(feature = "tls"), expect(dead_code))]
@@ -66,8 +67,8 @@ const NAME_SERVER_TIMEOUTS: names::Timeouts = names::Timeouts {
     unknown: Duration::MAX,
     known: Duration::from_millis(50),
 };
-/// After a network cut, TCP resends at growing intervals. So the kernel closes a connection whose data stay
-/// unacknowledged this long.
+/// After a network cut, TCP resends at growing intervals. So the kernel closes a connection whose
+/// data stay unacknowledged this long.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX_MS: u32 = 5_000;
 
@@ -100,15 +101,16 @@ pub trait Network: Send + Sync {
 
 static SIMULATED: OnceLock<Box<dyn Network>> = OnceLock::new();
 
-/// Replaces TCP with a simulated network for the rest of this process. Call it before the first listen or connect.
-/// Returns false, and changes nothing, if a network was set before.
+/// Replaces TCP with a simulated network for the rest of this process. Call it before the first
+/// listen or connect. Returns false, and changes nothing, if a network was set before.
 #[cfg(feature = "simulation")]
 pub fn simulate(network: Box<dyn Network>) -> bool {
     SIMULATED.set(network).is_ok()
 }
 
-/// Whether this process is a simulation. If so, every task must stay on the runtime that started it. Simulated time
-/// advances only there, so a task must not wait for anything outside that runtime.
+/// Whether this process is a simulation. If so, every task must stay on the runtime that started
+/// it. Simulated time advances only there, so a task must not wait for anything outside that
+/// runtime.
 #[must_use]
 #[doc(hidden)]
 pub fn is_simulated() -> bool {
@@ -142,8 +144,8 @@ impl Security {
         Box::pin(async move { to.connect_with_connector(open).await.map(Channel::from) })
     }
 
-    /// Returns a channel that connects on first use, and reconnects after a failure. Must be called within a
-    /// runtime.
+    /// Returns a channel that connects on first use, and reconnects after a failure. Must be called
+    /// within a runtime.
     #[must_use]
     pub fn connect_lazy(&self, to: &Endpoint) -> Channel {
         to.connect_with_connector_lazy(Open(self.clone())).into()
@@ -152,7 +154,8 @@ impl Security {
     /// Opens a connection to `HOST:PORT` for any protocol. It has no time limit.
     ///
     /// # Errors
-    /// The system's error, or `PermissionDenied` if the wrong party answers. No data were sent; a retry is safe.
+    /// The system's error, or `PermissionDenied` if the wrong party answers. No data were sent; a
+    /// retry is safe.
     pub fn open(&self, to: &str) -> Later<Box<dyn Wire>> {
         let security = self.clone();
         let opening = match SIMULATED.get() {
@@ -182,7 +185,8 @@ async fn addresses_of(to: &str) -> io::Result<Vec<SocketAddr>> {
         .collect())
 }
 
-/// A name may have an address that does not answer. So each further address is tried after a short wait.
+/// A name may have an address that does not answer. So each further address is tried after a short
+/// wait.
 async fn open_tcp(to: String) -> io::Result<Box<dyn Wire>> {
     let mut attempts = JoinSet::new();
     for (turn, address) in (0..).zip(addresses_of(&to).await?) {
@@ -208,7 +212,8 @@ async fn open_tcp(to: String) -> io::Result<Box<dyn Wire>> {
     Err(last)
 }
 
-/// Sends one HTTP/1 request over an open connection, and returns the head of the answer. It has no time limit.
+/// Sends one HTTP/1 request over an open connection, and returns the head of the answer. It has no
+/// time limit.
 ///
 /// # Errors
 /// The connection broke, or the answer is not HTTP. The request may have had its effect.
@@ -242,7 +247,8 @@ impl Service<Uri> for Open {
     }
 }
 
-/// Listens with a large backlog. With the usual 128, a burst of anonymous clients makes the kernel drop other connections.
+/// Listens with a large backlog. With the usual 128, a burst of anonymous clients makes the kernel
+/// drop other connections.
 fn listen_tcp(at: SocketAddr) -> io::Result<TcpListener> {
     let socket = if at.is_ipv4() {
         TcpSocket::new_v4()?
@@ -266,7 +272,8 @@ impl Listener {
     /// Listens at an address; port 0 takes a free one. Must be called within a runtime.
     ///
     /// # Errors
-    /// The system's error. If another process holds the address, a retry succeeds after that process exits.
+    /// The system's error. If another process holds the address, a retry succeeds after that
+    /// process exits.
     pub async fn bind(at: SocketAddr) -> io::Result<Self> {
         match SIMULATED.get() {
             None => Ok(Self(Kind::Tcp(listen_tcp(at)?))),
@@ -323,7 +330,8 @@ enum Source {
 
 #[cfg(feature = "tls")]
 impl Incoming {
-    /// The connections that an acceptor admits; all of them without an acceptor. Must be called within a runtime.
+    /// The connections that an acceptor admits; all of them without an acceptor. Must be called
+    /// within a runtime.
     #[must_use]
     pub fn through(self, acceptor: Option<Acceptor>) -> Self {
         let Some(acceptor) = acceptor else {

@@ -1,11 +1,12 @@
-//! Puts refusals into the details of a gRPC status, in a form that generic tools can print. That form is an encoded
-//! `google.rpc.Status` whose details hold the [`Refusal`](v1::Refusal).
+//! Puts refusals into the details of a gRPC status, in a form that generic tools can print. That
+//! form is an encoded `google.rpc.Status` whose details hold the [`Refusal`](v1::Refusal).
 
 use crate::v1::{self, refusal::Reason};
 use prost::{Message, Name};
 use tenure_core::{Endpoint, Reject, ServerId, controller::Blocker};
 
-/// The message `google.rpc.Status`. It is defined here, because Tenure needs nothing else from that package.
+/// The message `google.rpc.Status`. It is defined here, because Tenure needs nothing else from that
+/// package.
 #[derive(Clone, PartialEq, Message)]
 struct RpcStatus {
     #[prost(int32, tag = "1")]
@@ -50,7 +51,8 @@ pub fn status(code: tonic::Code, refusal: v1::Refusal) -> tonic::Status {
     tonic::Status::with_details(code, message, details.encode_to_vec().into())
 }
 
-/// The refusal in a status. None when there is none, as with a status of the transport or of a proxy.
+/// The refusal in a status. None when there is none, as with a status of the transport or of a
+/// proxy.
 #[must_use]
 pub fn refusal(status: &tonic::Status) -> Option<v1::Refusal> {
     let details = RpcStatus::decode(status.details()).ok()?;
@@ -111,8 +113,8 @@ pub fn blocked(blocker: &Blocker) -> v1::Refusal {
     }
 }
 
-/// The number of a blocker's code, and its reason as a sentence. None when the refusal is not a blocker. The
-/// number may be one that only a newer server knows: show the sentence then.
+/// The number of a blocker's code, and its reason as a sentence. None when the refusal is not a
+/// blocker. The number may be one that only a newer server knows: show the sentence then.
 #[must_use]
 pub fn blocker(refusal: &v1::Refusal) -> Option<(u32, &str)> {
     let blocker = refusal.blocker.as_ref()?;

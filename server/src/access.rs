@@ -1,6 +1,8 @@
-//! The parts that only a secure server has: its keys, its connected callers, and its record of refusals.
+//! The parts that only a secure server has: its keys, its connected callers, and its record of
+//! refusals.
 //!
-//! `api/authorizer.rs` judges requests with these parts, and `api/access/reconcile.rs` keeps them current.
+//! `api/authorizer.rs` judges requests with these parts, and `api/access/reconcile.rs` keeps them
+//! current.
 
 mod audit;
 mod keyring;
@@ -24,7 +26,8 @@ pub use keyring::new_ca;
 pub(crate) use keyring::{Keyring, trust};
 pub(crate) use secret::{ClusterSecret, GrantKey};
 
-/// Maximum connections of one key to the API. Beyond this limit, the server closes the key's oldest connection.
+/// Maximum connections of one key to the API. Beyond this limit, the server closes the key's oldest
+/// connection.
 const API_PER_KEY: usize = 4_096;
 /// Maximum connections of one other server to this server's Raft port.
 const RAFT_PER_KEY: usize = 32;
@@ -51,7 +54,8 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// `anonymous_clients` limits the connections of anonymous clients at the API. The port for servers keeps at most 128.
+    /// `anonymous_clients` limits the connections of anonymous clients at the API. The port for
+    /// servers keeps at most 128.
     pub(crate) fn new(
         keyring: Keyring,
         reader: StateReader,
@@ -96,7 +100,8 @@ impl Access {
         self.acceptor(&self.raft, |access, remote| {
             let why = match remote.presented().map(|who| (who, &who.principal)) {
                 Some((who, Principal::Server(id))) => match access.is_server(*id, who) {
-                    // A removed server may stay only while its vote is needed. The handler decides that.
+                    // A removed server may stay only while its vote is needed. The handler decides
+                    // that.
                     Ok(()) if access.identify(who) == Err(Denied::Removed) => {
                         return Admission::AnonymousClient;
                     }
@@ -134,8 +139,9 @@ impl Access {
 
     /// Checks that a certificate is that of server `id`.
     ///
-    /// The key in the state decides. The state may lack the key if that server is new, or this one is behind. Only then
-    /// is the CA's signature enough. Otherwise a follower could never learn of a new leader.
+    /// The key in the state decides. The state may lack the key if that server is new, or this one
+    /// is behind. Only then is the CA's signature enough. Otherwise a follower could never learn of
+    /// a new leader.
     pub(crate) fn is_server(&self, id: ServerId, who: &Presented) -> Result<(), Denied> {
         if who.principal != Principal::Server(id) {
             return Err(Denied::NotOwn);
@@ -186,7 +192,8 @@ impl Access {
         places
     }
 
-    /// The access findings from the replicated state, plus this server's own: refusals, shared keys and clock skew.
+    /// The access findings from the replicated state, plus this server's own: refusals, shared keys
+    /// and clock skew.
     pub(crate) fn findings(&self, state: &State) -> Vec<Finding> {
         let mut found = state.access_findings(clock::wall());
         found.extend(self.audit.findings(self.keyring.id));

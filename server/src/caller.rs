@@ -11,7 +11,8 @@ use tonic::Request;
 
 use crate::permit::Permit;
 
-/// The other end of a request's connection. Each request has it among its extensions. The default is an anonymous client.
+/// The other end of a request's connection. Each request has it among its extensions. The default
+/// is an anonymous client.
 #[derive(Clone, Default)]
 pub(crate) struct Caller {
     pub(crate) permit: Option<Permit>,
@@ -21,7 +22,8 @@ pub(crate) struct Caller {
     pub(crate) name: Arc<OnceLock<String>>,
     /// Whether `anonymous_may_see` makes this caller a reader.
     pub(crate) is_anonymous: bool,
-    /// The certificate and the address of a caller for whom a server speaks. Such a caller has no `remote`.
+    /// The certificate and the address of a caller for whom a server speaks. Such a caller has no
+    /// `remote`.
     pub(crate) named: Option<Arc<(Presented, IpAddr)>>,
 }
 
@@ -40,7 +42,8 @@ impl Caller {
         request.extensions().get().cloned().unwrap_or_default()
     }
 
-    /// The claims of the caller's certificate. Do not trust them before the authorizer has checked them.
+    /// The claims of the caller's certificate. Do not trust them before the authorizer has checked
+    /// them.
     pub(crate) fn presented(&self) -> Option<&Presented> {
         match &self.named {
             Some(named) => Some(&named.0),
@@ -57,12 +60,14 @@ impl Caller {
             .map_or(Ipv4Addr::UNSPECIFIED.into(), |remote| remote.address())
     }
 
-    /// The caller's display name, such as "user ann". None for anonymous clients, and in an open cluster.
+    /// The caller's display name, such as "user ann". None for anonymous clients, and in an open
+    /// cluster.
     pub(crate) fn name(&self) -> Option<&str> {
         self.name.get().map(String::as_str)
     }
 
-    /// The caller as the author of a change. `remark` is the unverified name that the caller supplied.
+    /// The caller as the author of a change. `remark` is the unverified name that the caller
+    /// supplied.
     pub(crate) fn author(&self, remark: Note) -> Author {
         let from = self.address();
         let actor = match (self.name(), remark.as_str()) {

@@ -1,22 +1,24 @@
-//! The clocks of a server. The controller's clock counts microseconds of CLOCK_BOOTTIME, which keeps running while
-//! the machine sleeps.
+//! The clocks of a server. The controller's clock counts microseconds of CLOCK_BOOTTIME, which
+//! keeps running while the machine sleeps.
 //!
-//! Consensus uses a clock that stops during sleep. This module converts its instants to moments. A moment may
-//! come out too early, but never too late: that would make this leader's lease look longer than it is.
+//! Consensus uses a clock that stops during sleep. This module converts its instants to moments. A
+//! moment may come out too early, but never too late: that would make this leader's lease look
+//! longer than it is.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 use tenure_core::{Moment, Timestamp};
 
-/// The machine counts as having slept when the clocks differ by this many more microseconds than before.
+/// The machine counts as having slept when the clocks differ by this many more microseconds than
+/// before.
 const SLEPT: u64 = 10_000;
 
 /// The result of the last comparison of the two clocks.
 pub(crate) struct Clock {
     origin: Instant,
-    /// How far CLOCK_BOOTTIME was ahead of the other clock, in microseconds. Never more than the real
-    /// difference.
+    /// How far CLOCK_BOOTTIME was ahead of the other clock, in microseconds. Never more than the
+    /// real difference.
     ahead: u64,
     /// The earliest instant that can be converted, in microseconds after `origin`.
     /// Before that instant, the machine slept for an unknown time.
@@ -35,7 +37,8 @@ pub(crate) fn now() -> Moment {
     Moment(seconds.saturating_mul(1_000_000).saturating_add(micros))
 }
 
-/// The wall clock: for times that operators set, the expiry of join tokens and users, key ages, and the history.
+/// The wall clock: for times that operators set, the expiry of join tokens and users, key ages, and
+/// the history.
 pub(crate) fn wall() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let millis = since.unwrap_or_default().as_millis();
@@ -60,8 +63,8 @@ impl Clock {
         self.convert(at.checked_duration_since(self.origin)?)
     }
 
-    /// Read `going_on` first. If this thread pauses between the two readings, the clocks seem closer than
-    /// they are. Moments then come out too early, which is safe.
+    /// Read `going_on` first. If this thread pauses between the two readings, the clocks seem
+    /// closer than they are. Moments then come out too early, which is safe.
     fn compare(&mut self, going_on: Moment, standing_still: std::time::Duration) {
         let standing_still = micros(standing_still);
         let ahead = going_on.0.saturating_sub(standing_still);

@@ -1,4 +1,5 @@
-//! The configuration of one server. A [`ServerConfig`] is valid: everything was checked when it was read.
+//! The configuration of one server. A [`ServerConfig`] is valid: everything was checked when it was
+//! read.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -105,7 +106,8 @@ pub struct ServerConfig {
     pub(crate) raft: Address,
     pub(crate) api: Address,
     pub(crate) servers: Vec<Peer>,
-    /// Whether the server never founds a cluster. `servers` then only says where to look for servers that have moved.
+    /// Whether the server never founds a cluster. `servers` then only says where to look for
+    /// servers that have moved.
     pub(crate) join: bool,
     pub(crate) hooks: Vec<hooks::Hook>,
     pub(crate) timing: Timing,
@@ -150,8 +152,8 @@ impl ServerConfig {
         check::check(path, file, shared::texts_in(text))
     }
 
-    /// Opens the image in a separate process first, so that a corrupt image cannot crash the server.
-    /// `program` gets two arguments: `probe-image` and the directory.
+    /// Opens the image in a separate process first, so that a corrupt image cannot crash the
+    /// server. `program` gets two arguments: `probe-image` and the directory.
     #[must_use]
     pub fn with_probe(mut self, program: PathBuf) -> ServerConfig {
         self.probe = Some(program);
@@ -191,7 +193,8 @@ impl ServerConfig {
         &self.cluster
     }
 
-    /// The host names under which the server serves the web UI: its own ones, and the key `ui_hosts`.
+    /// The host names under which the server serves the web UI: its own ones, and the key
+    /// `ui_hosts`.
     #[must_use]
     pub fn ui_hosts(&self) -> Vec<String> {
         let listed = self.servers.iter().map(|server| &server.api);
@@ -201,7 +204,8 @@ impl ServerConfig {
         own.chain(self.ui_hosts.iter().cloned()).collect()
     }
 
-    /// The file that shows that this server's keys have belonged to a cluster. None for an open server.
+    /// The file that shows that this server's keys have belonged to a cluster. None for an open
+    /// server.
     pub(crate) fn formed_file(&self) -> Option<PathBuf> {
         self.is_secure()
             .then(|| self.credentials_file().with_file_name("formed"))

@@ -1,5 +1,5 @@
-//! Consensus as the rest of the server uses it: propose, read, and change the group. This interface hides all
-//! types of openraft.
+//! Consensus as the rest of the server uses it: propose, read, and change the group. This interface
+//! hides all types of openraft.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -37,8 +37,8 @@ mod write;
 pub use group::{GroupStatus, PeerStatus, ServerRole};
 pub(crate) use leadership::LeaderStatus;
 
-/// Proposals that may be under way at once on one server. Further callers are refused at once, so that
-/// admitted ones wait for a bounded time only.
+/// Proposals that may be under way at once on one server. Further callers are refused at once, so
+/// that admitted ones wait for a bounded time only.
 const PROPOSALS_MAX: usize = 16_384;
 
 /// Callers that may wait for a read round.
@@ -145,14 +145,14 @@ impl Consensus {
     /// Commits a command. Returns its outcome once this server has applied it.
     ///
     /// # Errors
-    /// See [`ProposeError`]. Only [`ProposeError::Unknown`] and [`ProposeError::Fatal`] leave open whether
-    /// the command was committed.
+    /// See [`ProposeError`]. Only [`ProposeError::Unknown`] and [`ProposeError::Fatal`] leave open
+    /// whether the command was committed.
     pub async fn propose(&self, payload: Payload) -> Result<Outcome, ProposeError> {
         self.submit(payload)?.await
     }
 
-    /// Queues a command at once. Commands enter the log in the order of these calls. The future gives the
-    /// outcome.
+    /// Queues a command at once. Commands enter the log in the order of these calls. The future
+    /// gives the outcome.
     fn submit(
         &self,
         payload: Payload,
@@ -188,7 +188,8 @@ impl Consensus {
         })
     }
 
-    /// Like `submit`, for the server's own commands. Repeating them is harmless, so they need no request id.
+    /// Like `submit`, for the server's own commands. Repeating them is harmless, so they need no
+    /// request id.
     pub(crate) fn submit_own(
         &self,
         actor: &str,
@@ -198,10 +199,12 @@ impl Consensus {
         self.submit(payload).map_err(|error| error.to_string())
     }
 
-    /// Finds the index that a linearizable read needs. Wait with `reader().wait_applied(index)`, then read.
+    /// Finds the index that a linearizable read needs. Wait with `reader().wait_applied(index)`,
+    /// then read.
     ///
-    /// Callers share rounds. A caller that arrives during a round waits for the next one. The running round
-    /// may have taken its index before this call began, and could miss a write acknowledged in between.
+    /// Callers share rounds. A caller that arrives during a round waits for the next one. The
+    /// running round may have taken its index before this call began, and could miss a write
+    /// acknowledged in between.
     ///
     /// # Errors
     /// See [`ReadError`]. A retry is always safe.
@@ -226,8 +229,8 @@ impl Consensus {
         group::status(&self.0.raft)
     }
 
-    /// Adds a server. The leader records it and sends it the log as a learner. Unless `learner` is set, the
-    /// server becomes a voter once it has caught up. Returns whether it is a voter now.
+    /// Adds a server. The leader records it and sends it the log as a learner. Unless `learner` is
+    /// set, the server becomes a voter once it has caught up. Returns whether it is a voter now.
     ///
     /// The change continues if the caller disconnects.
     ///
@@ -249,8 +252,8 @@ impl Consensus {
         self.detached(async move { relocation::relocate(&this, peer).await })
     }
 
-    /// Removes a server for good: its id is never accepted again. A leader that is to be removed hands over
-    /// first. It then answers [`ProposeError::NotLeader`] with its successor.
+    /// Removes a server for good: its id is never accepted again. A leader that is to be removed
+    /// hands over first. It then answers [`ProposeError::NotLeader`] with its successor.
     ///
     /// The change continues if the caller disconnects.
     ///
@@ -261,8 +264,8 @@ impl Consensus {
         self.detached(async move { membership::remove(&this, id).await })
     }
 
-    /// Hands leadership to `to`, or else to the other voter with the most complete log. Returns the new
-    /// leader.
+    /// Hands leadership to `to`, or else to the other voter with the most complete log. Returns the
+    /// new leader.
     ///
     /// # Errors
     /// [`MembershipError`]; a retry is safe.
@@ -271,8 +274,8 @@ impl Consensus {
         Box::pin(async move { membership::transfer(&this, to).await })
     }
 
-    /// Writes a checkpoint of this server's state now, so that its log can shrink. Returns the last index
-    /// that the checkpoint covers.
+    /// Writes a checkpoint of this server's state now, so that its log can shrink. Returns the last
+    /// index that the checkpoint covers.
     ///
     /// # Errors
     /// The reason why there is no new checkpoint, as a sentence. A retry is safe.

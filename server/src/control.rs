@@ -1,5 +1,5 @@
-//! The driver of the controller. One task owns the controller, feeds it events, and carries out its outputs.
-//! All other tasks reach it through a [`Control`].
+//! The driver of the controller. One task owns the controller, feeds it events, and carries out its
+//! outputs. All other tasks reach it through a [`Control`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,8 @@ const REQUESTS_MAX: usize = 64;
 /// Time limit for a question that the controller answers at once.
 const QUERY_WITHIN: Duration = Duration::from_secs(2);
 
-/// The controller grants no lease while it answers a question. So one question covers at most this many services, and
-/// a pause follows it.
+/// The controller grants no lease while it answers a question. So one question covers at most this
+/// many services, and a pause follows it.
 const PORTION: usize = 32;
 const PORTION_PAUSE: Duration = Duration::from_millis(1);
 
@@ -36,7 +36,8 @@ const PORTION_PAUSE: Duration = Duration::from_millis(1);
 pub(crate) enum ControlError {
     /// This server does not lead, or does not lead yet. Nothing happened.
     NotLeading,
-    /// This server lost leadership after it took the request. The request may have been carried out.
+    /// This server lost leadership after it took the request. The request may have been carried
+    /// out.
     LostLead,
     /// Too many requests wait. Nothing happened.
     Overloaded,
@@ -68,8 +69,8 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    /// Starts the task on a dedicated `runtime`. On a shared one, API load could delay the task, and a long step could
-    /// delay consensus. The task ends when `consensus` closes.
+    /// Starts the task on a dedicated `runtime`. On a shared one, API load could delay the task,
+    /// and a long step could delay consensus. The task ends when `consensus` closes.
     pub(crate) fn start(
         consensus: &Consensus,
         hub: &Arc<HeartbeatHub>,
@@ -122,8 +123,8 @@ impl Control {
         .await
     }
 
-    /// Starts to verify the copies of these items, or all copies when the list is empty. None stops the
-    /// running verification. Returns the number of copies to read.
+    /// Starts to verify the copies of these items, or all copies when the list is empty. None stops
+    /// the running verification. Returns the number of copies to read.
     pub(crate) async fn verify_copies(
         &self,
         service: ServiceName,

@@ -38,8 +38,8 @@ pub enum ProposeError {
     /// No server leads, or the leader has lost its quorum. Nothing was proposed; a retry is safe.
     #[error("Tenure's servers have no leader with a quorum at the moment; try again shortly")]
     NoLeader,
-    /// The command may have been committed, or may still be. Retry only with a request id, or when repeating
-    /// the command is harmless.
+    /// The command may have been committed, or may still be. Retry only with a request id, or when
+    /// repeating the command is harmless.
     #[error("the change may or may not take effect, because {0}")]
     Unknown(String),
     /// This server is shutting down. Nothing was proposed; ask another server.
@@ -75,8 +75,8 @@ pub enum ReadError {
 /// Every step can be repeated: a retry skips what is done.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum MembershipError {
-    /// A step was not committed, or may not have been. A leader that is to be removed hands over first, and
-    /// then names its successor with [`ProposeError::NotLeader`].
+    /// A step was not committed, or may not have been. A leader that is to be removed hands over
+    /// first, and then names its successor with [`ProposeError::NotLeader`].
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The state does not allow the change. A retry cannot help.

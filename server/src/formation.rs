@@ -1,5 +1,5 @@
-//! The first formation of a cluster. All its servers have the same list of servers and may start in any
-//! order.
+//! The first formation of a cluster. All its servers have the same list of servers and may start in
+//! any order.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,8 +21,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs [`form`], but never for a second time with the same keys.
 ///
-/// A server that lists only itself has nobody to ask. After the loss of its log, it would found a second cluster with
-/// the same name and CA. So it leaves the file `mark` beside its keys once it has a log.
+/// A server that lists only itself has nobody to ask. After the loss of its log, it would found a
+/// second cluster with the same name and CA. So it leaves the file `mark` beside its keys once it
+/// has a log.
 ///
 /// # Errors
 /// The reason why this server must not take part, and what to do.
@@ -67,9 +68,9 @@ pub(crate) async fn form_once(
 
 /// Forms the cluster, unless this server or another one already belongs to a cluster.
 ///
-/// A server that lost its data directory could begin a second history. So no server forms a cluster alone: a
-/// majority of the list, this server included, must report neither log nor vote. A single answer from a
-/// server with a history prevents the formation.
+/// A server that lost its data directory could begin a second history. So no server forms a cluster
+/// alone: a majority of the list, this server included, must report neither log nor vote. A single
+/// answer from a server with a history prevents the formation.
 ///
 /// All servers of the list may do this at once, because all begin with the same first entry.
 ///
@@ -127,8 +128,8 @@ async fn ask(own: u64, servers: &[Peer], links: &Arc<Links>) -> Vec<(u64, Hello)
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Checks what the others know of this server. Fails when this server was removed, or has lost its data
-/// directory.
+/// Checks what the others know of this server. Fails when this server was removed, or has lost its
+/// data directory.
 fn check_welcome(own: u64, directory_id: u128, answers: &[(u64, Hello)]) -> Result<(), String> {
     for (peer, hello) in answers {
         if hello.retired {

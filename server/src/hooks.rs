@@ -1,7 +1,7 @@
 //! Hooks send the history's events to other systems: in order, and at least once.
 //!
-//! The replicated history is the queue. The leader sends an entry, and then commits the hook's cursor. If the leader
-//! dies in between, its successor sends the entry again.
+//! The replicated history is the queue. The leader sends an entry, and then commits the hook's
+//! cursor. If the leader dies in between, its successor sends the entry again.
 
 mod event;
 mod post;
@@ -29,12 +29,14 @@ const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
     .without_max_times();
 /// How long a change of primary waits for its confirmation before it is sent without one.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
-/// The same limit for a trace. It is longer, because a trace is not urgent and should show a slow promotion.
+/// The same limit for a trace. It is longer, because a trace is not urgent and should show a slow
+/// promotion.
 const TRACED_WITHIN: Duration = Duration::from_secs(60);
 /// Entries of the history that are read at once.
 const PORTION: usize = 256;
 
-/// Runs one hook whenever this server leads, until the server stops. `started` is the start of this server.
+/// Runs one hook whenever this server leads, until the server stops. `started` is the start of this
+/// server.
 pub(crate) async fn run(consensus: Consensus, hook: Hook, started: Timestamp) {
     let mut leadership = consensus.leadership();
     let sender = Sender {
@@ -47,7 +49,8 @@ pub(crate) async fn run(consensus: Consensus, hook: Hook, started: Timestamp) {
         tokio::select! {
             biased;
             () = sender.consensus.closed() => return,
-            // A late attempt could undo the work of the next leader's hook. So cancel the running attempt.
+            // A late attempt could undo the work of the next leader's hook. So cancel the running
+            // attempt.
             Ok(()) = leadership.changed() => {}
             () = sender.lead(), if leads => {}
         }
@@ -116,7 +119,8 @@ impl Sender {
         Some(state.history().range(from..).map(|(_, entry)| entry))
     }
 
-    /// Old events would page people again. So a new hook gets only the events since this server started.
+    /// Old events would page people again. So a new hook gets only the events since this server
+    /// started.
     fn first_place(&self, state: &State) -> Revision {
         let last = state
             .history()

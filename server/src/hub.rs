@@ -1,8 +1,8 @@
-//! Passes heartbeats and grants between sessions, the driver of the controller, and the relays between
-//! servers.
+//! Passes heartbeats and grants between sessions, the driver of the controller, and the relays
+//! between servers.
 //!
-//! Nothing here waits: the hub keeps only the latest message of each member. So a slow reader delays no
-//! other task, and memory stays bounded.
+//! Nothing here waits: the hub keeps only the latest message of each member. So a slow reader
+//! delays no other task, and memory stays bounded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,17 +22,18 @@ pub(crate) use queue::CoalescingQueue;
 use sessions::Sessions;
 pub(crate) use sessions::{Next, NotOpened, SessionHandle};
 
-/// From this many sessions on, heartbeats of peers wait for the next tick of the controller or the relay.
-/// Otherwise each of them would wake two threads and cost a message between servers.
+/// From this many sessions on, heartbeats of peers wait for the next tick of the controller or the
+/// relay. Otherwise each of them would wake two threads and cost a message between servers.
 const CROWD: usize = 256;
 
 /// The key of an input for the controller. A newer input replaces the one with the same key.
 ///
-/// The driver reads inputs in the order of these variants. `RelayAlive` comes last: it says that everything
-/// heard before it has arrived.
+/// The driver reads inputs in the order of these variants. `RelayAlive` comes last: it says that
+/// everything heard before it has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Source {
-    /// A member's heartbeats in its session with this server, which is the shortest way back to the member.
+    /// A member's heartbeats in its session with this server, which is the shortest way back to the
+    /// member.
     Session(Member),
     /// A member's heartbeats, relayed by another server.
     Relay(ServerId, Member),
@@ -101,7 +102,8 @@ impl HeartbeatHub {
         self.heard.insert(Source::Ended(member), input);
     }
 
-    /// Notes that another process was refused a session, because the member's own process is still heard.
+    /// Notes that another process was refused a session, because the member's own process is still
+    /// heard.
     pub(crate) fn duplicate(&self, member: Member) {
         self.heard
             .insert(Source::Duplicate(member), ControllerInput::Doubled(member));
@@ -123,8 +125,8 @@ impl HeartbeatHub {
             .insert(Source::RelayAlive(of), ControllerInput::RelayAlive(of));
     }
 
-    /// Sends a grant to a member, through the server that heard the member. A grant without a listener is
-    /// lost: the member's next heartbeat gets a new one.
+    /// Sends a grant to a member, through the server that heard the member. A grant without a
+    /// listener is lost: the member's next heartbeat gets a new one.
     pub(crate) fn grant(&self, via: ServerId, member: Member, grant: v1::Grant) {
         if via == self.own {
             self.sessions.grant(member, grant);
@@ -133,8 +135,8 @@ impl HeartbeatHub {
         }
     }
 
-    /// Opens the queue of grants for a follower's new relay. Closes the queue of the follower's earlier
-    /// relay.
+    /// Opens the queue of grants for a follower's new relay. Closes the queue of the follower's
+    /// earlier relay.
     pub(crate) fn open_grants(&self, of: ServerId) -> Arc<GrantQueue> {
         let queue = Arc::new(GrantQueue::opened());
         if let Some(earlier) = self.grants.lock().insert(of, queue.clone()) {

@@ -2,8 +2,9 @@
 //!
 //! Start with [`Server::start`]. The API handlers use [`Consensus`].
 //!
-//! Large public calls return boxed futures. Rust compiles an `async fn` in each program that awaits it, with
-//! all that it calls. Each program would compile the whole server again, openraft included.
+//! Large public calls return boxed futures. Rust compiles an `async fn` in each program that awaits
+//! it, with all that it calls. Each program would compile the whole server again, openraft
+//! included.
 
 mod access;
 mod api;
@@ -35,8 +36,8 @@ pub use recovery::{Authenticity, KeySource, RestorePlan, sealing::authenticate_b
 pub use tenure_host::secret::passphrase;
 pub use tenure_storage::{Backup, Label, NewBackup};
 
-/// Tries to open and read the state's image in `directory`. A damaged image may crash the process, so run this
-/// in a separate one: see [`ServerConfig::with_probe`].
+/// Tries to open and read the state's image in `directory`. A damaged image may crash the process,
+/// so run this in a separate one: see [`ServerConfig::with_probe`].
 ///
 /// # Errors
 /// A sentence that says what is damaged and what to do. A retry cannot help.

@@ -105,7 +105,8 @@ impl Meters {
         self.rare.lock().backups.is_some()
     }
 
-    /// The age of the latest scheduled backup, and why the next one is missing. None while all is well.
+    /// The age of the latest scheduled backup, and why the next one is missing. None while all is
+    /// well.
     pub(crate) fn late_backup(&self) -> Option<(tenure_core::Millis, String)> {
         self.rare.lock().backups.as_ref()?.late()
     }
@@ -155,7 +156,8 @@ impl Meters {
         self.heartbeats.observe(gap.as_secs_f64());
     }
 
-    /// Counts a change of primary that the new primary has confirmed. A repeated confirmation is ignored.
+    /// Counts a change of primary that the new primary has confirmed. A repeated confirmation is
+    /// ignored.
     pub(crate) fn change(&self, receipt: &Receipt, timeline: &Timeline) {
         let (service, cause) = (&receipt.service, receipt.account.cause);
         let seconds = |millis: Millis| millis.0 as f64 / 1_000.0;

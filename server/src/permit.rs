@@ -1,5 +1,5 @@
-//! The slots of a port's connections. A temporary slot ends soon. A connection gets a permanent slot once its caller
-//! is known.
+//! The slots of a port's connections. A temporary slot ends soon. A connection gets a permanent
+//! slot once its caller is known.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
@@ -10,8 +10,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 /// How long a temporary slot lasts. That is long enough for an operator's command.
 pub(crate) const TEMPORARY_LASTS: Duration = Duration::from_secs(10);
 
-/// The temporary slots of one port. On a full port a new connection replaces the oldest one. So silent anonymous clients cannot
-/// keep a client out.
+/// The temporary slots of one port. On a full port a new connection replaces the oldest one. So
+/// silent anonymous clients cannot keep a client out.
 pub(crate) struct TemporarySlots {
     most: usize,
     /// Oldest first. Dropping a sender ends its slot.
@@ -24,8 +24,9 @@ impl TemporarySlots {
         Self { most, taken }
     }
 
-    /// Gives a connection a slot. The receiver ends with the slot; the connection must close then, unless its permit
-    /// [is kept](Permit::is_kept). Also returns whether an older connection lost its slot.
+    /// Gives a connection a slot. The receiver ends with the slot; the connection must close then,
+    /// unless its permit [is kept](Permit::is_kept). Also returns whether an older connection lost
+    /// its slot.
     pub(crate) fn take(&mut self, permit: &Permit) -> (oneshot::Receiver<()>, bool) {
         let (slot, ended) = oneshot::channel();
         self.taken.push_back((Arc::downgrade(&permit.0), slot));
@@ -47,8 +48,8 @@ impl TemporarySlots {
 
 /// One connection's claim to a permanent slot. Each request carries the permit of its connection.
 ///
-/// The limiter checks no identity, so it cannot tell agents and servers from anonymous clients. The handler of a request
-/// knows the caller, and uses the permit.
+/// The limiter checks no identity, so it cannot tell agents and servers from anonymous clients. The
+/// handler of a request knows the caller, and uses the permit.
 #[derive(Clone)]
 pub(crate) struct Permit(Arc<Claim>);
 
@@ -69,8 +70,8 @@ impl Permit {
         }))
     }
 
-    /// Lets the connection stay open as long as the caller wants. Returns false when all slots for known
-    /// callers are taken.
+    /// Lets the connection stay open as long as the caller wants. Returns false when all slots for
+    /// known callers are taken.
     pub(crate) fn keep(&self) -> bool {
         if self.is_kept() {
             return true;

@@ -35,18 +35,21 @@ use assemble::{Ended, Opened, Parts, assemble, serve_api};
 use reload::InEffect;
 use threads::Threads;
 
-/// Threads for consensus alone. Its tasks take turns, so a second thread only doubles the context switches.
+/// Threads for consensus alone. Its tasks take turns, so a second thread only doubles the context
+/// switches.
 const RAFT_THREADS: usize = 1;
 /// Threads for the API. Each server has its own, so that none of its tasks outlives it.
 const API_THREADS: usize = 2;
 /// Time limit for the leadership transfer during a shutdown.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time limit for the last checkpoint during a shutdown. Without it the next start reads more of the log.
+/// Time limit for the last checkpoint during a shutdown. Without it the next start reads more of
+/// the log.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for open requests during a shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a server did not start. Correct the cause before a retry, unless an address was only briefly in use.
+/// Why a server did not start. Correct the cause before a retry, unless an address was only briefly
+/// in use.
 #[derive(Debug, Error)]
 pub enum StartError {
     /// The data directory could not be opened.
@@ -111,8 +114,8 @@ impl Server {
         out::check(&config.data_dir)
     }
 
-    /// Opens the data directory, joins the group and serves. Returns once the ports are open. A new cluster
-    /// forms afterwards.
+    /// Opens the data directory, joins the group and serves. Returns once the ports are open. A new
+    /// cluster forms afterwards.
     ///
     /// # Errors
     /// [`StartError`] says what is wrong and what to do. The server does not run then.
@@ -259,7 +262,8 @@ async fn open(config: &ServerConfig) -> Result<Opened, StartError> {
             probe,
             events_max: config.keeping.events_max,
             log: LogOptions {
-                // In a simulation a separate thread would write at random moments of the simulated time.
+                // In a simulation a separate thread would write at random moments of the simulated
+                // time.
                 on_thread: !net::is_simulated(),
                 ..LogOptions::default()
             },
@@ -314,8 +318,8 @@ fn advertised(config: &ServerConfig, bound: Addresses) -> Peer {
     }
 }
 
-/// A running server. Call [`Running::shutdown`] to stop it cleanly. Dropping it stops it at once, like a
-/// crash.
+/// A running server. Call [`Running::shutdown`] to stop it cleanly. Dropping it stops it at once,
+/// like a crash.
 pub struct Running {
     addresses: Addresses,
     in_effect: Arc<Mutex<InEffect>>,
@@ -331,7 +335,8 @@ pub struct Running {
     ports: JoinHandle<()>,
     control_thread: Threads,
     raft_threads: Threads,
-    /// Holds the directory's lock. Dropped last, so that no other process opens the directory while this server uses it.
+    /// Holds the directory's lock. Dropped last, so that no other process opens the directory while
+    /// this server uses it.
     _directory: DataDirectory,
 }
 
@@ -351,13 +356,14 @@ impl Running {
         &self.consensus
     }
 
-    /// Takes the hooks, the traces and the backups of another configuration. Returns each key that differs, with
-    /// whether it is in effect now. The others need a restart.
+    /// Takes the hooks, the traces and the backups of another configuration. Returns each key that
+    /// differs, with whether it is in effect now. The others need a restart.
     pub fn reload(&mut self, config: ServerConfig) -> Vec<(&'static str, bool)> {
         self.in_effect.lock().reload(config)
     }
 
-    /// Whether the loop that grants leases answers within two seconds. This needs neither a leader nor a quorum.
+    /// Whether the loop that grants leases answers within two seconds. This needs neither a leader
+    /// nor a quorum.
     pub async fn is_alive(&self) -> bool {
         let answer = self.control.query(|_, _, _, _| Some(())).await;
         !matches!(
@@ -378,8 +384,8 @@ impl Running {
         }
     }
 
-    /// Hands leadership over, finishes open requests, writes a checkpoint and stops. Each step has a time
-    /// limit, so the shutdown always ends.
+    /// Hands leadership over, finishes open requests, writes a checkpoint and stops. Each step has
+    /// a time limit, so the shutdown always ends.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(self.end())
     }

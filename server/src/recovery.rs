@@ -1,4 +1,5 @@
-//! Makes a stopped server the only one of its cluster, with a state from a backup, a data directory or a topology.
+//! Makes a stopped server the only one of its cluster, with a state from a backup, a data directory
+//! or a topology.
 
 mod drill;
 pub(crate) mod neighbours;
@@ -32,9 +33,11 @@ pub struct KeySource {
 /// Whether the source of a restore can have been forged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Authenticity {
-    /// The passphrase or the CA's key proves the backup, or the source is a directory or a topology file of the operator.
+    /// The passphrase or the CA's key proves the backup, or the source is a directory or a topology
+    /// file of the operator.
     Trusted,
-    /// Nothing proves the backup, so neither its identities nor its tables of `server.toml` are restored.
+    /// Nothing proves the backup, so neither its identities nor its tables of `server.toml` are
+    /// restored.
     Unproven,
 }
 
@@ -49,7 +52,8 @@ pub struct RestorePlan {
     pub aside: PathBuf,
     /// Whether the source can have been forged.
     pub authenticity: Authenticity,
-    /// Whether the server gives up a CA that the source does not know. The CA that comes back may have been retired.
+    /// Whether the server gives up a CA that the source does not know. The CA that comes back may
+    /// have been retired.
     pub reverts_ca: bool,
     /// The keys of CAs to write. Empty if the server has what it needs.
     keys: Vec<PrivateKey>,
@@ -77,11 +81,13 @@ impl RestorePlan {
         })
     }
 
-    /// Checks that the server of `config` can go on with this backup. `actor` goes into the history. This changes
-    /// nothing, except that it finishes an earlier restore which was interrupted.
+    /// Checks that the server of `config` can go on with this backup. `actor` goes into the
+    /// history. This changes nothing, except that it finishes an earlier restore which was
+    /// interrupted.
     ///
     /// # Errors
-    /// The backup is forged or of another cluster, a key is missing, or an old server still has a quorum.
+    /// The backup is forged or of another cluster, a key is missing, or an old server still has a
+    /// quorum.
     pub async fn plan(
         config: ServerConfig,
         mut backup: Backup,
@@ -144,7 +150,8 @@ impl RestorePlan {
         &self.address.api
     }
 
-    /// The commands that the restored hooks run, and the files that they send. The operator must see these before the restore.
+    /// The commands that the restored hooks run, and the files that they send. The operator must
+    /// see these before the restore.
     #[must_use]
     pub fn used_by_hooks(&self) -> Vec<String> {
         let tables = self.state.settings().shared.iter().flatten();
@@ -257,7 +264,8 @@ fn trusted_cas(state: &State) -> Vec<Fingerprint> {
     trusted.map(|ca| ca.key).collect()
 }
 
-/// The API addresses of the servers in the restored state, and of those that the configuration lists.
+/// The API addresses of the servers in the restored state, and of those that the configuration
+/// lists.
 fn old_servers(config: &ServerConfig, state: &State) -> BTreeSet<String> {
     let mut addresses = BTreeSet::new();
     for server in state.servers().values() {
@@ -312,7 +320,8 @@ fn own_keys(config: &ServerConfig) -> io::Result<Vec<PrivateKey>> {
     PrivateKey::all_in(&secret::read(&file)?)
 }
 
-/// Proves a backup by the passphrase, or else by the keys at hand, and decrypts its tables. Returns the keys of its CAs.
+/// Proves a backup by the passphrase, or else by the keys at hand, and decrypts its tables. Returns
+/// the keys of its CAs.
 fn authenticate(
     backup: &mut Backup,
     source: &KeySource,
@@ -356,7 +365,8 @@ fn only_trusted(
     Ok(keys)
 }
 
-/// Refuses if one of the old servers still has a quorum. They may have moved on to the CA `newest` since the backup.
+/// Refuses if one of the old servers still has a quorum. They may have moved on to the CA `newest`
+/// since the backup.
 async fn check_none_leads(
     servers: &BTreeSet<String>,
     state: &State,

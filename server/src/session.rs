@@ -1,5 +1,5 @@
-//! Sessions: each member's long-lived connection to this server. They pass heartbeats on and bring grants
-//! back. They decide nothing.
+//! Sessions: each member's long-lived connection to this server. They pass heartbeats on and bring
+//! grants back. They decide nothing.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use crate::permit::Permit;
 
 /// Time limit for a member's hello.
 const HELLO_WITHIN: Duration = Duration::from_secs(2);
-/// A session ends after this long without a heartbeat: three heartbeats at the slowest possible interval.
+/// A session ends after this long without a heartbeat: three heartbeats at the slowest possible
+/// interval.
 const SILENCE_MAX: Duration = Duration::from_secs(180);
 
 pub(crate) struct Service {
@@ -69,8 +70,8 @@ impl Service {
         Ok(handle)
     }
 
-    /// Gives the connection of a member a reserved slot. On a full port a crowd of clients could otherwise
-    /// keep agents out, and their primaries would stop.
+    /// Gives the connection of a member a reserved slot. On a full port a crowd of clients could
+    /// otherwise keep agents out, and their primaries would stop.
     fn keep(&self, member: Member, permit: Option<Permit>) {
         let is_known = self.consensus.reader().read(|state| {
             let node = state.nodes().get(&member.node);

@@ -69,7 +69,8 @@ async fn a_crashed_leader_is_replaced_and_comes_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_transferred_to_the_named_server() {
-    // Any voter may win instead, if the named one lacks entries, or is not scheduled before an ordinary election.
+    // Any voter may win instead, if the named one lacks entries, or is not scheduled before an
+    // ordinary election.
     let cluster = Cluster::formed(3).await;
     cluster.write("known").await;
     let from = cluster.leader().await;

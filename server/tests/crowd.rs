@@ -14,7 +14,8 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 
-/// With so few files, the API has 128 places and 32 temporary slots, and the port for servers has 16 of each.
+/// With so few files, the API has 128 places and 32 temporary slots, and the port for servers has
+/// 16 of each.
 const FILES: u64 = 256;
 
 /// The limit of files belongs to the process. So only one test at a time may change it.

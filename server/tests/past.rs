@@ -40,7 +40,8 @@ async fn start(cluster: &Cluster, id: u64) -> Result<tenure_server::Running, Sta
     Server::start(cluster.config(id, me)).await
 }
 
-/// Starts three servers and copies server 3's directory. Then commits changes that only servers 2 and 3 have.
+/// Starts three servers and copies server 3's directory. Then commits changes that only servers 2
+/// and 3 have.
 async fn with_old_copy() -> (Cluster, tempfile::TempDir) {
     let mut cluster = Cluster::formed(3).await;
     cluster.write("early").await;
@@ -149,7 +150,8 @@ async fn only_one_of_two_servers_with_the_same_id_survives() {
     cluster.start(3).await;
     cluster.write("b").await;
     cluster.sees(3, "b").await;
-    // The twin has server 3's id, a copy of its directory, and the same list of servers. It listens on other ports.
+    // The twin has server 3's id, a copy of its directory, and the same list of servers. It listens
+    // on other ports.
     let twin = support::peer(3);
     let text = cluster.config_text(3, &twin, "test");
     let directory = format!("{:?}", kept.path());

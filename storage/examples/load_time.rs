@@ -1,8 +1,9 @@
 //! How long a server's store takes to open, and how much memory it then holds: states of 10,000,
 //! 100,000 and 1,000,000 instances, each with as many entries in the log.
 //!
-//! `cargo run --release -p tenure-storage --example load_time [COUNT ...]`. Each count is filled in one
-//! process and opened in another, so that the memory is that of opening alone.
+//! `cargo run --release -p tenure-storage --example load_time [COUNT
+//! ...]`. Each count is filled in one process and opened in another, so that the memory is that of
+//! opening alone.
 #![allow(clippy::print_stdout)]
 
 use std::error::Error;

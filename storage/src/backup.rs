@@ -5,8 +5,9 @@
 //! frame  u32 length, a chunk: first the label, then those of the snapshot
 //! ```
 //!
-//! Each chunk has a number and a checksum, and the snapshot counts its rows. So the reader notices a file that is
-//! damaged, cut or mixed with another. Against a deliberate change, the label has proofs of a digest of the whole content.
+//! Each chunk has a number and a checksum, and the snapshot counts its rows. So the reader notices
+//! a file that is damaged, cut or mixed with another. Against a deliberate change, the label has
+//! proofs of a digest of the whole content.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
@@ -35,12 +36,15 @@ pub struct Label {
     #[n(0)] pub cluster: String,
     /// The server that made the backup.
     #[n(1)] pub server: u64,
-    /// The backup has every change from before this time. None if the server never had a quorum since its start.
+    /// The backup has every change from before this time. None if the server never had a quorum
+    /// since its start.
     #[n(2)] pub current_at: Option<Timestamp>,
-    /// The cluster's tables of `server.toml`, encrypted, because they may contain secrets. Empty if there are none.
+    /// The cluster's tables of `server.toml`, encrypted, because they may contain secrets. Empty if
+    /// there are none.
     #[cbor(with = "minicbor::bytes")]
     #[n(3)] pub tables: Vec<u8>,
-    /// The backup's digest and the keys of the CAs, encrypted with a passphrase. Empty if none was given.
+    /// The backup's digest and the keys of the CAs, encrypted with a passphrase. Empty if none was
+    /// given.
     #[cbor(with = "minicbor::bytes")]
     #[n(4)] pub keys: Vec<u8>,
     /// A signature of the backup's digest for the key of each CA.
@@ -49,7 +53,8 @@ pub struct Label {
     #[n(6)] pub may_be_stale: bool,
 }
 
-/// The BLAKE3 hash of everything in a backup but [`Label::keys`] and [`Label::signatures`], which prove it.
+/// The BLAKE3 hash of everything in a backup but [`Label::keys`] and [`Label::signatures`], which
+/// prove it.
 pub type BackupDigest = [u8; 32];
 
 impl Label {
@@ -63,8 +68,9 @@ impl Label {
         blake3::hash(&[&chunks.as_bytes()[..], &crate::format::encode(&proven)].concat()).into()
     }
 
-    /// Encodes a backup of `state` in memory, and returns the bytes of its file in pieces. `prove` adds the proofs of the
-    /// digest to the label. This touches no disk, but blocks the thread for about a second per million records.
+    /// Encodes a backup of `state` in memory, and returns the bytes of its file in pieces. `prove`
+    /// adds the proofs of the digest to the label. This touches no disk, but blocks the thread for
+    /// about a second per million records.
     ///
     /// # Errors
     /// The error of `prove`.
@@ -140,10 +146,12 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Reads a file, and checks every byte for damage, but does not authenticate it. Blocks the thread.
+    /// Reads a file, and checks every byte for damage, but does not authenticate it. Blocks the
+    /// thread.
     ///
     /// # Errors
-    /// The file cannot be read, is damaged, is no backup, or is from a newer version. The error names the file.
+    /// The file cannot be read, is damaged, is no backup, or is from a newer version. The error
+    /// names the file.
     pub fn read(path: &Path) -> io::Result<Self> {
         let mut state = State::default();
         let (label, meta, digest) = read(path, |record| state.put(record))?;
@@ -216,14 +224,17 @@ impl NewBackup {
             .map_err(|why| named(&self.path, why))
     }
 
-    /// Syncs the file, reads it back, and lets it replace an earlier backup. `take` gets each record.
+    /// Syncs the file, reads it back, and lets it replace an earlier backup. `take` gets each
+    /// record.
     ///
     /// # Errors
-    /// As for [`Backup::read`], or if a server without a quorum would replace a newer backup. An earlier backup stays as it is.
+    /// As for [`Backup::read`], or if a server without a quorum would replace a newer backup. An
+    /// earlier backup stays as it is.
     pub fn finish(self, take: impl FnMut(Record)) -> io::Result<Label> {
         self.file.sync_all().map_err(|why| named(&self.path, why))?;
         let (label, meta, _) = read(&self.partial, take)?;
-        // A daily job must not replace the last good backup on the day when only a lagging server answers.
+        // A daily job must not replace the last good backup on the day when only a lagging server
+        // answers.
         if label.may_be_stale
             && read(&self.path, drop).is_ok_and(|(_, earlier, _)| earlier.revision > meta.revision)
         {
@@ -243,7 +254,8 @@ impl Drop for NewBackup {
     }
 }
 
-/// Removes what earlier attempts to write `path` have left. One that is still running then fails, and replaces nothing.
+/// Removes what earlier attempts to write `path` have left. One that is still running then fails,
+/// and replaces nothing.
 fn remove_partial_files(path: &Path) {
     for entry in fs::read_dir(directory::parent(path))
         .into_iter()

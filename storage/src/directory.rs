@@ -61,12 +61,13 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Opens the directory of `identity`. Creates it when it is missing or empty, and finishes an interrupted restore.
+    /// Opens the directory of `identity`. Creates it when it is missing or empty, and finishes an
+    /// interrupted restore.
     ///
     /// # Errors
     ///
-    /// Refuses any other directory before it writes a byte. The directory must be empty, or belong to exactly this
-    /// cluster and server. See [`OpenError`] for when a retry helps.
+    /// Refuses any other directory before it writes a byte. The directory must be empty, or belong
+    /// to exactly this cluster and server. See [`OpenError`] for when a retry helps.
     pub fn open(
         path: impl AsRef<Path>,
         identity: DirectoryOwner,
@@ -166,8 +167,8 @@ pub(crate) struct DirectoryLock(File);
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        // Closing is not enough: a child that another thread has just forked has a copy of the descriptor until its
-        // `exec`. If this call fails, the lock ends with the last descriptor.
+        // Closing is not enough: a child that another thread has just forked has a copy of the
+        // descriptor until its `exec`. If this call fails, the lock ends with the last descriptor.
         let _ = self.0.unlock();
     }
 }
@@ -194,8 +195,8 @@ fn check_present(path: &Path) -> Result<(), OpenError> {
     })
 }
 
-/// Creates the content of a directory. The identity gets its name last. So a directory without one was never used,
-/// and holds only what an interrupted creation leaves.
+/// Creates the content of a directory. The identity gets its name last. So a directory without one
+/// was never used, and holds only what an interrupted creation leaves.
 fn create(path: &Path, identity: &DirectoryOwner) -> Result<identity::Stored, OpenError> {
     check_unused(path)?;
     let body = identity::Stored {

@@ -74,7 +74,8 @@ impl Damage {
     }
 }
 
-/// Why a data directory was not opened. Only [`OpenError::Disk`] may leave a change in the directory.
+/// Why a data directory was not opened. Only [`OpenError::Disk`] may leave a change in the
+/// directory.
 ///
 /// A retry does not help, except after [`OpenError::InUse`] when the other server has stopped.
 #[derive(Debug, Clone, Error)]

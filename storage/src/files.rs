@@ -1,5 +1,5 @@
-//! Waits for a free file descriptor when the process has reached its limit. Descriptors become free when
-//! connections close.
+//! Waits for a free file descriptor when the process has reached its limit. Descriptors become free
+//! when connections close.
 //!
 //! Without this, a burst of connections would close the log or the image for good.
 
@@ -14,7 +14,8 @@ use rustix::io::Errno;
 /// How long an operation waits for a free file descriptor.
 const WITHIN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(20);
-/// Files that a checkpoint opens at once, and some to spare. Files that are open all the time do not count.
+/// Files that a checkpoint opens at once, and some to spare. Files that are open all the time do
+/// not count.
 const CHECKPOINT_FILES: usize = 8;
 
 fn is_exhausted(error: &io::Error) -> bool {
@@ -22,8 +23,8 @@ fn is_exhausted(error: &io::Error) -> bool {
     errno == Some(Errno::MFILE.raw_os_error()) || errno == Some(Errno::NFILE.raw_os_error())
 }
 
-/// Runs an operation that opens a file. Repeats it while no file is free, so it must have no effect when it
-/// fails.
+/// Runs an operation that opens a file. Repeats it while no file is free, so it must have no effect
+/// when it fails.
 pub(crate) fn wait_for_free_file<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let begun = Instant::now();
     let mut logged = false;
@@ -42,7 +43,8 @@ pub(crate) fn wait_for_free_file<T>(mut open: impl FnMut() -> io::Result<T>) -> 
     }
 }
 
-/// Whether enough files are free for a checkpoint. A checkpoint cannot be repeated once it has begun.
+/// Whether enough files are free for a checkpoint. A checkpoint cannot be repeated once it has
+/// begun.
 pub(crate) fn enough_are_free(directory: &Path) -> bool {
     let opened: io::Result<Vec<File>> = (0..CHECKPOINT_FILES)
         .map(|_| File::open(directory))

@@ -1,10 +1,10 @@
 //! The bytes of log payloads, rows and snapshots: the core's types as CBOR, after a version byte.
 //!
-//! Decoding uses the core's constructors, so every decoded name and text is valid. Each value has exactly one
-//! encoding, because servers compare digests of it.
+//! Decoding uses the core's constructors, so every decoded name and text is valid. Each value has
+//! exactly one encoding, because servers compare digests of it.
 //!
-//! An unknown version, kind or field is an error, and never ignored. Otherwise two versions of Tenure could
-//! apply one entry in two ways.
+//! An unknown version, kind or field is an error, and never ignored. Otherwise two versions of
+//! Tenure could apply one entry in two ways.
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
@@ -45,7 +45,8 @@ pub enum FormatError {
          skipped. Start this server with the version of Tenure that the other servers run"
     )]
     UnknownKind(String),
-    /// A command that finalizes an upgrade to this feature level, which this program does not support.
+    /// A command that finalizes an upgrade to this feature level, which this program does not
+    /// support.
     #[error(
         "it finalizes an upgrade to feature level {0}, for which this version of Tenure is too old. Install the newer \
          version again"
@@ -95,8 +96,8 @@ impl FormatError {
 
 /// Encodes the payload of a log entry.
 ///
-/// A batch inside a batch is stored without its content. `apply` rejects it whatever it holds, and unbounded
-/// nesting could not be decoded.
+/// A batch inside a batch is stored without its content. `apply` rejects it whatever it holds, and
+/// unbounded nesting could not be decoded.
 #[must_use]
 pub fn encode_command(envelope: &Envelope) -> Bytes {
     encode(envelope).into()
@@ -112,8 +113,8 @@ pub fn decode_command(bytes: &[u8]) -> Result<Envelope, FormatError> {
 
 /// Decodes a command that this program can apply with the same result as every other server.
 ///
-/// An old program would reject the finalize of a newer one. After its next checkpoint, not even the newer program would
-/// apply that entry, and the server would differ from the others for good.
+/// An old program would reject the finalize of a newer one. After its next checkpoint, not even the
+/// newer program would apply that entry, and the server would differ from the others for good.
 pub(crate) fn decode_applicable(bytes: &[u8]) -> Result<Envelope, FormatError> {
     let envelope = decode_command(bytes)?;
     match envelope.command.raised_level() {
@@ -148,7 +149,8 @@ pub(crate) fn open<'b, T: Encode<()> + Decode<'b, ()>>(bytes: &'b [u8]) -> Resul
             FormatError::Malformed(error.to_string())
         }
     })?;
-    // minicbor skips unknown fields and accepts sets in any order. Encoding the value again reveals both.
+    // minicbor skips unknown fields and accepts sets in any order. Encoding the value again reveals
+    // both.
     if encode(&value) == bytes {
         Ok(value)
     } else {

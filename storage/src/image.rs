@@ -2,17 +2,18 @@
 //!
 //! What is durable after which call:
 //!
-//! - [`Image::checkpoint`]: all rows as of the entry that the returned meta names. They were read back and
-//!   checked. A crash before the end leaves the image of the previous checkpoint.
-//! - `Image::adopt`: the received rows, which replace all others. A crash before the end leaves the old rows.
+//! - [`Image::checkpoint`]: all rows as of the entry that the returned meta names. They were read
+//!   back and checked. A crash before the end leaves the image of the previous checkpoint.
+//! - `Image::adopt`: the received rows, which replace all others. A crash before the end leaves the
+//!   old rows.
 //! - All other calls make nothing durable.
 //!
-//! A checkpoint must be all or nothing. If rows were newer than the entry that the image names, a restart
-//! would apply entries to them twice. So rows change only after all changes are in a synced journal: see the
-//! submodule `checkpoint`.
+//! A checkpoint must be all or nothing. If rows were newer than the entry that the image names, a
+//! restart would apply entries to them twice. So rows change only after all changes are in a synced
+//! journal: see the submodule `checkpoint`.
 //!
-//! Only one writer works at a time. An error while writing closes the image for good. After a failed sync the
-//! content of the disk is unknown, and a retry would hide that.
+//! Only one writer works at a time. An error while writing closes the image for good. After a
+//! failed sync the content of the disk is unknown, and a retry would hide that.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -89,8 +90,8 @@ fn rows(tree: u64) -> String {
 }
 
 impl Image {
-    /// Opens the image in `directory`, which must exist. Creates the image when the directory is empty. Completes a
-    /// checkpoint whose journal is complete, and discards any other journal.
+    /// Opens the image in `directory`, which must exist. Creates the image when the directory is
+    /// empty. Completes a checkpoint whose journal is complete, and discards any other journal.
     ///
     /// # Errors
     /// See [`ImageError`]; [`ImageError::is_damage`] tells whether a rebuild would help.
@@ -151,8 +152,8 @@ impl Image {
         }
     }
 
-    /// Makes the changes that `collect` returns durable. Calls `collect` only when no reader has the rows
-    /// pinned any more.
+    /// Makes the changes that `collect` returns durable. Calls `collect` only when no reader has
+    /// the rows pinned any more.
     ///
     /// # Errors
     /// After any error the image is closed: every later call answers [`ImageError::Poisoned`].
@@ -180,8 +181,9 @@ impl Image {
         })
     }
 
-    /// Passes the stored parts of the rows that `meta` describes to `take`, in key order, until it returns
-    /// false. Refuses rows that differ from the count and the sum in `meta`. The caller must hold a pin.
+    /// Passes the stored parts of the rows that `meta` describes to `take`, in key order, until it
+    /// returns false. Refuses rows that differ from the count and the sum in `meta`. The caller
+    /// must hold a pin.
     pub(crate) fn each_part(
         &self,
         meta: &Meta,
@@ -211,8 +213,8 @@ impl Image {
         mark::time(self.db.path())
     }
 
-    /// Makes a durable checkpoint the current one. Also records its number outside the database, so that its
-    /// loss is noticed.
+    /// Makes a durable checkpoint the current one. Also records its number outside the database, so
+    /// that its loss is noticed.
     fn set_meta(&self, meta: &Meta) -> Result<(), ImageError> {
         mark::remember(self.db.path(), meta.checkpoint)?;
         *self.meta.lock() = Some(meta.clone());
@@ -258,8 +260,8 @@ impl Writer {
 
 /// Checks that the image was written in this data directory.
 ///
-/// The database silently forgets everything after the first damaged byte. If it has forgotten its owner, it
-/// has forgotten everything.
+/// The database silently forgets everything after the first damaged byte. If it has forgotten its
+/// owner, it has forgotten everything.
 fn check_owner(db: &Db, store: u128) -> Result<(), ImageError> {
     let found = db
         .get(OWNER)?

@@ -2,19 +2,20 @@
 //!
 //! # What is durable after which call
 //!
-//! Durable means that `fdatasync` has returned, and the disk was told to keep the data. This is durable when
-//! the call returns:
+//! Durable means that `fdatasync` has returned, and the disk was told to keep the data. This is
+//! durable when the call returns:
 //!
 //! - [`DataDirectory::open`](DataDirectory::open): the directory, its identity and an empty log.
 //! - [`LogStore::open`](LogStore::open): everything that it found and reports, including what a
 //!   crash had left in doubt.
 //! - `save_vote`: the vote, and everything queued before it.
-//! - `append`: nothing yet, but the entries can be read. When the callback gets `Ok`, they are durable, and
-//!   everything queued before them.
-//! - `truncate_after`, `purge`: nothing yet. They are durable with the next append or vote that is reported
-//!   complete. Files are removed only after that.
-//! - `save_committed`: nothing. The position is written with the next batch, or at the latest when the log is
-//!   closed. After a crash the log may have an older position, but never one beyond the entries.
+//! - `append`: nothing yet, but the entries can be read. When the callback gets `Ok`, they are
+//!   durable, and everything queued before them.
+//! - `truncate_after`, `purge`: nothing yet. They are durable with the next append or vote that is
+//!   reported complete. Files are removed only after that.
+//! - `save_committed`: nothing. The position is written with the next batch, or at the latest when
+//!   the log is closed. After a crash the log may have an older position, but never one beyond the
+//!   entries.
 //! - Dropping the [`LogStore`]: everything that was queued.
 //! - [`Storage::open`]: nothing new, except a checkpoint that a crash had interrupted: the
 //!   call completes it.
@@ -25,8 +26,8 @@
 //!   snapshot that is not installed.
 //! - `install_snapshot`: the received state, which replaces the earlier one.
 //!
-//! After any error of the disk every later call fails with that first error. Nothing is reported as durable
-//! that is not.
+//! After any error of the disk every later call fails with that first error. Nothing is reported as
+//! durable that is not.
 
 mod backup;
 mod directory;

@@ -89,8 +89,8 @@ impl Shared {
 
     /// Reads the state under its lock. No entry is applied meanwhile.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Live) -> T) -> T {
-        // A panic while applying ends the server. A reader may see the half-changed state for a moment, but
-        // no client gets its answer.
+        // A panic while applying ends the server. A reader may see the half-changed state for a
+        // moment, but no client gets its answer.
         read(&self.live.read())
     }
 
@@ -183,8 +183,8 @@ impl Live {
         applied.outcome
     }
 
-    /// Applies an entry without a command. The very first entry has index 0, and an empty state is at index 0
-    /// already.
+    /// Applies an entry without a command. The very first entry has index 0, and an empty state is
+    /// at index 0 already.
     fn pass(&mut self, index: LogIndex) -> Outcome {
         if index > self.state.applied() {
             self.state.skip(index);

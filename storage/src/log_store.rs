@@ -60,8 +60,8 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// Refuses a log that is neither intact nor torn by a crash, before it writes a byte. The error names file
-    /// and offset. See [`OpenError`].
+    /// Refuses a log that is neither intact nor torn by a crash, before it writes a byte. The error
+    /// names file and offset. See [`OpenError`].
     pub fn open(directory: &DataDirectory) -> Result<LogStore, OpenError> {
         LogStore::open_with(directory, WalOptions::default())
     }
@@ -86,8 +86,8 @@ impl LogStore {
         Ok(log)
     }
 
-    /// Opens the log of store `store` in `dir` of `disk`. The caller must make sure that no one else opens
-    /// it.
+    /// Opens the log of store `store` in `dir` of `disk`. The caller must make sure that no one
+    /// else opens it.
     ///
     /// # Errors
     ///

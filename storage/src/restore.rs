@@ -1,7 +1,8 @@
 //! Reads the state of a stopped server, and gives a data directory a new state.
 //!
-//! A restore builds the new content in a subdirectory, and commits it with one rename. Before that rename the old content is
-//! untouched. After it, whoever opens the directory next moves the new content into place, by steps that can be repeated.
+//! A restore builds the new content in a subdirectory, and commits it with one rename. Before that
+//! rename the old content is untouched. After it, whoever opens the directory next moves the new
+//! content into place, by steps that can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -30,9 +31,11 @@ const COMMITTED: &str = "restored";
 const EARLIER: &str = "earlier";
 
 impl Backup {
-    /// Reads the state in the data directory of a stopped server, or in a copy of one. Blocks the thread.
+    /// Reads the state in the data directory of a stopped server, or in a copy of one. Blocks the
+    /// thread.
     ///
-    /// Only entries that the server knew as committed count. A later leader may have overruled the others.
+    /// Only entries that the server knew as committed count. A later leader may have overruled the
+    /// others.
     ///
     /// # Errors
     /// The directory is in use, damaged, or no data directory.
@@ -73,10 +76,12 @@ impl Backup {
     }
 }
 
-/// Makes the data directory at `path` that of a cluster's only server, with this state. Blocks the thread.
+/// Makes the data directory at `path` that of a cluster's only server, with this state. Blocks the
+/// thread.
 ///
-/// The earlier content moves to [`restore_keeps_in`]. `add_keys` gets the path of the new data directory while that is being
-/// built. The server keeps its earlier keys unless `add_keys` writes others there.
+/// The earlier content moves to [`restore_keeps_in`]. `add_keys` gets the path of the new data
+/// directory while that is being built. The server keeps its earlier keys unless `add_keys` writes
+/// others there.
 ///
 /// # Errors
 /// The directory is in use, or the disk fails. A retry is safe, also after a crash at any point.
@@ -105,7 +110,8 @@ pub async fn restore(
     finish_locked(path).map_err(io::Error::other)
 }
 
-/// The directory in which the next restore of the data directory at `path` keeps its earlier content.
+/// The directory in which the next restore of the data directory at `path` keeps its earlier
+/// content.
 #[must_use]
 pub fn restore_keeps_in(path: &Path) -> PathBuf {
     let mut all = (1_u64..).map(|number| path.join(format!("before-restore-{number}")));
@@ -113,7 +119,8 @@ pub fn restore_keeps_in(path: &Path) -> PathBuf {
         .expect("a directory has fewer entries than there are numbers")
 }
 
-/// Finishes a restore of the data directory at `path` that was interrupted after its commit. Does nothing otherwise.
+/// Finishes a restore of the data directory at `path` that was interrupted after its commit. Does
+/// nothing otherwise.
 ///
 /// # Errors
 /// The directory is in use, or the disk fails. A retry is safe.

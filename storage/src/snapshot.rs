@@ -5,8 +5,8 @@
 //! kinds  meta (always the first), rows, end (always the last, empty)
 //! ```
 //!
-//! The meta has the number of parts and the sum of their checksums. So a snapshot with a lost, repeated or
-//! misplaced chunk is refused.
+//! The meta has the number of parts and the sum of their checksums. So a snapshot with a lost,
+//! repeated or misplaced chunk is refused.
 
 use std::sync::Arc;
 
@@ -88,8 +88,8 @@ pub enum SnapshotData {
 }
 
 impl SnapshotData {
-    /// The chunks to send, to be read once and in order. The image does not change while the stream exists:
-    /// checkpoints wait, and later changes stay in memory. Drop the stream to give up.
+    /// The chunks to send, to be read once and in order. The image does not change while the stream
+    /// exists: checkpoints wait, and later changes stay in memory. Drop the stream to give up.
     ///
     /// Must be called inside a tokio runtime.
     pub fn chunks(
@@ -111,7 +111,8 @@ impl SnapshotData {
         stream::unfold(receiver, next).boxed()
     }
 
-    /// Passes all chunks to `accept` until it returns false. If an error ends the chunks, passes that too.
+    /// Passes all chunks to `accept` until it returns false. If an error ends the chunks, passes
+    /// that too.
     fn send(self, mut accept: impl FnMut(Result<Bytes, SnapshotError>) -> bool) {
         let sent = match self {
             Self::Image(snapshot) => snapshot.send(|chunk| accept(Ok(chunk))),
@@ -145,8 +146,8 @@ impl ImageSnapshot {
 
     /// The image's current checkpoint. `None` before the first one.
     ///
-    /// Freezes the rows, unless a newer checkpoint is being written at this moment. That one then supersedes
-    /// this snapshot.
+    /// Freezes the rows, unless a newer checkpoint is being written at this moment. That one then
+    /// supersedes this snapshot.
     pub(crate) fn current(image: &Arc<Image>) -> Option<Self> {
         let pin = image.lock.try_pin();
         let meta = image.meta()?;
@@ -226,7 +227,8 @@ impl SnapshotInbox {
         }
     }
 
-    /// Begins to receive a snapshot. Several transfers may run at once, each into its own tree of the image.
+    /// Begins to receive a snapshot. Several transfers may run at once, each into its own tree of
+    /// the image.
     #[must_use]
     pub fn begin(&self) -> SnapshotReceiver {
         SnapshotReceiver {
@@ -246,8 +248,8 @@ impl SnapshotReceiver {
     /// Takes the next chunk. At most one chunk is in memory.
     ///
     /// # Errors
-    /// After any error the receiver cannot be used any more. [`SnapshotError`] says whether another transfer
-    /// may succeed.
+    /// After any error the receiver cannot be used any more. [`SnapshotError`] says whether another
+    /// transfer may succeed.
     pub async fn write(&mut self, chunk: Bytes) -> Result<(), SnapshotError> {
         let mut incoming = self.take()?;
         let written = work::blocking(move || incoming.take(&chunk).map(|()| incoming));

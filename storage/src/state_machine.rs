@@ -1,8 +1,8 @@
 //! The state machine: the state in memory, and how committed entries change it.
 //!
-//! `apply` makes nothing durable. After a restart the server loads the last checkpoint, and applies the later
-//! entries from the log again. After `build_snapshot` and `install_snapshot` the image is durable, and the
-//! log before it is not needed any more.
+//! `apply` makes nothing durable. After a restart the server loads the last checkpoint, and applies
+//! the later entries from the log again. After `build_snapshot` and `install_snapshot` the image is
+//! durable, and the log before it is not needed any more.
 
 use std::io;
 use std::sync::Arc;
@@ -24,10 +24,12 @@ use crate::work;
 /// Entries that are applied under one lock of the state, at most.
 const ENTRIES_AT_ONCE: usize = 512;
 
-/// Maximum number of items that are applied under one lock of the state. A single entry may exceed this.
+/// Maximum number of items that are applied under one lock of the state. A single entry may exceed
+/// this.
 const ITEMS_AT_ONCE: usize = 8_192;
 
-/// An entry of more bytes than this counts as large. Such an entry has hundreds of items or commands.
+/// An entry of more bytes than this counts as large. Such an entry has hundreds of items or
+/// commands.
 const LARGE_BYTES: usize = 16 << 10;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
@@ -60,7 +62,8 @@ impl StateMachine {
     }
 }
 
-/// Splits entries into parts with a bounded number of items. Readers wait while one part is applied.
+/// Splits entries into parts with a bounded number of items. Readers wait while one part is
+/// applied.
 fn parts(entries: Vec<Decoded>) -> Vec<Vec<Decoded>> {
     let mut parts: Vec<Vec<Decoded>> = Vec::new();
     let mut weight = 0;
@@ -97,7 +100,8 @@ fn respond(responders: Vec<Option<ApplyResponder<TypeConfig>>>, outcomes: Vec<Ou
     }
 }
 
-/// Decodes an entry. An error stops the server: if it skipped the entry, other servers would still apply it.
+/// Decodes an entry. An error stops the server: if it skipped the entry, other servers would still
+/// apply it.
 fn decode(entry: Entry) -> Result<Decoded, io::Error> {
     let id = entry.log_id;
     let what = match entry.payload {

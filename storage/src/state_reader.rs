@@ -31,13 +31,14 @@ impl StateReader {
         Self { shared }
     }
 
-    /// Reads the state. No entry is applied meanwhile. So clone what you need, because records are shared,
-    /// and work on it afterwards.
+    /// Reads the state. No entry is applied meanwhile. So clone what you need, because records are
+    /// shared, and work on it afterwards.
     pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         self.shared.read(|live| read(&live.state))
     }
 
-    /// Like [`read`](Self::read), for the thread of consensus: its other tasks go on while entries are applied.
+    /// Like [`read`](Self::read), for the thread of consensus: its other tasks go on while entries
+    /// are applied.
     pub fn read_aside<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         self.shared.read_aside(|live| read(&live.state))
     }
@@ -82,8 +83,8 @@ impl StateReader {
         self.shared.read(|live| live.membership.clone())
     }
 
-    /// A digest of all records. Takes about a second per million records, and blocks others for a small part
-    /// of that. Call it where blocking a thread is allowed.
+    /// A digest of all records. Takes about a second per million records, and blocks others for a
+    /// small part of that. Call it where blocking a thread is allowed.
     #[must_use]
     pub fn digest(&self) -> StateDigest {
         let (applied, revision, records) = self.read(|state| {

@@ -1,4 +1,5 @@
-//! All that a server keeps on disk. Log and image are opened together, to check that they fit together.
+//! All that a server keeps on disk. Log and image are opened together, to check that they fit
+//! together.
 
 use std::sync::Arc;
 
@@ -67,11 +68,11 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// Opens the log and the image of `directory`, and loads the state. Blocks the thread for a second or more
-    /// per million records.
+    /// Opens the log and the image of `directory`, and loads the state. Blocks the thread for a
+    /// second or more per million records.
     ///
-    /// A damaged image is renamed to `image.damaged-N` if the log still has every entry. A new image then
-    /// replaces it, and the state catches up as entries are applied.
+    /// A damaged image is renamed to `image.damaged-N` if the log still has every entry. A new
+    /// image then replaces it, and the state catches up as entries are applied.
     ///
     /// # Errors
     /// [`StorageError`] says what is wrong and what to do about it.
@@ -100,12 +101,12 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Makes the image durable with everything that is applied now. Returns the last applied entry. Waits
-    /// while a snapshot is being sent. Writes only what changed since the last checkpoint.
+    /// Makes the image durable with everything that is applied now. Returns the last applied entry.
+    /// Waits while a snapshot is being sent. Writes only what changed since the last checkpoint.
     ///
     /// # Errors
-    /// After any error the image is closed, and the server should be stopped. Nothing is lost: the log still
-    /// has every entry since the last good checkpoint.
+    /// After any error the image is closed, and the server should be stopped. Nothing is lost: the
+    /// log still has every entry since the last good checkpoint.
     pub async fn make(&self) -> Result<Option<LogId>, ImageError> {
         let meta = state_machine::checkpoint(self.shared.clone()).await?;
         Ok(meta.applied)

@@ -29,7 +29,8 @@ impl fmt::Display for ServerAddr {
 
 /// An encoded command, as it is sent and as the log stores it.
 ///
-/// It is decoded only when it is applied. So a server can store and forward commands that it cannot read yet.
+/// It is decoded only when it is applied. So a server can store and forward commands that it cannot
+/// read yet.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Payload(pub Bytes);
 

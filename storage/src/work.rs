@@ -1,7 +1,7 @@
 //! Runs work that waits for a disk, on threads beside those of the runtime.
 //!
-//! In a simulation of the whole system the work runs at once, on the caller's thread. A separate thread would
-//! end at random moments of the simulated time.
+//! In a simulation of the whole system the work runs at once, on the caller's thread. A separate
+//! thread would end at random moments of the simulated time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,7 +20,8 @@ pub(crate) fn is_simulated() -> bool {
     SIMULATED.load(Ordering::Relaxed)
 }
 
-/// Runs work that waits for a disk, without blocking the caller's thread. Must be called within a runtime.
+/// Runs work that waits for a disk, without blocking the caller's thread. Must be called within a
+/// runtime.
 ///
 /// # Errors
 /// The work panicked, or the runtime is ending.
@@ -33,8 +34,8 @@ pub async fn blocking<T: Send + 'static>(
     spawn_blocking(work).await
 }
 
-/// Runs work that may take long on the caller's thread. The runtime moves its other tasks to another thread.
-/// Otherwise consensus, which has one thread, would send no heartbeats meanwhile.
+/// Runs work that may take long on the caller's thread. The runtime moves its other tasks to
+/// another thread. Otherwise consensus, which has one thread, would send no heartbeats meanwhile.
 pub(crate) fn aside<T>(work: impl FnOnce() -> T) -> T {
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     if matches!(flavor, Ok(RuntimeFlavor::MultiThread)) {

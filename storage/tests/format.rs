@@ -1,4 +1,5 @@
-//! The bytes of payloads and rows: the format is frozen, values round-trip, and all other bytes are refused.
+//! The bytes of payloads and rows: the format is frozen, values round-trip, and all other bytes are
+//! refused.
 
 #[path = "format/access.rs"]
 mod access;

@@ -7,7 +7,8 @@ use tokio::time::{sleep, timeout};
 
 use super::identities::{WAIT, start};
 
-/// Callers that had given up once used all handshakes of their address, so that the later ones gave up too.
+/// Callers that had given up once used all handshakes of their address, so that the later ones gave
+/// up too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn impatient_callers_of_one_address_all_connect_after_a_stall() {
     let mut cluster = start(Options::servers(1)).await;

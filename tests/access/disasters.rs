@@ -1,4 +1,5 @@
-//! Runs the commands of `docs/guides/disaster-recovery.md` on the first deployment, each after its disaster. A client writes all the time.
+//! Runs the commands of `docs/guides/disaster-recovery.md` on the first deployment, each after its
+//! disaster. A client writes all the time.
 
 use std::time::Instant;
 
@@ -17,7 +18,8 @@ fn section(heading: &str) -> &'static str {
         .expect("the heading")
 }
 
-/// The first deployment with its backup. Afterwards the primary has moved, so the backup names the wrong one.
+/// The first deployment with its backup. Afterwards the primary has moved, so the backup names the
+/// wrong one.
 async fn deployment() -> Deployment {
     let mut deployment = Deployment::on(&[Host::LOOPBACK; 3], &own_loopback());
     deployment
@@ -77,7 +79,8 @@ async fn is_undisturbed(deployment: &mut Deployment) {
     );
 }
 
-/// Kills the primary, and checks that its successor has a new era's epoch and every write. Returns the screen.
+/// Kills the primary, and checks that its successor has a new era's epoch and every write. Returns
+/// the screen.
 async fn fails_over(deployment: &mut Deployment) -> String {
     deployment.paste(
         [1],

@@ -62,7 +62,8 @@ async fn a_join_token_admits_one_key() {
         "an anonymous client has written to the log"
     );
 
-    // The role in the join token is only a hint for `tenure join`. Editing the role gives no more rights.
+    // The role in the join token is only a hint for `tenure join`. Editing the role gives no more
+    // rights.
     let ann = join(
         &JoinToken {
             role: AccessRole::Admin,

@@ -44,7 +44,8 @@ impl Machine {
         }
     }
 
-    /// The arguments for the program `env` that run `tenure` with this command line on this machine.
+    /// The arguments for the program `env` that run `tenure` with this command line on this
+    /// machine.
     fn command(&self, line: &str) -> Vec<String> {
         let mut words = vec![
             "-i".to_owned(),
@@ -104,8 +105,8 @@ impl Machine {
 
     /// Runs `init` or `join` with ports that are free.
     pub fn set_up(&self, line: &str) -> String {
-        // The command also uses `port + 1`, which is not reserved. A unique address, derived from `port`, prevents a
-        // collision.
+        // The command also uses `port + 1`, which is not reserved. A unique address, derived from
+        // `port`, prevents a collision.
         let port = free_ports(1).expect("a port")[0];
         self.run(&format!(
             "{line} --address 127.77.{}.{} --port {port}",

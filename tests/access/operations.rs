@@ -8,7 +8,8 @@ use testkit::failover::network::Host;
 use super::identities::says;
 use super::pages::{Deployment, own_loopback};
 
-/// Two Redis on each machine, replicating by hand from machine 1. Then three servers, and nodes without an agent.
+/// Two Redis on each machine, replicating by hand from machine 1. Then three servers, and nodes
+/// without an agent.
 const BEFORE: &str = r#"
 # On each machine
 umask 077 && export TENURE_DIR=~/tenure && mkdir ~/tenure && cd ~/tenure

@@ -94,7 +94,8 @@ impl Deployment {
         }
     }
 
-    /// Pastes each part that begins with `# On`. `TOKEN` stands for the latest invite. Returns the number of lines.
+    /// Pastes each part that begins with `# On`. `TOKEN` stands for the latest invite. Returns the
+    /// number of lines.
     pub async fn follow(&mut self, page: &str) -> usize {
         let mut lines = 0;
         for part in page.split("\n# On ").skip(1) {

@@ -1,5 +1,5 @@
-//! Pledges over a slow connection. No server renews a lease meanwhile, so each missed pledge can stop a
-//! primary.
+//! Pledges over a slow connection. No server renews a lease meanwhile, so each missed pledge can
+//! stop a primary.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -71,7 +71,8 @@ fn every_released_command_and_record_decodes() {
     }
 }
 
-/// `core/tests/reasons` ties the present examples to the code. So it is enough that the released ones are among them.
+/// `core/tests/reasons` ties the present examples to the code. So it is enough that the released
+/// ones are among them.
 #[test]
 fn every_released_reason_keeps_its_json_and_its_bytes() {
     let examples = |file: &Path| {

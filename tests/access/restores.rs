@@ -1,5 +1,6 @@
-//! Backups and restores one step beside the documented path. The first test has the lines of the table "Stolen keys and a
-//! restore" in `docs/guides/security.md`. Those about an instance that lies are in `core/tests/failover/scenarios/restores.rs`.
+//! Backups and restores one step beside the documented path. The first test has the lines of the
+//! table "Stolen keys and a restore" in `docs/guides/security.md`. Those about an instance that
+//! lies are in `core/tests/failover/scenarios/restores.rs`.
 
 use std::fs;
 use std::net::TcpStream;

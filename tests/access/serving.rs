@@ -1,4 +1,5 @@
-//! A Redis under a secure cluster keeps serving: with forgers, during a rotation, and in a flood of anonymous clients.
+//! A Redis under a secure cluster keeps serving: with forgers, during a rotation, and in a flood of
+//! anonymous clients.
 
 use std::cell::Cell;
 
@@ -30,7 +31,8 @@ fn credentials_of(cluster: &Cluster, agent: usize) -> Credentials {
         .expect("a credentials file")
 }
 
-/// Forges a report that the primary's process has exited. The leader would accept that as proof of a fence.
+/// Forges a report that the primary's process has exited. The leader would accept that as proof of
+/// a fence.
 async fn forge_exit(cluster: &Cluster) {
     let status = v1::InstanceStatus {
         service: Redis::SERVICE.to_owned(),
@@ -114,7 +116,8 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
         deployment.service(),
     );
     let cluster = &deployment.cluster;
-    // This client shares its credentials file with an agent. So the agent's renewals replace the client's key too.
+    // This client shares its credentials file with an agent. So the agent's renewals replace the
+    // client's key too.
     let reader = super::identities::client(&credentials_of(cluster, 3));
     let load = async {
         let mut rounds = 0;

@@ -1,10 +1,12 @@
 //! Compares the output that the documentation shows with what the commands really print.
 //!
-//! A page marks a `console` block with the situation that it shows, such as `<!-- output: healthy -->`. This test takes
-//! a real cluster through each situation, and runs the commands of those blocks on its first machine.
+//! A page marks a `console` block with the situation that it shows, such as
+//! `<!-- output: healthy -->`. This test takes a real cluster through each situation, and runs the
+//! commands of those blocks on its first machine.
 //!
-//! Numbers, ids and the order of words may differ from run to run, and are not compared. A block with a line `...` is
-//! an excerpt. Run the test with `TENURE_WRITE_GOLDEN=1` to fill in all other blocks that differ.
+//! Numbers, ids and the order of words may differ from run to run, and are not compared. A block
+//! with a line `...` is an excerpt. Run the test with `TENURE_WRITE_GOLDEN=1` to fill in all other
+//! blocks that differ.
 
 mod blocks;
 
@@ -27,7 +29,8 @@ start_redis() { redis-server "$PWD/redis.conf" > redis.log 2>&1 & }
 start_redis
 until redis-cli -h 10.0.0.$N INFO replication | grep -E 'role:master|link_status:up'; do sleep 0.1; done"#;
 
-/// The ports for foreign protocols. With the default timing, a busy machine could show an election as a problem.
+/// The ports for foreign protocols. With the default timing, a busy machine could show an election
+/// as a problem.
 const SERVER: &str = r#"
 cat >> server.toml <<EOF
 timing = { heartbeat = '300ms', election_min = '1s', election_max = '1300ms' }
@@ -153,7 +156,8 @@ impl Cluster {
         outputs
     }
 
-    /// Runs the blocks of a situation whose commands change nothing. A cluster may need a moment to settle.
+    /// Runs the blocks of a situation whose commands change nothing. A cluster may need a moment to
+    /// settle.
     async fn look(&mut self, situation: &str) {
         for shown in self.book.of(situation) {
             let mut outputs = self.outputs(&shown).await;

@@ -1,4 +1,5 @@
-//! One wrong argument, one lost file or one stray signal on a real machine ends nothing for good (promise 11).
+//! One wrong argument, one lost file or one stray signal on a real machine ends nothing for good
+//! (promise 11).
 
 use std::fs;
 

@@ -1,6 +1,7 @@
 //! Every call with every identity, against a real server. `calls.txt` has the outcomes.
 //!
-//! `TENURE_WRITE_GOLDEN=1` writes the file again. `core/tests/access` has the same table for commands.
+//! `TENURE_WRITE_GOLDEN=1` writes the file again. `core/tests/access` has the same table for
+//! commands.
 
 use std::time::Duration;
 
@@ -73,7 +74,8 @@ pub fn pledge_request(of: NodeId, leaseholder: NodeId) -> PledgeRequest {
     }
 }
 
-/// A harmless request that is valid enough to reach the permission check. For most methods, the request is empty.
+/// A harmless request that is valid enough to reach the permission check. For most methods, the
+/// request is empty.
 fn request(method: &str) -> Vec<u8> {
     let service = "blobs".to_owned();
     let identity = Some(raft::Identity {
@@ -266,7 +268,8 @@ fn forged_identities(cluster: &Cluster) -> Vec<(&'static str, Credentials)> {
     ]
 }
 
-/// TLS settings that present this credentials file but do not verify the server, as an attacker would.
+/// TLS settings that present this credentials file but do not verify the server, as an attacker
+/// would.
 fn unverifying(credentials: &Credentials) -> Security {
     let tls_identity = CredentialsFile::read(credentials.path()).and_then(TlsIdentity::new);
     Security::Mutual(
@@ -332,7 +335,8 @@ async fn every_call_with_every_identity() {
     let mut table = format!("{LEGEND}\n");
     for (column, (name, security)) in callers.iter().enumerate() {
         table += &format!("{}{name}\n", "| ".repeat(column));
-        // Each handshake of an anonymous client waits for its turn, so the calls to the API share a connection.
+        // Each handshake of an anonymous client waits for its turn, so the calls to the API share a
+        // connection.
         let shared = raw::channel(api, security);
         for (row, method) in rows.iter_mut().zip(&methods) {
             let channel = match method.split_once('/').map(|(service, _)| service) {

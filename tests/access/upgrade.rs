@@ -13,10 +13,11 @@ const RELEASED: &str = "TENURE_RELEASED";
 /// Names a program with the next feature level, which `cargo xtask verify upgrade` builds.
 const NEXT: &str = "TENURE_NEXT";
 
-/// Three machines with a server, a Redis and an agent each. `tenure` is a link to the machine's version.
+/// Three machines with a server, a Redis and an agent each. `tenure` is a link to the machine's
+/// version.
 ///
-/// On a busy machine, a restart can outlast the default lease, and a stall the default election. `packaging/trial` uses
-/// the defaults.
+/// On a busy machine, a restart can outlast the default lease, and a stall the default election.
+/// `packaging/trial` uses the defaults.
 const DEPLOYMENT: &str = r#"
 # On each machine
 umask 077 && export TENURE_DIR=~/tenure && mkdir ~/tenure ~/bin && cd ~/tenure && PATH=~/bin:$PATH
@@ -46,7 +47,8 @@ until tenure cluster export | grep "instances.db-$N "; do sleep 0.05; done
 tenure service start cache --on db-1
 "#;
 
-/// What a package does, in the order of `docs/guides/upgrade.md`. The new preference proves that the leader has heard the new agent.
+/// What a package does, in the order of `docs/guides/upgrade.md`. The new preference proves that
+/// the leader has heard the new agent.
 const REPLACE: &str = r#"
 tenure cluster may-stop --wait
 ln -sf "$PROGRAM" ~/bin/tenure
@@ -146,7 +148,8 @@ async fn a_new_command_waits_for_the_finalize_and_the_old_version_is_refused_aft
         tenure backup new.backup; refused 'feature level 2' $OLD backup --check new.backup";
     deployment.paste([1], finalize).await;
 
-    // After a kill, only the log has the new level. The old server stops at that entry, or the others refuse it first.
+    // After a kill, only the log has the new level. The old server stops at that entry, or the
+    // others refuse it first.
     let after_kill = "tenure cluster may-stop --wait; kill -KILL $SERVER; wait $SERVER || true
         $OLD server > old.log 2>&1 & SERVER=$!
         until grep 'feature level' old.log; do sleep 0.05; done

@@ -27,7 +27,8 @@ async fn machines_in_1970_and_2100_form_one_cluster() {
     WAIT.eventually("three voters", voters).await;
     says(first.run("history"), "1970-01-01");
 
-    // A join token expires by its leader's clock. So an election between the two steps needs a new join token.
+    // A join token expires by its leader's clock. So an election between the two steps needs a new
+    // join token.
     let admit = async |machine: &Machine, whom: &str| {
         let join = async || {
             machine.try_run(&format!(

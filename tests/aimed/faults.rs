@@ -106,7 +106,8 @@ impl<S: Target> Run<S> {
             self.count("first faults without their event", 1);
             return false;
         };
-        // After 300 ms the leader has heard the new primary's position, and the lagging replica may still be far behind.
+        // After 300 ms the leader has heard the new primary's position, and the lagging replica may
+        // still be far behind.
         let delay = Duration::from_millis(self.pick(&[0, 300]) + self.chance.below(40));
         tokio::time::sleep(delay).await;
         self.second_fault(second, primary, lagging).await;
@@ -115,7 +116,8 @@ impl<S: Target> Run<S> {
         true
     }
 
-    /// Makes one replica lag. Another store may be slow to connect, so that the lagging one attaches first.
+    /// Makes one replica lag. Another store may be slow to connect, so that the lagging one
+    /// attaches first.
     async fn slow_down(&mut self, lagging: usize) {
         for node in 0..NODES {
             let (lag, delay) = match node == lagging {
@@ -241,7 +243,8 @@ impl<S: Target> Run<S> {
         Some(((0..NODES).find(is_there)?, assignment.epoch))
     }
 
-    /// Shuts all stores down, beginning with any of them, and starts them again. Returns the primary's node.
+    /// Shuts all stores down, beginning with any of them, and starts them again. Returns the
+    /// primary's node.
     pub async fn restart_all_in_order(&mut self) -> usize {
         let first = self.chance.up_to(NODES - 1);
         println!("all stores restart in order, beginning with {first}");

@@ -1,4 +1,5 @@
-//! Ends a round: starts what was killed, waits for the service, and reads the acknowledged writes back from each store.
+//! Ends a round: starts what was killed, waits for the service, and reads the acknowledged writes
+//! back from each store.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,7 +16,8 @@ use super::{Run, WAIT, stores::Target};
 
 /// How long the leader may take to decide on the second fault, before the killed processes return.
 const DECISION_WAIT: Wait = Wait::seconds(3).every_ms(50);
-/// A failover counts as blocked for good once it has lacked its proof for this long, with all stores running.
+/// A failover counts as blocked for good once it has lacked its proof for this long, with all
+/// stores running.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 
 /// A writer's index, and the number of one of its writes.
@@ -42,7 +44,8 @@ impl Oracle {
 }
 
 impl<S: Target> Run<S> {
-    /// Brings the service back, and checks the writes since the previous round. Returns the primary's node.
+    /// Brings the service back, and checks the writes since the previous round. Returns the
+    /// primary's node.
     pub async fn recover(&mut self) -> usize {
         let before = self.acknowledged();
         let is_decided = async || {
@@ -102,7 +105,8 @@ impl<S: Target> Run<S> {
         explanation.decision.err()
     }
 
-    /// Waits until the primary serves with both replicas in sync. None if only an operator can end the outage.
+    /// Waits until the primary serves with both replicas in sync. None if only an operator can end
+    /// the outage.
     async fn in_sync_unless_blocked(&self) -> Option<(usize, Epoch)> {
         let (service, before) = (self.deployment.service(), self.acknowledged());
         let mut blocked_since = None;
@@ -133,7 +137,8 @@ impl<S: Target> Run<S> {
         settled.await.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Checks that the faults have destroyed nothing, and reseeds the service from a store that has every write.
+    /// Checks that the faults have destroyed nothing, and reseeds the service from a store that has
+    /// every write.
     async fn reseed(&mut self) -> (usize, Epoch) {
         let writes = self.writes_since(self.oracle.checked);
         let complete = WAIT.until("a store with every acknowledged write", async || {

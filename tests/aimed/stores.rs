@@ -20,14 +20,16 @@ use crate::stores::deployment::{Kind, Plan};
 pub trait Target: Kind {
     /// How an application writes. It waits for no replica itself.
     const THROUGH_PROXY: Self::Protocol;
-    /// More lines for the store's configuration. A killed store must keep its writes, or two faults could destroy one.
+    /// More lines for the store's configuration. A killed store must keep its writes, or two faults
+    /// could destroy one.
     const SETTINGS: &str;
     /// More lines for the table of the proxy.
     const PROXY_SETTINGS: &str;
     /// A little more than a primary sends before the first write.
     const HANDSHAKE_BYTES: usize;
 
-    /// The driver's settings for a store behind a relay. `all` are the stores of the service, with their relays.
+    /// The driver's settings for a store behind a relay. `all` are the stores of the service, with
+    /// their relays.
     fn driver_settings(&self, dialect: Dialect, all: &[(&Self, SocketAddr)]) -> String;
 
     /// Stops the store as its service manager would, and waits for the exit.
@@ -114,7 +116,8 @@ impl Target for Mariadb {
     }
 }
 
-/// A store that clients and replicas reach through a relay. Only its agent and the oracle connect directly.
+/// A store that clients and replicas reach through a relay. Only its agent and the oracle connect
+/// directly.
 pub struct Relayed<S> {
     pub store: S,
     pub directory: PathBuf,

@@ -1,4 +1,5 @@
-//! Anonymous clients on the Raft port of an open cluster. A secure one ends their handshake, which `tests/access` checks.
+//! Anonymous clients on the Raft port of an open cluster. A secure one ends their handshake, which
+//! `tests/access` checks.
 
 use futures::stream;
 use tenure_core::Record;

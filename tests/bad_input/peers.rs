@@ -1,6 +1,7 @@
 //! Servers whose configuration is wrong about the other servers.
 //!
-//! These clusters are open. With identities, TLS would turn the wrong server away before the checks under test see it.
+//! These clusters are open. With identities, TLS would turn the wrong server away before the checks
+//! under test see it.
 
 use std::fs;
 
@@ -112,7 +113,8 @@ async fn a_list_with_swapped_addresses_is_noticed_by_both_ends() {
     let own = swapped[2].clone();
     (swapped[0].id, swapped[1].id) = (swapped[1].id, swapped[0].id);
     configure(&cluster, 2, "test", &own, &swapped);
-    // Server 3 has the wrong list. Server 2 starts only after servers 1 and 3 have logged the mistake.
+    // Server 3 has the wrong list. Server 2 starts only after servers 1 and 3 have logged the
+    // mistake.
     cluster.launch(2).expect("started");
     cluster.launch(0).expect("started");
     logged(

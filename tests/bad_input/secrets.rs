@@ -1,4 +1,5 @@
-//! No error prints a secret from a file. A generator makes the mistakes, and the oracle looks for the secret.
+//! No error prints a secret from a file. A generator makes the mistakes, and the oracle looks for
+//! the secret.
 
 use std::path::Path;
 

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// A machine of the deployment. At the start, `Node(0)` is the primary, and `Node(1)` would replace it.
+/// A machine of the deployment. At the start, `Node(0)` is the primary, and `Node(1)` would replace
+/// it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Machine {
     Node(usize),

@@ -1,4 +1,5 @@
-//! One deployment with one breakage, and the oracle. Each machine has a network namespace of its own.
+//! One deployment with one breakage, and the oracle. Each machine has a network namespace of its
+//! own.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -20,7 +20,8 @@ const COMMIT: &str = "commit() { head -c 20000 /dev/urandom > $1; git add .; git
 const MISS_COMMIT: &str =
     "cd store-3/git/app.git/tenure; ls | grep -v staged | xargs -I V mv V V.staged";
 
-/// `main` gets the files x, y and z in one push, and w in the next. The branch `early` has none of them.
+/// `main` gets the files x, y and z in one push, and w in the next. The branch `early` has none of
+/// them.
 async fn filled() -> (Deployment, String) {
     let deployment = start(THREE).await;
     let to = url(&deployment, 0, "app");
@@ -200,7 +201,8 @@ async fn a_restore_from_the_trash_keeps_nothing_of_a_staged_leftover() {
 #[tokio::test]
 #[ignore = "needs git"]
 async fn a_damaged_copy_that_a_rebuild_has_counted_is_replaced() {
-    // A rebuild reads no data. It relies on the leader, which verifies the copies of each node that serves again.
+    // A rebuild reads no data. It relies on the leader, which verifies the copies of each node that
+    // serves again.
     let ((old, _), mut new) = (filled().await, start(THREE).await);
     old.shell(&format!("{ROT}; rot 3 x"), 0).await;
     for (from, to) in old.stores.iter().zip(&mut new.stores) {

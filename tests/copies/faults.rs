@@ -1,5 +1,6 @@
-//! Two writers of files and of pushes, five storage nodes in network namespaces, and random faults. After each fault an oracle
-//! reads the disks: every copy that counts as fresh has every acknowledged write.
+//! Two writers of files and of pushes, five storage nodes in network namespaces, and random faults.
+//! After each fault an oracle reads the disks: every copy that counts as fresh has every
+//! acknowledged write.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -136,7 +137,8 @@ fn staged_tips(repository: &std::path::Path, version: u64) -> Vec<String> {
         .collect()
 }
 
-/// The first fresh copy that lacks an acknowledged write, except on the node `spared`. Also fails with fewer copies than `least`.
+/// The first fresh copy that lacks an acknowledged write, except on the node `spared`. Also fails
+/// with fewer copies than `least`.
 async fn judge(
     deployment: &Deployment,
     journal: &Mutex<Journal>,
@@ -295,7 +297,8 @@ async fn settle(
     (step, fault, at): (usize, Fault, usize),
 ) {
     use Fault::{NewDisk, Rot, Snapshot};
-    // Nobody can know at once what has happened to a disk. All other copies must be right at the first look.
+    // Nobody can know at once what has happened to a disk. All other copies must be right at the
+    // first look.
     let spared = matches!(fault, NewDisk | Snapshot | Rot).then_some(at);
     if let Err(why) = judge(deployment, journal, spared, 0).await {
         panic!(

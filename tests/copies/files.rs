@@ -416,7 +416,8 @@ async fn reads_go_on_without_servers_and_writes_do_not() {
     );
 }
 
-/// Sends the body of a request only after its refusal, and then a second request. Returns all that the storage node answered.
+/// Sends the body of a request only after its refusal, and then a second request. Returns all that
+/// the storage node answered.
 async fn refused_before_its_body(mut wire: Box<dyn Wire>, item: &str) -> String {
     let head = format!("PUT /{item} HTTP/1.1\r\nhost: x\r\ncontent-length: 1\r\n\r\n");
     wire.write_all(head.as_bytes()).await.expect("it reads");
@@ -429,7 +430,8 @@ async fn refused_before_its_body(mut wire: Box<dyn Wire>, item: &str) -> String 
     String::from_utf8_lossy(&answers).into_owned()
 }
 
-/// A storage node that stops reading at its refusal resets a caller that is still sending, and `curl` then loses the refusal.
+/// A storage node that stops reading at its refusal resets a caller that is still sending, and
+/// `curl` then loses the refusal.
 #[tokio::test]
 async fn a_storage_node_reads_the_rest_of_a_request_that_it_has_refused() {
     let deployment = start(Wanted::THREE).await;
@@ -528,7 +530,8 @@ async fn a_storage_node_serves_only_logins_with_the_right_to_its_items() {
     deployment.stop().await;
 }
 
-/// The refusal comes while curl is still sending, and over HTTP/2 curl loses one in some hundred of them.
+/// The refusal comes while curl is still sending, and over HTTP/2 curl loses one in some hundred of
+/// them.
 #[tokio::test]
 #[ignore = "needs curl"]
 async fn curl_gets_the_whole_refusal_of_an_upload_that_it_has_not_finished() {

@@ -1,4 +1,5 @@
-//! Four implementations of Git do the same day of work (`tests/apps/git/day.sh`), over HTTP and over the real sshd.
+//! Four implementations of Git do the same day of work (`tests/apps/git/day.sh`), over HTTP and
+//! over the real sshd.
 
 use testkit::cluster::Options;
 use testkit::deployment::storage_nodes::{Deployment, GIT, Wanted};
@@ -17,7 +18,8 @@ fn day(client: &str, directory: &str, url: &str) -> String {
     format!("mkdir {directory}; cd {directory}; sh {script:?} {client} {url}")
 }
 
-/// The same over the sshd with this name. libgit2 runs no `ssh`, so it needs the port and the key by themselves.
+/// The same over the sshd with this name. libgit2 runs no `ssh`, so it needs the port and the key
+/// by themselves.
 fn day_over_ssh(client: &str, sshd: &str, ssh: &str, path: &str) -> String {
     let (_, port) = ssh.rsplit_once("-p ").expect("the port comes last");
     let day = day(client, sshd, &format!("ssh://root@127.0.0.1:{port}{path}"));
@@ -42,7 +44,8 @@ async fn over_http(client: &str) {
 async fn over_ssh(client: &str) {
     let deployment = start(THREE).await;
 
-    // A plain repository comes first. If the day fails there, the fault is in the client or in this test.
+    // A plain repository comes first. If the day fails there, the fault is in the client or in this
+    // test.
     let (_plain, ssh) = deployment.sshd("plain", false).await;
     deployment
         .shell("git init -q --bare -b main plain.git", 0)

@@ -1,11 +1,13 @@
-//! Generated pushes with odd or hostile contents. Each must be refused as a whole, or leave a repository that can be
-//! cloned from every node and passes verification, without any repair.
+//! Generated pushes with odd or hostile contents. Each must be refused as a whole, or leave a
+//! repository that can be cloned from every node and passes verification, without any repair.
 //!
-//! A plain bare repository gets the same pushes. What Tenure accepts, plain git must accept by default, with the same
-//! refs as the result. What Tenure refuses, plain git must refuse with `receive.fsckObjects`.
+//! A plain bare repository gets the same pushes. What Tenure accepts, plain git must accept by
+//! default, with the same refs as the result. What Tenure refuses, plain git must refuse with
+//! `receive.fsckObjects`.
 //!
-//! `TENURE_PUSHES_SEED` sets the seed, and `TENURE_PUSHES_ONLY` selects the kinds whose names contain its text. To see
-//! which kind has damaged a repository, give each its own with `TENURE_PUSHES_BATCH=1`.
+//! `TENURE_PUSHES_SEED` sets the seed, and `TENURE_PUSHES_ONLY` selects the kinds whose names
+//! contain its text. To see which kind has damaged a repository, give each its own with
+//! `TENURE_PUSHES_BATCH=1`.
 
 mod draft;
 mod kinds;

@@ -1,4 +1,5 @@
-//! The oracle. It reads the disks of the copies that count as fresh, and shares no code with the storage nodes.
+//! The oracle. It reads the disks of the copies that count as fresh, and shares no code with the
+//! storage nodes.
 
 use std::path::PathBuf;
 
@@ -8,7 +9,8 @@ use testkit::deployment::storage_nodes::{Deployment, FILES};
 
 use super::traffic::is_write;
 
-/// The catalog's version of an item, and each fresh copy: its node's place in the deployment, and its directory.
+/// The catalog's version of an item, and each fresh copy: its node's place in the deployment, and
+/// its directory.
 pub async fn fresh(
     deployment: &Deployment,
     service: &str,
@@ -21,8 +23,9 @@ pub async fn fresh(
 
 /// Whether a copy is gone from its disk because the catalog has given it up.
 ///
-/// The leader drops surplus copies even while nobody writes, so one that was fresh at the lookup can be gone when it is
-/// read. A copy that vanishes without an order stays in the catalog, as a fresh or a stale one.
+/// The leader drops surplus copies even while nobody writes, so one that was fresh at the lookup
+/// can be gone when it is read. A copy that vanishes without an order stays in the catalog, as a
+/// fresh or a stale one.
 pub async fn was_dropped(deployment: &Deployment, service: &str, item: &str, at: usize) -> bool {
     if deployment.stores[at].directory_of(service, item).is_some() {
         return false;

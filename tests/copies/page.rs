@@ -1,6 +1,8 @@
-//! Runs every command of docs/guides/copies.md in a secure cluster, with the page's own tables in `agent.toml`.
+//! Runs every command of docs/guides/copies.md in a secure cluster, with the page's own tables in
+//! `agent.toml`.
 //!
-//! The section on repositories has a cluster of its own, because the other commands name no `--service`.
+//! The section on repositories has a cluster of its own, because the other commands name no
+//! `--service`.
 
 use std::net::SocketAddr;
 

@@ -43,7 +43,8 @@ fn sampled(scrapes: &str) -> BTreeMap<&str, String> {
     described.collect()
 }
 
-/// The scrapes have exactly the documented metrics and labels. Rules and dashboard name no other metric.
+/// The scrapes have exactly the documented metrics and labels. Rules and dashboard name no other
+/// metric.
 fn compare_with_the_files(scrapes: &[String]) {
     for scrape in scrapes {
         piped(
@@ -70,7 +71,8 @@ fn compare_with_the_files(scrapes: &[String]) {
     assert!(missing.is_empty(), "no scrape has {missing:?}");
 }
 
-/// A secure server refuses an anonymous client's scrape, unless its file allows that. Returns a scrape that shows a refusal.
+/// A secure server refuses an anonymous client's scrape, unless its file allows that. Returns a
+/// scrape that shows a refusal.
 async fn secure_server() -> String {
     let closed = Cluster::start(Options::servers(1)).await.expect("a server");
     let refusal = get(closed.apis()[0], "/metrics").await;

@@ -92,7 +92,8 @@ pub async fn get(address: impl Display, path: &str) -> Result<String, String> {
     }
 }
 
-/// The value of a series such as `a{b="c"}`, without the prefix. `S` stands for the label of the Redis service.
+/// The value of a series such as `a{b="c"}`, without the prefix. `S` stands for the label of the
+/// Redis service.
 pub fn value(page: &str, series: &str) -> Option<f64> {
     let start = format!(
         "tenure_{} ",
@@ -127,11 +128,13 @@ pub async fn shows(address: &str, lines: &[&str]) -> String {
 
 /// What the monitoring tests do to a deployment.
 pub trait Monitored {
-    /// Waits until all instances are in sync. Returns the primary's node, then those of the replicas.
+    /// Waits until all instances are in sync. Returns the primary's node, then those of the
+    /// replicas.
     async fn whole(&mut self) -> [usize; 3];
     /// Where an agent answers scrapes.
     fn agent(&self, node: usize) -> String;
-    /// Adds the service `blobs`, with one item on three storage nodes. A dropped storage node is a lost node.
+    /// Adds the service `blobs`, with one item on three storage nodes. A dropped storage node is a
+    /// lost node.
     async fn storage_nodes(&self) -> Vec<StorageNode>;
     /// Stops the deployment, and checks that no server has logged an error.
     async fn stop_with_clean_logs(self);

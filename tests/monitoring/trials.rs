@@ -1,4 +1,5 @@
-//! A real Prometheus scrapes a deployment. `cargo xtask verify alerts` runs these tests; the full tier leaves them out.
+//! A real Prometheus scrapes a deployment. `cargo xtask verify alerts` runs these tests; the full
+//! tier leaves them out.
 #![allow(clippy::print_stdout, reason = "a long run prints its progress")]
 
 use std::collections::BTreeSet;
@@ -181,7 +182,8 @@ impl Trial {
         self.ends("ServiceDown|ServiceBlocked").await;
     }
 
-    /// Runs one routine action. Every 18th action restarts a server, so at most three restarts happen in 15 minutes.
+    /// Runs one routine action. Every 18th action restarts a server, so at most three restarts
+    /// happen in 15 minutes.
     async fn act(&mut self, number: usize) {
         let node = format!("db-{}", number / 9 % 3 + 1);
         match number % 9 {

@@ -105,7 +105,8 @@ impl Deployment {
         }
     }
 
-    /// Runs `tenure adopt`, then the statements that it prints, and then `tenure adopt` again, which must end with `code`.
+    /// Runs `tenure adopt`, then the statements that it prints, and then `tenure adopt` again,
+    /// which must end with `code`.
     async fn make_account(&self, node: u64, code: i32) -> String {
         let (home, address) = (
             tempfile::tempdir().expect("a directory"),
@@ -303,7 +304,8 @@ async fn an_adoption_that_needs_several_attempts_fails_no_commit() {
     deployment.stop().await;
 }
 
-/// The first epoch would hide that write for good, and a failover would then lose rows behind a clean receipt.
+/// The first epoch would hide that write for good, and a failover would then lose rows behind a
+/// clean receipt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_replica_that_somebody_has_written_to_is_not_adopted() {

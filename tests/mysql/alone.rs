@@ -32,8 +32,9 @@ impl Deployment {
     }
 }
 
-/// In MariaDB one connection waits for the replica on behalf of its whole commit group. If a fence ends that
-/// connection first, the other clients of the group are told that their commits succeeded.
+/// In MariaDB one connection waits for the replica on behalf of its whole commit group. If a fence
+/// ends that connection first, the other clients of the group are told that their commits
+/// succeeded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_fence_confirms_no_commit_of_a_waiting_group() {
@@ -94,7 +95,8 @@ async fn a_fence_confirms_no_commit_of_a_waiting_group() {
 }
 
 /// A graceful stop, as by `systemctl stop`. By itself, MySQL would report success for all waiting
-/// commits, and MariaDB for some. The agent protects MySQL. MariaDB needs the step in docs/guides/mysql.md.
+/// commits, and MariaDB for some. The agent protects MySQL. MariaDB needs the step in
+/// docs/guides/mysql.md.
 pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
     let (primary, epoch) = deployment.primary().await;
@@ -128,7 +130,8 @@ pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dial
             .terminate()
             .expect("told to stop");
     }
-    // A replica that attaches while MySQL stops is a known gap: see "Stopping MySQL" in docs/guides/mysql.md.
+    // A replica that attaches while MySQL stops is a known gap: see "Stopping MySQL" in
+    // docs/guides/mysql.md.
     eventually("the port is closed", || async {
         tokio::net::TcpStream::connect(address).await.err()
     })

@@ -1,4 +1,5 @@
-//! GTID sets that differ, and work of others that is in the way. Nothing is lost, and nothing is copied on a guess.
+//! GTID sets that differ, and work of others that is in the way. Nothing is lost, and nothing is
+//! copied on a guess.
 
 use tenure_core::{Lifecycle, NodeId, NodeRef, Note};
 use testkit::mariadb::config::OPERATOR;
@@ -106,7 +107,8 @@ pub async fn a_failover_waits_for_no_backup_and_no_long_statement(dialect: Diale
         Dialect::MySql => "LOCK INSTANCE FOR BACKUP",
     };
     backup.tell(lock).await;
-    // Node 3 may have received a commit more than node 2. Then it would have to apply its statement first.
+    // Node 3 may have received a commit more than node 2. Then it would have to apply its statement
+    // first.
     let mut load = load;
     load.rest().await;
     let probe = Session::open(deployment.address(primary), OPERATOR).await;
@@ -185,8 +187,9 @@ pub async fn the_servers_defaults_for_sessions_do_not_reach_the_agent(dialect: D
     deployment.stop().await;
 }
 
-/// A row event stops a replica if it inserts a row that is there, or deletes one that is not. So the agent's tables
-/// must have the primary's rows after a rejoin, even if the new primary repeats what the old one wrote last.
+/// A row event stops a replica if it inserts a row that is there, or deletes one that is not. So
+/// the agent's tables must have the primary's rows after a rejoin, even if the new primary repeats
+/// what the old one wrote last.
 async fn survives_the_repetition_of(errant: &str, dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
     let old_epoch = "INSERT INTO tenure.epochs (epoch, began, gtids) VALUES (0, 0, '')";

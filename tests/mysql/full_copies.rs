@@ -1,4 +1,5 @@
-//! Data that MySQL's replication or its clone plug-in would leave out, although the GTIDs say that a replica is complete.
+//! Data that MySQL's replication or its clone plug-in would leave out, although the GTIDs say that
+//! a replica is complete.
 
 use testkit::mariadb::dialect::Dialect;
 
@@ -45,7 +46,8 @@ async fn replicas_that_lack_a_dump_cannot_take_over_and_are_copied_only_after_it
     }
     deployment.switchover_refused(2).await;
 
-    // After a broken link, the replica learns that it needs a copy. One that began now would lack the second half.
+    // After a broken link, the replica learns that it needs a copy. One that began now would lack
+    // the second half.
     deployment
         .tell(2, &["STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"])
         .await;

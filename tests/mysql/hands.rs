@@ -323,7 +323,8 @@ async fn a_reader_of_the_binary_log_stays_attached_where_it_is_allowed_and_is_na
     deployment.stop().await;
 }
 
-/// The server keeps one connection for administrators. The agent's watch for an exit must not take that one for good.
+/// The server keeps one connection for administrators. The agent's watch for an exit must not take
+/// that one for good.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn an_agent_that_starts_while_clients_hold_all_connections_makes_room() {

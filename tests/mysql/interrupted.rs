@@ -1,4 +1,5 @@
-//! A request to the driver ends halfway, as it does after a timeout. Its retry must reach the same result.
+//! A request to the driver ends halfway, as it does after a timeout. Its retry must reach the same
+//! result.
 
 use std::path::PathBuf;
 use std::task::Poll;
@@ -110,7 +111,8 @@ impl Deployment {
     }
 }
 
-/// Runs a future one step at a time, and drops it as soon as it has taken effect. None if it was dropped.
+/// Runs a future one step at a time, and drops it as soon as it has taken effect. None if it was
+/// dropped.
 async fn interrupted<T>(
     doing: impl Future<Output = T>,
     has_effect: impl AsyncFn() -> bool,
@@ -129,7 +131,8 @@ async fn interrupted<T>(
     None
 }
 
-/// A replica that still received after its answer to a survey could acknowledge writes that the failover loses.
+/// A replica that still received after its answer to a survey could acknowledge writes that the
+/// failover loses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn after_an_interrupted_follow_an_old_primary_can_be_detached_and_says_how_it_returned() {
@@ -162,7 +165,8 @@ async fn after_an_interrupted_follow_an_old_primary_can_be_detached_and_says_how
     deployment.stop().await;
 }
 
-/// The leader ignores the offset in an earlier epoch. It would pass over a replica that alone has the latest writes.
+/// The leader ignores the offset in an earlier epoch. It would pass over a replica that alone has
+/// the latest writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old_epoch() {
@@ -228,7 +232,8 @@ async fn settings_are_still_restored_after_a_pause_that_ran_out() {
     deployment.stop().await;
 }
 
-/// The agent removes its own transactions by deleting the log, and then sets the position again. It ends in between.
+/// The agent removes its own transactions by deleting the log, and then sets the position again. It
+/// ends in between.
 pub async fn a_log_that_was_cut_halfway_gets_its_position_back(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
     let mut load = deployment.load().await;

@@ -9,7 +9,8 @@ use super::deployment::{Deployment, service};
 use crate::stores::deployment::node;
 
 impl Deployment {
-    /// Makes one rotation of the binary log fail, with a directory in the place of its temporary index.
+    /// Makes one rotation of the binary log fail, with a directory in the place of its temporary
+    /// index.
     async fn close_binary_log(&self, node: u64) {
         let index =
             link::ask::<String>(self.address(node), OPERATOR, "SELECT @@log_bin_index").await;

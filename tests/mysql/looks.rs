@@ -38,7 +38,8 @@ impl Deployment {
         }
     }
 
-    /// Waits until a replica that is away or broken has left the in-sync set. Its grace is short meanwhile.
+    /// Waits until a replica that is away or broken has left the in-sync set. Its grace is short
+    /// meanwhile.
     pub async fn left_out(&self, replica: u64) {
         let others: Vec<u64> = ALL.into_iter().filter(|node| *node != replica).collect();
         let usual = Automation::default().replica_grace;

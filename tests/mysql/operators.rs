@@ -11,7 +11,8 @@ use crate::stores::operators;
 /// What an operator does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Act {
-    /// `FLUSH PRIVILEGES` at a replica, which writes a transaction without data into its binary log.
+    /// `FLUSH PRIVILEGES` at a replica, which writes a transaction without data into its binary
+    /// log.
     FlushPrivileges,
     /// `DROP USER` of every account that Tenure made, at the primary.
     DropAccounts,
@@ -69,7 +70,8 @@ impl operators::Act<Mariadb> for Act {
     }
 
     async fn replicates(deployment: &Deployment, primary: u64) {
-        // A replica may stop at the act only when it comes to apply it. So it must have applied later writes.
+        // A replica may stop at the act only when it comes to apply it. So it must have applied
+        // later writes.
         let primary = deployment.address(primary);
         let rows = link::ask(primary, OPERATOR, "SELECT COUNT(*) FROM app.writes").await;
         let rows: u64 = rows.expect("it answers")[0];

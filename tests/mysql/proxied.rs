@@ -21,7 +21,8 @@ use testkit::{Error, tools};
 use super::deployment::{ALL, Deployment, Plan, WAIT, eventually};
 use super::sessions::Session;
 
-/// Borrows a connection for each write. The pool lives for the whole test, and nothing tells it of a failover.
+/// Borrows a connection for each write. The pool lives for the whole test, and nothing tells it of
+/// a failover.
 #[derive(Clone, Copy)]
 struct Pooled(&'static Pool);
 

@@ -43,7 +43,8 @@ impl Deployment {
         self.replica_status(replica, "Gtid_IO_Pos").await == logged
     }
 
-    /// Keeps a replica away from the primary. The primary's agent would undo this, so it must not run.
+    /// Keeps a replica away from the primary. The primary's agent would undo this, so it must not
+    /// run.
     async fn lock_out(&self, replica: u64, primary: u64) {
         let user = self.replica_status(replica, "Master_User").await;
         let lock = format!("ALTER USER '{user}'@'%' ACCOUNT LOCK");
@@ -59,7 +60,8 @@ impl Deployment {
     }
 }
 
-/// Both replicas receive commits while they do not acknowledge. Their agents then attach them again.
+/// Both replicas receive commits while they do not acknowledge. Their agents then attach them
+/// again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn commits_whose_acknowledgements_were_lost_do_not_stop_the_primary() {
@@ -99,7 +101,8 @@ async fn commits_whose_acknowledgements_were_lost_do_not_stop_the_primary() {
     deployment.finish(load).await;
 }
 
-/// Node 2 is the only replica that has the latest commits. It cannot apply them, and has lost its connection.
+/// Node 2 is the only replica that has the latest commits. It cannot apply them, and has lost its
+/// connection.
 async fn with_unapplied_commits() -> (Deployment, Load) {
     let mut deployment = Deployment::patient().await;
     deployment.drop_agent(1);

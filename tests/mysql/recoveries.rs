@@ -131,8 +131,9 @@ pub async fn a_replica_that_looks_healthy_is_rebuilt_on_an_order(dialect: Dialec
     deployment.stop().await;
 }
 
-/// A server whose records name a relay log that it cannot open refuses to replicate. That happens after a change of the
-/// host name, and after a crash of MySQL just after its promotion, which has deleted the files but not yet the records.
+/// A server whose records name a relay log that it cannot open refuses to replicate. That happens
+/// after a change of the host name, and after a crash of MySQL just after its promotion, which has
+/// deleted the files but not yet the records.
 pub async fn a_replica_that_cannot_open_its_relay_log_gets_a_new_one(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
     let load = deployment.busy().await;

@@ -37,7 +37,8 @@ async fn writes_reach_every_instance(deployment: &Deployment) {
     deployment.all_alike().await;
 }
 
-/// The first step of a replica's release stops its replication. Its agent takes over again if a later step fails.
+/// The first step of a replica's release stops its replication. Its agent takes over again if a
+/// later step fails.
 pub async fn a_replica_whose_release_was_interrupted_can_leave_after_the_other(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
     release(&mut deployment, &[1]).await;
@@ -65,7 +66,8 @@ pub async fn a_replica_whose_release_was_interrupted_can_leave_after_the_other(d
     }
 }
 
-/// A replica's former settings need not fit the primary's, because roles change, and an agent can lose its journal.
+/// A replica's former settings need not fit the primary's, because roles change, and an agent can
+/// lose its journal.
 pub async fn released_replicas_acknowledge_if_their_primary_waits(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
     release(&mut deployment, &[1]).await;
@@ -80,7 +82,8 @@ pub async fn released_replicas_acknowledge_if_their_primary_waits(dialect: Diale
     writes_reach_every_instance(&deployment).await;
 }
 
-/// MySQL's receiver ends with an error if it connects again after its acknowledgements were turned off.
+/// MySQL's receiver ends with an error if it connects again after its acknowledgements were turned
+/// off.
 pub async fn a_released_replica_survives_the_loss_of_its_connection(dialect: Dialect) {
     let deployment = released(dialect).await;
     let load = Load::at(deployment.address(1));
@@ -91,7 +94,8 @@ pub async fn a_released_replica_survives_the_loss_of_its_connection(dialect: Dia
     deployment.all_alike().await;
 }
 
-/// By default MySQL gives up after ten attempts, and the agent has set the pause between them to a second.
+/// By default MySQL gives up after ten attempts, and the agent has set the pause between them to a
+/// second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mysqld"]
 async fn a_released_replica_of_mysql_waits_for_a_primary_that_is_down() {

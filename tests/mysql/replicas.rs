@@ -12,7 +12,8 @@ use testkit::mariadb::link;
 pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dialect: Dialect) {
     let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
     let load = deployment.busy().await;
-    // The agent sets `super_read_only` again at its next observation, so both statements go together.
+    // The agent sets `super_read_only` again at its next observation, so both statements go
+    // together.
     let rename = |tables| match dialect {
         Dialect::MariaDb => format!("RENAME TABLE {tables}"),
         Dialect::MySql => format!("SET GLOBAL super_read_only = 0; RENAME TABLE {tables}"),
@@ -88,7 +89,8 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
         deployment.whole().await;
         load.acknowledged(200).await;
         deployment.nothing_lost(load).await;
-        // With a backlog from this round, the other replica of the next one could be further behind than the late one.
+        // With a backlog from this round, the other replica of the next one could be further behind
+        // than the late one.
         deployment.all_alike().await;
     }
     deployment.stop().await;
@@ -172,8 +174,9 @@ async fn passes_check(agent: std::net::SocketAddr) -> std::io::Result<bool> {
 
 /// Runs a statement that locks a table on a replica, outside the binary log.
 ///
-/// The statement can deadlock with parallel replication: one worker waits behind the statement, and another holds the
-/// table and waits for that worker. So the statement gives up its place after a second, and asks for the lock again.
+/// The statement can deadlock with parallel replication: one worker waits behind the statement, and
+/// another holds the table and waits for that worker. So the statement gives up its place after a
+/// second, and asks for the lock again.
 pub async fn alter_replica(deployment: &Deployment, node: u64, statement: &str) {
     let statements = [
         "SET SESSION sql_log_bin = 0, lock_wait_timeout = 1",

@@ -1,5 +1,5 @@
-//! What a driver must not send: no write while it reads, and only the fence during maintenance. The server's general log
-//! is the witness.
+//! What a driver must not send: no write while it reads, and only the fence during maintenance. The
+//! server's general log is the witness.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,8 @@ const READS: [&str; 4] = [
 ];
 
 impl Deployment {
-    /// Replaces the agents by drivers in maintenance, and turns the general logs on. Their `start` creates [`Self::marker`].
+    /// Replaces the agents by drivers in maintenance, and turns the general logs on. Their `start`
+    /// creates [`Self::marker`].
     async fn recorded_drivers(&mut self) -> [Reconciler; 3] {
         for node in ALL {
             self.drop_agent(node);
@@ -99,7 +100,8 @@ fn files_under(directory: &Path) -> Vec<String> {
     files
 }
 
-/// Each request is fulfilled already, or its first step waits for the end of the maintenance. So the driver only reads.
+/// Each request is fulfilled already, or its first step waits for the end of the maintenance. So
+/// the driver only reads.
 pub async fn reading_sends_no_write(dialect: Dialect) {
     let mut deployment = Deployment::of_store(dialect).await;
     let (_, epoch) = deployment.primary().await;

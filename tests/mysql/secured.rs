@@ -16,7 +16,8 @@ use testkit::mariadb::link;
 
 use super::deployment::{ALL, Deployment, Plan, service};
 
-/// Writes a new CA, and its certificate for 127.0.0.1. The certificate expires in two and a half days.
+/// Writes a new CA, and its certificate for 127.0.0.1. The certificate expires in two and a half
+/// days.
 fn write_certificates(directory: &Path) {
     let [own, key] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
     let mut params = CertificateParams::default();
@@ -52,7 +53,8 @@ impl Deployment {
         rows.iter().filter_map(|row| row.get(0)).collect()
     }
 
-    /// Observes node 1 with wrong TLS settings. The store must count as running, and the remark must name TLS.
+    /// Observes node 1 with wrong TLS settings. The store must count as running, and the remark
+    /// must name TLS.
     async fn refuses(&self, tls: &str) {
         let instance = InstanceAt {
             service: service(),
@@ -141,7 +143,8 @@ pub async fn everything_works_where_tls_is_required(dialect: Dialect) {
     let (old, epoch) = deployment.primary().await;
     deployment.kill(old);
     let (new, _) = deployment.serves_after(epoch).await;
-    // The old primary lacks this transaction, and no log has it any more. So only a copy can bring it.
+    // The old primary lacks this transaction, and no log has it any more. So only a copy can bring
+    // it.
     deployment.locally(new, "CREATE DATABASE copied").await;
     deployment.locally(new, "FLUSH BINARY LOGS").await;
     deployment

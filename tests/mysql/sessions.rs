@@ -30,8 +30,9 @@ impl Session {
 
     /// Keeps a replica from applying the writes that it receives. Call [`allow_stalls`] first.
     ///
-    /// The replica may be a former primary, whose agent disconnects the applications a second time after 35 s. That
-    /// would release the lock, so the session uses the agent's account, which is spared.
+    /// The replica may be a former primary, whose agent disconnects the applications a second time
+    /// after 35 s. That would release the lock, so the session uses the agent's account, which is
+    /// spared.
     pub async fn stall_applier(replica: SocketAddr) -> Session {
         eventually("the replica has applied the grant", async || {
             let session = Session::open(replica, AGENT).await;

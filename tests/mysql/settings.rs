@@ -56,8 +56,8 @@ async fn a_serving_primary_switches_to_a_policy_of_no_loss() {
     deployment.finish(load).await;
 }
 
-/// A failover would not help: a new primary would lack the same replica. MySQL waits for two replicas here, MariaDB for
-/// one.
+/// A failover would not help: a new primary would lack the same replica. MySQL waits for two
+/// replicas here, MariaDB for one.
 pub async fn a_primary_that_lacks_one_acknowledgement_keeps_its_role(dialect: Dialect) {
     let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
     let before = deployment.primary().await;

@@ -119,7 +119,8 @@ impl Deployment {
         message.unwrap_or_else(|error| panic!("{statements:?}: {error}"));
     }
 
-    /// Runs a statement that makes the agent fence the server. A fence ends the sessions, also one that awaits its answer.
+    /// Runs a statement that makes the agent fence the server. A fence ends the sessions, also one
+    /// that awaits its answer.
     pub async fn provoke(&self, node: u64, statement: &str) {
         use mysql_async::prelude::Queryable as _;
         let session = link::connect(self.address(node), OPERATOR).await;

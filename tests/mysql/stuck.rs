@@ -149,7 +149,8 @@ async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
     drop(disk);
 }
 
-/// The `stop` program stops a server in order. MariaDB would then report success for commits that no replica has.
+/// The `stop` program stops a server in order. MariaDB would then report success for commits that
+/// no replica has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_primary_whose_fence_fails_is_killed_before_its_stop_program_runs() {
@@ -176,8 +177,8 @@ async fn a_primary_whose_fence_fails_is_killed_before_its_stop_program_runs() {
     deployment.stop().await;
 }
 
-/// The initial data take a third of the disk, and a copy in progress takes another third. Some versions wait for free
-/// space, and some exit.
+/// The initial data take a third of the disk, and a copy in progress takes another third. Some
+/// versions wait for free space, and some exit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd, root for mounts"]
 async fn a_primary_whose_disk_is_full_is_replaced_and_follows_when_there_is_room() {

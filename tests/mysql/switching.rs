@@ -92,7 +92,8 @@ pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialec
     deployment.finish(load).await;
 }
 
-/// A pool that has cached the address reconnects to the former primary, and would stay there for ever.
+/// A pool that has cached the address reconnects to the former primary, and would stay there for
+/// ever.
 pub async fn a_former_primary_disconnects_its_applications_twice(dialect: Dialect) {
     const ADDRESS_CACHED_FOR: Duration = Duration::from_secs(10);
     let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;

@@ -1,5 +1,5 @@
-//! The tests for both MariaDB and MySQL. The other tests of this module run on MariaDB alone: they use statements that
-//! MySQL does not have, or look at how `mariadb-backup` copies.
+//! The tests for both MariaDB and MySQL. The other tests of this module run on MariaDB alone: they
+//! use statements that MySQL does not have, or look at how `mariadb-backup` copies.
 
 use testkit::mariadb::dialect::Dialect;
 

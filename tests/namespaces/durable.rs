@@ -1,5 +1,5 @@
-//! Plain clients use the proxy of their own node, while faults hit stores, agents and links. Their history must be
-//! linearizable.
+//! Plain clients use the proxy of their own node, while faults hit stores, agents and links. Their
+//! history must be linearizable.
 
 mod clients;
 mod oracle;
@@ -41,8 +41,8 @@ enum Fault {
     FreezeReplicaAgent,
 }
 
-/// The first fault is the only one that is sure to lose writes of plain clients. With the others, the primary may be fenced
-/// before a client on a busy machine gets its turn.
+/// The first fault is the only one that is sure to lose writes of plain clients. With the others,
+/// the primary may be fenced before a client on a busy machine gets its turn.
 const ALL: [Fault; 9] = [
     Fault::CutReplicasThenKillPrimary,
     Fault::CutPrimary,
@@ -78,8 +78,8 @@ fn plain_clients_of_sentinel_lose_answered_writes() {
 }
 
 fn loses_writes(way: Way) {
-    // The loss needs a primary that takes writes after the cut. On a busy machine the default lease may run out while the
-    // agents restart, and a fenced primary loses nothing.
+    // The loss needs a primary that takes writes after the cut. On a busy machine the default lease
+    // may run out while the agents restart, and a fenced primary loses nothing.
     let mut wanted = Wanted::default();
     wanted.automation.fast_lease = wanted.automation.replica_grace;
     run(wanted, async move |trial| {
@@ -139,8 +139,8 @@ async fn findings(mut trial: Trial, way: Way, by_default: u64) -> Vec<Finding> {
     found
 }
 
-/// Restarts the agents with a proxy, the primary's last. If all restarted together, the replicas would detach for a moment,
-/// and the first fault could hit a primary that takes no writes.
+/// Restarts the agents with a proxy, the primary's last. If all restarted together, the replicas
+/// would detach for a moment, and the first fault could hit a primary that takes no writes.
 async fn add_proxies(trial: &mut Trial, way: Way) {
     let table = proxy(PROXY, trial.service().as_str(), "primary");
     let table = format!("{table}durable = {}\n", way == Way::DurableProxy);
@@ -233,7 +233,8 @@ async fn inflict(trial: &mut Trial, way: Way, fault: Fault, primary: usize, clie
         }
         Fault::CutReplicasThenKillPrimary => {
             trial.network.silence(&links.0, &links.1).expect("cut");
-            // Meanwhile the primary takes writes that no replica gets. A durable proxy answers none of them.
+            // Meanwhile the primary takes writes that no replica gets. A durable proxy answers none
+            // of them.
             match way {
                 Way::DurableProxy => tokio::time::sleep(Duration::from_millis(50)).await,
                 Way::PlainProxy | Way::Sentinel => clients.answered(primary).await,

@@ -42,7 +42,8 @@ fn leader_and_primary_killed_in_the_same_moment() {
 #[test]
 #[ignore = "needs root for namespaces, redis-server"]
 fn an_agent_that_restarts_within_its_lease_is_not_noticed() {
-    // On a busy machine the start alone can take the default lease of one second. The agent must then fence.
+    // On a busy machine the start alone can take the default lease of one second. The agent must
+    // then fence.
     let automation = Automation {
         fast_lease: Millis(4_000),
         ..Automation::default()
@@ -78,7 +79,8 @@ const AWAY_S: u64 = 5;
 /// The lease of one second, plus half a second for a late agent on a busy machine.
 const LEASE_OVER: Duration = Duration::from_millis(1_500);
 
-/// The longest allowed gap in writes when an agent returns: one lease, plus one second for a replica to reconnect.
+/// The longest allowed gap in writes when an agent returns: one lease, plus one second for a
+/// replica to reconnect.
 const AT_RETURN_MS: f64 = 2_000.0;
 
 #[test]

@@ -1,4 +1,5 @@
-//! The clients of a trial: a writer that follows the primary, and one that stays beside the old one.
+//! The clients of a trial: a writer that follows the primary, and one that stays beside the old
+//! one.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -41,7 +42,8 @@ impl Traffic {
         enough.expect("writes go on");
     }
 
-    /// Waits for the first acknowledgement after `since` that does not come from `old`. Returns its time and source.
+    /// Waits for the first acknowledgement after `since` that does not come from `old`. Returns its
+    /// time and source.
     pub async fn moved(&self, old: SocketAddr, since: Moment) -> (Moment, SocketAddr) {
         let first = self.0.moved(old, since, WAIT.bound).await;
         first.map(|ack| (ack.at, ack.by)).expect("a new primary")
@@ -88,7 +90,8 @@ impl Beside {
         self.0.seen().acks.last().expect("an acknowledgement").at
     }
 
-    /// Like [`Traffic::stop`]. Also checks that the old primary acknowledged nothing from `deposed` on.
+    /// Like [`Traffic::stop`]. Also checks that the old primary acknowledged nothing from `deposed`
+    /// on.
     pub async fn stop(self, trial: &Trial, service: &ServiceName, deposed: Option<Moment>) {
         let acks = self.0.stop(trial, service).await.acks;
         let late = acks

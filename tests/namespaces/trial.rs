@@ -1,4 +1,5 @@
-//! The testkit's deployment of processes, with Redis. Each server and each node has its own network namespace.
+//! The testkit's deployment of processes, with Redis. Each server and each node has its own network
+//! namespace.
 
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
@@ -29,7 +30,8 @@ impl Wanted {
     /// The agent's grace of [`Wanted::short_grace`].
     pub const GRACE: Millis = Millis(3_000);
 
-    /// A deployment that waits only briefly for a silent agent whose primary still serves its replicas.
+    /// A deployment that waits only briefly for a silent agent whose primary still serves its
+    /// replicas.
     pub fn short_grace() -> Self {
         let automation = Automation {
             agent_grace: Self::GRACE,
@@ -169,7 +171,8 @@ impl Trial {
         }
     }
 
-    /// Checks that all processes still run, and kills them. Agents go first, so that no failover starts.
+    /// Checks that all processes still run, and kills them. Agents go first, so that no failover
+    /// starts.
     pub fn stop(mut self) {
         for server in self.cluster.processes() {
             server.check().expect("a server runs");

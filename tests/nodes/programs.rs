@@ -41,11 +41,13 @@ pub async fn start(options: Options) -> Cluster {
 /// What the tests of nodes do to a cluster. Every failure panics.
 pub trait Programs {
     async fn add_service(&self, service: &str, policy: Policy);
-    /// The credentials file of a node that may run one service, as `tenure invite node NODE --services SERVICE` gives it.
+    /// The credentials file of a node that may run one service, as
+    /// `tenure invite node NODE --services SERVICE` gives it.
     async fn node_credentials(&self, node: &str, service: &str) -> Option<Credentials>;
     /// A client with [that credentials file](Self::node_credentials).
     async fn node_client(&self, node: &str, service: &str) -> Client;
-    /// Starts a program that finds the servers and its credentials file in its environment. It runs in the cluster's directory.
+    /// Starts a program that finds the servers and its credentials file in its environment. It runs
+    /// in the cluster's directory.
     fn spawn(
         &self,
         host: &Host,
@@ -58,7 +60,8 @@ pub trait Programs {
     async fn run(&self, host: &Host, node: &str, script: &str) -> Process;
     /// A file of the cluster's directory. Empty if it does not exist.
     fn read(&self, file: &str) -> String;
-    /// Waits until a service serves, and this many of its instances are in sync and healthy. Returns node and epoch.
+    /// Waits until a service serves, and this many of its instances are in sync and healthy.
+    /// Returns node and epoch.
     async fn settled(&self, service: &str, instances: usize) -> (String, u64);
     /// All that a command of the administrator prints, with single spaces.
     async fn tenure(&self, words: &str) -> String;

@@ -13,7 +13,8 @@ use crate::terminal::{Terminal, commands, read_page};
 
 const SCHEDULER: &str = "test \"$1\" != ping || exit 0; echo epoch $TENURE_EPOCH; exec sleep 999";
 
-/// Runs a `tenure run` of the page until its program has started. Without `--credentials`, it has those of node `a`.
+/// Runs a `tenure run` of the page until its program has started. Without `--credentials`, it has
+/// those of node `a`.
 async fn start_and_stop(cluster: &Cluster, terminal: &Terminal<'_>, line: &str) {
     let credentials = cluster.node_credentials("a", "cron").await;
     let mut wrapper = terminal
@@ -52,7 +53,8 @@ async fn pair(cluster: &Cluster) -> Vec<Process> {
     vec![primary, standby]
 }
 
-/// Kills the keeper and then its `tenure run`, so that nothing is reported, as when the machine dies.
+/// Kills the keeper and then its `tenure run`, so that nothing is reported, as when the machine
+/// dies.
 async fn crash(terminal: &mut Terminal<'_>, wrapper: Process) {
     let pid = wrapper.pid().expect("it runs");
     let keeper = format!("$(grep -ls '^PPid:.{pid}$' /proc/[0-9]*/status | cut -d/ -f3)");

@@ -1,7 +1,9 @@
-//! `tenure run` on three machines, through seeded faults. `SINGLETON_STEPS` and `SINGLETON_SEED` choose others.
+//! `tenure run` on three machines, through seeded faults. `SINGLETON_STEPS` and `SINGLETON_SEED`
+//! choose others.
 //!
-//! The oracles share no code with Tenure. Every process of the program inherits a file lock, so the kernel tells whether
-//! two programs run at once. Each program also appends its epoch to one file, as to a resource that checks epochs.
+//! The oracles share no code with Tenure. Every process of the program inherits a file lock, so the
+//! kernel tells whether two programs run at once. Each program also appends its epoch to one file,
+//! as to a resource that checks epochs.
 
 use std::time::Duration;
 
@@ -133,7 +135,8 @@ impl Trial {
         let mut all: Vec<&mut Process> = self.cluster.processes().collect();
         match fault {
             Fault::Send(signal, hit) => {
-                // docs/guides/run.md: only the process group is guarded when both processes of Tenure fail.
+                // docs/guides/run.md: only the process group is guarded when both processes of
+                // Tenure fail.
                 if hit[1] && hit[2] {
                     send(daemon, Signal::KILL);
                 }

@@ -122,7 +122,8 @@ impl Programs {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server, python3, node, dig"]
 async fn every_client_follows_the_primary_and_loses_no_acknowledged_write() {
-    // The cluster is open, because a secure one allows `SENTINEL FAILOVER` only with a password, which the clients lack.
+    // The cluster is open, because a secure one allows `SENTINEL FAILOVER` only with a password,
+    // which the clients lack.
     let rig = Rig::start(Options::default().open(), "allow_failover = true").await;
     let all = std::env::var_os(ALL_CLIENTS).is_some();
     let mut programs = all.then(|| Programs::start(&rig));

@@ -22,7 +22,8 @@ const REQUESTS: &str = "PING|ping x|PING a b|ROLE|ROLE x|AUTH x|AUTH default x|A
     SENTINEL GET-MASTER-ADDR-BY-NAME mymaster|SENTINEL GET-MASTER-ADDR-BY-NAME redis-server|UNSUBSCRIBE|SUBSCRIBE a|\
     SUBSCRIBE a|PSUBSCRIBE b*|PING|PING x|ROLE|SENTINEL MYID|UNSUBSCRIBE c|UNSUBSCRIBE|PUNSUBSCRIBE|PING";
 
-/// Fields whose values are not compared: they differ between any two Sentinels, or show a Sentinel's own settings.
+/// Fields whose values are not compared: they differ between any two Sentinels, or show a
+/// Sentinel's own settings.
 const VARYING: &str = "version id runid link-pending-commands last-ping-sent last-ok-ping-reply last-ping-reply \
     down-after-milliseconds info-refresh role-reported-time last-hello-message slave-repl-offset";
 

@@ -24,7 +24,8 @@ enum Act {
     PromoteByHand,
     /// A command that blocks for longer than any response timeout.
     LongCommand,
-    /// `CONFIG REWRITE`; then the primary's agent and its store are killed, and the store starts first.
+    /// `CONFIG REWRITE`; then the primary's agent and its store are killed, and the store starts
+    /// first.
     KillBoth,
 }
 

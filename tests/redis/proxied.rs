@@ -133,7 +133,8 @@ async fn count(address: SocketAddr, key: String, is_over: Arc<AtomicBool>) -> u6
     answers
 }
 
-/// A command that has run and got no answer is a job that `BRPOP` has lost, or a write that a retry doubles.
+/// A command that has run and got no answer is a job that `BRPOP` has lost, or a write that a retry
+/// doubles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_switchover_keeps_each_connection_and_runs_each_command_once() {

@@ -210,7 +210,8 @@ async fn a_primary_in_an_endless_script_is_replaced() {
     let mut client = TcpStream::connect(deployment.address(1)).expect("connected");
     let endless = "EVAL \"redis.call('SET', 'key', 1) while true do end\" 0\r\n";
     client.write_all(endless.as_bytes()).expect("sent");
-    // The agent grants a busy Redis one minute. By then the links have timed out, and Redis replies NOREPLICAS.
+    // The agent grants a busy Redis one minute. By then the links have timed out, and Redis replies
+    // NOREPLICAS.
     let has_moved = async || (deployment.assignment().await.epoch > epoch).then_some(());
     Wait::seconds(90)
         .every_ms(500)

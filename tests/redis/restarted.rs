@@ -7,8 +7,8 @@ use tenure_core::Millis;
 use super::deployment::ask;
 use super::deployment::{Deployment, eventually};
 
-/// `CONFIG REWRITE` takes the fence out of the file and leaves the replicas' accounts in it, so nothing in the
-/// file keeps the replicas away from the empty primary.
+/// `CONFIG REWRITE` takes the fence out of the file and leaves the replicas' accounts in it, so
+/// nothing in the file keeps the replicas away from the empty primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_primary_that_restarts_empty_without_its_agent_wipes_no_replica() {
@@ -51,7 +51,8 @@ async fn a_primary_that_restarts_empty_without_its_agent_wipes_no_replica() {
     deployment.stop().await;
 }
 
-/// Only node 2 has the latest writes. `REPLICAOF NO ONE` moves them to a history that no other instance has.
+/// Only node 2 has the latest writes. `REPLICAOF NO ONE` moves them to a history that no other
+/// instance has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_replica_that_was_promoted_by_hand_proves_no_failover() {

@@ -15,8 +15,9 @@ const ALONE: [(&str, &str); 3] = [("cut:1", "one"), ("cut:2", "two"), ("cut:3", 
 impl Deployment {
     /// Freezes the replicas, and makes the primary acknowledge writes that no replica gets.
     async fn write_alone(&self, primary: u64, replicas: &[u64]) {
-        // A new primary pauses its writers for a moment. During that pause, its agent could restore the setting between the
-        // commands below. This write changes nothing, and is answered once the pause has ended.
+        // A new primary pauses its writers for a moment. During that pause, its agent could restore
+        // the setting between the commands below. This write changes nothing, and is answered once
+        // the pause has ended.
         eventually("the end of the pause", async || {
             ask(self.port(primary), &["DEL", "nothing"]).await.ok()
         })
@@ -77,7 +78,8 @@ async fn all_there(port: u16) -> bool {
     there > 0
 }
 
-/// The test kills the third instance first. So the new primary can write nothing until the old primary follows it.
+/// The test kills the third instance first. So the new primary can write nothing until the old
+/// primary follows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut_off() {

@@ -1,4 +1,5 @@
-//! A TCP proxy that corrupts the k-th request. A request is what a client sends at once, on any connection.
+//! A TCP proxy that corrupts the k-th request. A request is what a client sends at once, on any
+//! connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,10 +12,12 @@ use tokio::sync::Notify;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
-/// How long the proxy waits for the answer that it is to drop. A statement may wait for a lock instead.
+/// How long the proxy waits for the answer that it is to drop. A statement may wait for a lock
+/// instead.
 const ANSWER_WITHIN: Duration = Duration::from_millis(300);
 
-/// What happens to a request. In each case the client loses its connection, and the server does not notice that.
+/// What happens to a request. In each case the client loses its connection, and the server does not
+/// notice that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// The server never gets it.
@@ -106,7 +109,8 @@ impl FaultyProxy {
         self.shared.struck.notified().await;
     }
 
-    /// Delivers the delayed requests, waits until the server has dealt with them, and closes their connections.
+    /// Delivers the delayed requests, waits until the server has dealt with them, and closes their
+    /// connections.
     pub async fn release(&self) {
         let held = std::mem::take(&mut self.shared.state().held);
         for (mut server, request) in held {

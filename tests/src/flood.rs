@@ -1,4 +1,5 @@
-//! Anonymous clients that hold connections open: silent, slow, with garbage, or with unfinished handshakes.
+//! Anonymous clients that hold connections open: silent, slow, with garbage, or with unfinished
+//! handshakes.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,7 +14,8 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-/// The anonymous clients' first connections are spread over this time. An anonymous client also waits this long before it reconnects.
+/// The anonymous clients' first connections are spread over this time. An anonymous client also
+/// waits this long before it reconnects.
 const PACE: Duration = Duration::from_secs(2);
 const KINDS: usize = 7;
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -33,8 +35,8 @@ struct Counts {
 }
 
 impl Flood {
-    /// Spreads this many anonymous clients over the targets. They run on a thread of their own, with a low priority, because
-    /// real anonymous clients use their own processors.
+    /// Spreads this many anonymous clients over the targets. They run on a thread of their own,
+    /// with a low priority, because real anonymous clients use their own processors.
     ///
     /// # Errors
     /// The system's error.
@@ -87,7 +89,8 @@ impl Flood {
     }
 }
 
-/// The first message of a real handshake. A replay costs nothing, but the answer costs the server a signature.
+/// The first message of a real handshake. A replay costs nothing, but the answer costs the server a
+/// signature.
 async fn client_hello() -> io::Result<Vec<u8>> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     tokio::spawn(Security::Pinned([0; 16]).open(&listener.local_addr()?.to_string()));

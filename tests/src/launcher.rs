@@ -37,7 +37,8 @@ impl Launcher {
         }
     }
 
-    /// Writes `config` to the file `name`, and starts the program with that file as its last argument.
+    /// Writes `config` to the file `name`, and starts the program with that file as its last
+    /// argument.
     pub fn start(
         &self,
         host: &Host,

@@ -1,4 +1,5 @@
-//! The testkit: starts servers, agents and stores for tests and benches, and checks what clients saw.
+//! The testkit: starts servers, agents and stores for tests and benches, and checks what clients
+//! saw.
 //!
 //! | harness | runs |
 //! |---|---|
@@ -7,9 +8,10 @@
 //! | [`deployment::storage_nodes::Deployment`] | a cluster, and storage nodes for files and repositories |
 //! | [`cluster::in_process::Servers`] | servers inside the test's process; `tests/stores/deployment.rs` adds agents and stores |
 //!
-//! All four take [`cluster::Options`], so they are secure and have relaxed timing unless a test asks otherwise.
-//! [`deployment::example`] fills a deployment with the records of `docs/examples/topology.toml`. [`redis`] and [`mariadb`] start one
-//! store, [`failover::writers`] write during a failover, and [`tools`] finds outside programs.
+//! All four take [`cluster::Options`], so they are secure and have relaxed timing unless a test
+//! asks otherwise. [`deployment::example`] fills a deployment with the records of
+//! `docs/examples/topology.toml`. [`redis`] and [`mariadb`] start one store, [`failover::writers`]
+//! write during a failover, and [`tools`] finds outside programs.
 
 pub mod chaos;
 pub mod cluster;

@@ -1,9 +1,9 @@
 //! A checker of linearizability for one register with conditional writes.
 //!
-//! The algorithm is that of Wing and Gong (1993) with Lowe's memory of configurations (2017): search
-//! for an order of the operations that respects real time and that the register could have shown.
-//! Histories are checked register by register, which is sound because linearizability is local
-//! (Herlihy and Wing, 1990).
+//! The algorithm is that of Wing and Gong (1993) with Lowe's memory of configurations (2017):
+//! search for an order of the operations that respects real time and that the register could have
+//! shown. Histories are checked register by register, which is sound because linearizability is
+//! local (Herlihy and Wing, 1990).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
@@ -336,7 +336,8 @@ mod tests {
         assert!(check((1, 10), &undone).is_err());
     }
 
-    /// Many clients at once, many of them never answered: the search must not try every subset of them.
+    /// Many clients at once, many of them never answered: the search must not try every subset of
+    /// them.
     #[test]
     fn a_stale_read_after_many_unknown_writes_is_caught() {
         let mut history = vec![];

@@ -1,4 +1,5 @@
-//! The oracles of promises 10 and 12 for real stores. Writers are the prober: they share no code with the health.
+//! The oracles of promises 10 and 12 for real stores. Writers are the prober: they share no code
+//! with the health.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +19,14 @@ use crate::deployment::NODES;
 const EVERY: Duration = Duration::from_millis(500);
 /// How long the two may disagree.
 const SETTLES_WITHIN: Duration = Duration::from_secs(5);
-/// How long one faulty instance may stop the writes: the default `agent_grace`, and the time for a failover.
+/// How long one faulty instance may stop the writes: the default `agent_grace`, and the time for a
+/// failover.
 const SERVES_WITHIN: Duration = Duration::from_secs(20);
 /// An agent that has been silent for longer does not count as reachable.
 const HEARD_WITHIN: Millis = Millis(1_000);
 
-/// Compares the leader's health of a service with what its writers see. Dropping it panics if they have disagreed, or if
-/// the service has stayed down without need.
+/// Compares the leader's health of a service with what its writers see. Dropping it panics if they
+/// have disagreed, or if the service has stayed down without need.
 #[derive(Debug)]
 pub struct Oracle {
     wrong: Arc<Mutex<Option<String>>>,
@@ -89,8 +91,8 @@ async fn first_disagreement(
     }
 }
 
-/// Finds an outage of a fully redundant service, through which all instances but one have stayed sound. Those have every
-/// acknowledged write between them, and are enough to acknowledge more.
+/// Finds an outage of a fully redundant service, through which all instances but one have stayed
+/// sound. Those have every acknowledged write between them, and are enough to acknowledge more.
 async fn first_needless_outage(
     client: &Client,
     service: &ServiceName,
@@ -120,7 +122,8 @@ async fn first_needless_outage(
     }
 }
 
-/// The instances that have been sound since the service was last fully redundant, with their offsets then.
+/// The instances that have been sound since the service was last fully redundant, with their
+/// offsets then.
 #[derive(Debug, Default)]
 struct StayedSound(BTreeMap<NodeName, u64>);
 

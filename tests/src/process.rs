@@ -80,7 +80,8 @@ impl Drop for Frozen {
 }
 
 impl Process {
-    /// Describes a process without starting it. Its standard output and error go to the file `log`, appended.
+    /// Describes a process without starting it. Its standard output and error go to the file `log`,
+    /// appended.
     #[must_use]
     pub fn new(name: impl Into<String>, program: &Path, args: Vec<String>, log: PathBuf) -> Self {
         Self {
@@ -94,14 +95,16 @@ impl Process {
         }
     }
 
-    /// Hides the environment variables that start with `prefix`. They could override the configuration.
+    /// Hides the environment variables that start with `prefix`. They could override the
+    /// configuration.
     #[must_use]
     pub fn without_env(mut self, prefix: &'static str) -> Self {
         self.drop_env_prefix = Some(prefix);
         self
     }
 
-    /// Makes the process a member of the process group with this id, which must exist when it is started.
+    /// Makes the process a member of the process group with this id, which must exist when it is
+    /// started.
     #[must_use]
     pub fn in_group(mut self, group: i32) -> Self {
         self.group = Some(group);
@@ -210,7 +213,8 @@ impl Process {
         self.signal("hang up", Signal::HUP)
     }
 
-    /// Sends SIGSTOP, and returns once all threads have stopped. The sockets of the process stay open.
+    /// Sends SIGSTOP, and returns once all threads have stopped. The sockets of the process stay
+    /// open.
     ///
     /// # Errors
     /// The system refused the signal.
@@ -219,7 +223,8 @@ impl Process {
         let Some(child) = self.child.as_ref() else {
             return Ok(());
         };
-        // One thread receives the signal. Until that one gets a core, the others go on answering requests.
+        // One thread receives the signal. Until that one gets a core, the others go on answering
+        // requests.
         let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         rustix::io::retry_on_intr(|| waitid(WaitId::Pid(Pid::from_child(child)), stopped))
             .map(drop)

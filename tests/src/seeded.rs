@@ -11,8 +11,8 @@ pub struct Seeded {
 }
 
 impl Seeded {
-    /// Reads both from the environment, as `PREFIX_STEPS` and `PREFIX_SEED`. The full tier sets neither: then the run has
-    /// `by_default` steps and the seed 1.
+    /// Reads both from the environment, as `PREFIX_STEPS` and `PREFIX_SEED`. The full tier sets
+    /// neither: then the run has `by_default` steps and the seed 1.
     ///
     /// `command` repeats a run when `--steps N --seed N` follows it.
     ///

@@ -1,5 +1,5 @@
-//! Keeps the simulation's model as unkind as the real stores: each kind of observation that a real store gives must be
-//! one that the model gives too.
+//! Keeps the simulation's model as unkind as the real stores: each kind of observation that a real
+//! store gives must be one that the model gives too.
 
 use crate::Error;
 

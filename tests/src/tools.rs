@@ -32,7 +32,8 @@ pub fn command(program: &str) -> Command {
     command
 }
 
-/// Like `command`, but returns a [`Process`] that is not started yet. The program's output goes to `log`.
+/// Like `command`, but returns a [`Process`] that is not started yet. The program's output goes to
+/// `log`.
 #[must_use]
 pub fn process(program: &str, arguments: &[&str], log: PathBuf) -> Process {
     let mut all = environment_and(program);

@@ -54,7 +54,8 @@ impl Wait {
                 let what = what.into();
                 return Err(Error::TooLate { what, bound, last });
             }
-            // Fast polling through a long wait would take the processor from the tests beside this one.
+            // Fast polling through a long wait would take the processor from the tests beside this
+            // one.
             let grown = (began.elapsed() / 5).min(POLL_MAX);
             tokio::time::sleep(self.poll.max(grown)).await;
         }

@@ -1,5 +1,5 @@
-//! Fails a test in which an agent keeps logging a warning that no finding shows. An operator reads `tenure status`, so a
-//! cause that stays in the log is as good as unknown.
+//! Fails a test in which an agent keeps logging a warning that no finding shows. An operator reads
+//! `tenure status`, so a cause that stays in the log is as good as unknown.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -1,8 +1,9 @@
 //! What every driver must do, on three real stores and without servers.
 //!
-//! One lap takes the drivers through every change of goal. In each change, the proxy between a driver and its store
-//! corrupts the k-th request. Or a person has typed something at the store just before. After each change an oracle asks
-//! the store itself. The full tier tries some k, and `TENURE_CONFORMANCE=all` tries every k.
+//! One lap takes the drivers through every change of goal. In each change, the proxy between a
+//! driver and its store corrupts the k-th request. Or a person has typed something at the store
+//! just before. After each change an oracle asks the store itself. The full tier tries some k, and
+//! `TENURE_CONFORMANCE=all` tries every k.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -150,7 +151,8 @@ fn driver_of<S: Kind>(
             .cloned()
             .unwrap_or_default(),
     );
-    // No change of goal here needs a copy of MariaDB. Without this setting, the driver cannot hide one.
+    // No change of goal here needs a copy of MariaDB. Without this setting, the driver cannot hide
+    // one.
     settings.remove("start");
     let instance = InstanceAt {
         service: ServiceName::new(S::SERVICE).expect("a name"),
@@ -334,9 +336,11 @@ impl<S: Conforms> Trio<S> {
         );
         if has_position(&request) {
             let position = result.position;
-            // A position that is too low is the dangerous one: a failover passes over the instance that has the writes.
+            // A position that is too low is the dangerous one: a failover passes over the instance
+            // that has the writes.
             let is_quiet = request == DETACH || request == FENCE;
-            // MySQL logs this statement as a transaction of the replica, which is none of the service's writes.
+            // MySQL logs this statement as a transaction of the replica, which is none of the
+            // service's writes.
             let is_errant = matches!(disruption, Some(Disruption::ByHand(typed)) if typed.contains(&"FLUSH PRIVILEGES"));
             let least = if is_quiet { truth.offset } else { before } - u64::from(is_errant);
             assert!(
@@ -433,7 +437,8 @@ impl<S: Conforms> Trio<S> {
         self.settle().await;
     }
 
-    /// Freezes the primary, and waits until its driver reports a stall. Returns the last observation if it never does.
+    /// Freezes the primary, and waits until its driver reports a stall. Returns the last
+    /// observation if it never does.
     async fn hang(&mut self, at: HangAt) -> Result<(), String> {
         let what = format!("a stall {at:?}");
         // The driver must last have seen the state from before the request.
@@ -531,8 +536,9 @@ pub async fn a_driver_reaches_each_goal_from_a_state_made_by_hand<S: Conforms>(p
     }
 }
 
-/// The leader replaces a primary that hangs only if its driver reports a stall. That must not depend on the moment: a client
-/// that repeats a harmful request makes a primary hang just when it begins to take writes.
+/// The leader replaces a primary that hangs only if its driver reports a stall. That must not
+/// depend on the moment: a client that repeats a harmful request makes a primary hang just when it
+/// begins to take writes.
 pub async fn a_driver_reports_a_stall_whenever_its_store_begins_to_hang<S: Conforms>(plan: Plan) {
     let mut trio = Trio::<S>::start(plan, PROBING_SETTINGS).await;
     let (primary, [next, third]) = (trio.primary, trio.others());

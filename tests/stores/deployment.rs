@@ -50,8 +50,8 @@ pub fn rounds(by_default: u64) -> u64 {
     testkit::seeded::number("TENURE_STORE_ROUNDS").unwrap_or(by_default)
 }
 
-/// The rounds of a test in which one replica needs a copy for the same reason each time. Its agent would refuse more of
-/// them within one epoch.
+/// The rounds of a test in which one replica needs a copy for the same reason each time. Its agent
+/// would refuse more of them within one epoch.
 pub fn rounds_of_copies() -> u64 {
     rounds(1).min(tenure_core::store::Intent::TIMES_MAX as u64)
 }
@@ -139,7 +139,8 @@ pub trait Kind: Store + Sized {
     type Protocol: Protocol;
     /// How writers write.
     const PROTOCOL: Self::Protocol;
-    /// How writers write if none of their writes may fail. A short timeout would make that depend on the machine's speed.
+    /// How writers write if none of their writes may fail. A short timeout would make that depend
+    /// on the machine's speed.
     const PATIENT_PROTOCOL: Self::Protocol = Self::PROTOCOL;
     /// The number of writers in a [`Load`].
     const WRITERS: usize = 1;
@@ -147,10 +148,12 @@ pub trait Kind: Store + Sized {
     const WAIT: Wait = Wait::DEFAULT;
     /// The outcomes that an old primary may get after a switchover.
     const AFTER_SWITCHOVER: &[Rejoin] = &[Rejoin::Identical, Rejoin::Behind];
-    /// Whether a switchover closes the connections of paused writers. Other stores refuse their writes.
+    /// Whether a switchover closes the connections of paused writers. Other stores refuse their
+    /// writes.
     const CLOSES_AT_SWITCHOVER: bool = false;
 
-    /// Prepares a node's store with its files in `data`. `logs` is on another disk, because a test may fill the first.
+    /// Prepares a node's store with its files in `data`. `logs` is on another disk, because a test
+    /// may fill the first.
     fn prepare(plan: &Plan, logs: &Path, data: PathBuf, node: u64) -> Self;
 
     /// Prepares the agent of this store.
@@ -167,7 +170,8 @@ pub trait Kind: Store + Sized {
 
 /// A server, three agents and the stores of one service.
 ///
-/// Most tests of such a deployment are about the stores. Three servers would only double their processor time.
+/// Most tests of such a deployment are about the stores. Three servers would only double their
+/// processor time.
 pub struct Deployment<S> {
     agents: BTreeMap<u64, Handle>,
     /// In place of each node's proxy process. It runs until the node's next agent starts.
@@ -336,7 +340,8 @@ impl<S: Kind> Deployment<S> {
         self.agents.get_mut(&node).expect("the agent runs")
     }
 
-    /// Starts an agent with these tables, and with a credentials file for their services. The node need not have a store.
+    /// Starts an agent with these tables, and with a credentials file for their services. The node
+    /// need not have a store.
     pub async fn launch_agent(&mut self, node: u64, tables: &str) {
         let config = self.agent_config(node);
         let enrolled = self.servers.admin.enrol_agent(&config, tables).await;
@@ -450,7 +455,8 @@ impl<S: Kind> Deployment<S> {
         Ok(moved.epoch)
     }
 
-    /// Asks for a switchover until one succeeds. A timeout prints the last refusal and the leader's explanation.
+    /// Asks for a switchover until one succeeds. A timeout prints the last refusal and the leader's
+    /// explanation.
     pub async fn switchover_when_possible(&self, to: Option<u64>) -> Epoch {
         let ask = async || self.switchover(to).await.map_err(|why| why.to_string());
         match S::WAIT.until("a switchover", ask).await {
@@ -528,8 +534,8 @@ impl<S: Kind> Deployment<S> {
         self.until("an assignment", read).await
     }
 
-    /// Waits until all nodes are in sync and report their role for the current epoch.
-    /// The in-sync set alone is not enough: just after a failover it still reflects the previous epoch.
+    /// Waits until all nodes are in sync and report their role for the current epoch. The in-sync
+    /// set alone is not enough: just after a failover it still reflects the previous epoch.
     pub async fn whole(&self) {
         self.until("all in sync in the current epoch", || async {
             let resolved = self.resolved().await?;
@@ -613,17 +619,18 @@ impl<S: Kind> Deployment<S> {
         self.until(&format!("node {node} is {state:?}"), said).await;
     }
 
-    /// Waits until a replica could take over. The in-sync set does not show that: a new or restarted member counts
-    /// only after the leader has seen it catch up.
+    /// Waits until a replica could take over. The in-sync set does not show that: a new or
+    /// restarted member counts only after the leader has seen it catch up.
     pub async fn guarded(&self) {
         self.blocked(|blocker| matches!(blocker, Blocker::Serving))
             .await;
     }
 
-    /// Waits until reports from after this call show both replicas linked, and one of them could take over.
+    /// Waits until reports from after this call show both replicas linked, and one of them could
+    /// take over.
     ///
-    /// The leader's view is older than what a test has just done. So this waits until all positions have moved twice:
-    /// the first report may have been under way already.
+    /// The leader's view is older than what a test has just done. So this waits until all positions
+    /// have moved twice: the first report may have been under way already.
     pub async fn settled(&self) {
         let mut latest = 0;
         for _ in 0..3 {
@@ -643,7 +650,8 @@ impl<S: Kind> Deployment<S> {
         receipt.expect("every change of primary leaves a receipt")
     }
 
-    /// Waits until a failover is blocked for want of a proof, which `node` cannot give because it has restarted.
+    /// Waits until a failover is blocked for want of a proof, which `node` cannot give because it
+    /// has restarted.
     pub async fn blocked_by_restart_of(&self, node: u64) {
         self.blocked(|blocker| {
             let Blocker::NotProven {
@@ -668,7 +676,8 @@ impl<S: Kind> Deployment<S> {
         .await
     }
 
-    /// Waits for a serving primary of a later epoch. Checks the cause of the change, and that it lost nothing.
+    /// Waits for a serving primary of a later epoch. Checks the cause of the change, and that it
+    /// lost nothing.
     pub async fn moved(&mut self, epoch: Epoch, cause: Cause) -> Receipt {
         let (_, next) = self.serves_after(epoch).await;
         let receipt = self.receipt(next).await;
@@ -677,7 +686,8 @@ impl<S: Kind> Deployment<S> {
         receipt
     }
 
-    /// Kills the primary. Starts it again once the writers have reached its successor, and waits until all are in sync.
+    /// Kills the primary. Starts it again once the writers have reached its successor, and waits
+    /// until all are in sync.
     pub async fn survives_a_kill(&mut self, load: &Load<S>) {
         let (primary, epoch) = self.primary().await;
         self.kill(primary);
@@ -712,7 +722,8 @@ impl<S: Kind> Deployment<S> {
         .await;
     }
 
-    /// Checks that no acknowledged write is lost and that all stores agree. Then stops the deployment.
+    /// Checks that no acknowledged write is lost and that all stores agree. Then stops the
+    /// deployment.
     pub async fn finish(mut self, load: Load<S>) {
         self.nothing_lost(load).await;
         self.all_alike().await;
@@ -759,7 +770,8 @@ impl<S: Kind> Deployment<S> {
     }
 }
 
-/// The offset of each instance. None unless both replicas are linked and one of them could take over.
+/// The offset of each instance. None unless both replicas are linked and one of them could take
+/// over.
 fn offsets_of_whole(explained: &Explanation) -> Option<Vec<u64>> {
     let (mut offsets, mut links) = (Vec::new(), 0);
     for fact in &explained.facts {

@@ -100,7 +100,8 @@ impl<S: Kind> Load<S> {
             .sum()
     }
 
-    /// Ends the writers after their present writes, which could otherwise commit during the test's next step.
+    /// Ends the writers after their present writes, which could otherwise commit during the test's
+    /// next step.
     pub async fn rest(&mut self) {
         self.2 = None;
         self.0.drain().await;

@@ -1,4 +1,5 @@
-//! A store in memory that replicates as directed, with its driver and its writers. It needs no outside program.
+//! A store in memory that replicates as directed, with its driver and its writers. It needs no
+//! outside program.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -39,7 +40,8 @@ struct Running {
 
 type Stores = BTreeMap<SocketAddr, Running>;
 
-/// The running stores of all tests. A writer knows only an address, and each store has reserved its own.
+/// The running stores of all tests. A writer knows only an address, and each store has reserved its
+/// own.
 fn stores() -> MutexGuard<'static, Stores> {
     static STORES: Mutex<Stores> = Mutex::new(BTreeMap::new());
     STORES.lock()
@@ -58,7 +60,8 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// The requests that have changed the store, except those that change nothing for a primary that serves.
+    /// The requests that have changed the store, except those that change nothing for a primary
+    /// that serves.
     pub fn received(&self) -> Vec<StoreRequest> {
         let mut received = stores()[&self.at].received.clone();
         received.retain(|request| !matches!(request.of_primary(), Some((_, Aspect::Members))));

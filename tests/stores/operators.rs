@@ -1,7 +1,8 @@
 //! Routine operator actions, chosen by a seed, against real stores under load.
 //!
-//! After each action, every replica must be in sync again. The primary may move only if the action justifies it.
-//! At the end, no acknowledged write may be missing. The oracle of the load compares the outcome all the time.
+//! After each action, every replica must be in sync again. The primary may move only if the action
+//! justifies it. At the end, no acknowledged write may be missing. The oracle of the load compares
+//! the outcome all the time.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -42,7 +43,8 @@ enum Any<A> {
     KillPrimary,
     /// Both replicas are frozen, until the outcome says that writes fail.
     FreezeReplicas,
-    /// The primary is killed during a pause, and the pause ends once the outcome says that writes fail.
+    /// The primary is killed during a pause, and the pause ends once the outcome says that writes
+    /// fail.
     KillWhilePaused,
     /// One wrong argument. The cluster must refuse it.
     Slip(Slip),
@@ -148,7 +150,8 @@ async fn kill_while_paused<S: Kind>(deployment: &mut Deployment<S>, primary: u64
         .await;
 }
 
-/// Carries out `by_default` actions, or as many as the environment says. `repeat` is the command that repeats a run.
+/// Carries out `by_default` actions, or as many as the environment says. `repeat` is the command
+/// that repeats a run.
 #[expect(clippy::print_stdout, reason = "a failure needs the steps before it")]
 pub async fn run<S: Kind, A: Act<S>>(
     mut deployment: Deployment<S>,

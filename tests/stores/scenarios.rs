@@ -1,4 +1,5 @@
-//! What Tenure promises for every store. Each scenario ends by reading back all acknowledged writes.
+//! What Tenure promises for every store. Each scenario ends by reading back all acknowledged
+//! writes.
 
 use tenure_core::{Cause, Completeness, Era, FenceProof, Millis, Phase};
 use testkit::failover::moment::Moment;
@@ -93,7 +94,8 @@ pub async fn an_agent_that_is_back_within_its_grace_moves_nothing<S: Kind>(
         deployment.stop_agent(primary).await;
         deployment.start_agent(primary).await;
         deployment.outlast_leases(&load, 2).await;
-        // The agent stays away for over a lease. But the replicas' agents see that the primary answers.
+        // The agent stays away for over a lease. But the replicas' agents see that the primary
+        // answers.
         deployment.drop_agent(primary);
         deployment
             .blocked(|blocker| blocker.why().contains("agent"))
@@ -107,7 +109,8 @@ pub async fn an_agent_that_is_back_within_its_grace_moves_nothing<S: Kind>(
     deployment.finish(load).await;
 }
 
-/// This primary acknowledges nothing once its replicas have detached, even before anybody fences it.
+/// This primary acknowledges nothing once its replicas have detached, even before anybody fences
+/// it.
 pub async fn a_primary_whose_agent_stays_away_is_replaced<S: Kind>(mut deployment: Deployment<S>) {
     const GRACE: Millis = Millis(3_000);
     deployment
@@ -149,7 +152,8 @@ pub async fn without_servers_a_primary_serves_on_pledges<S: Kind>(mut deployment
     deployment.servers.start_all().await;
     deployment.outlast_leases(&load, 2).await;
     assert_eq!(deployment.primary().await, before);
-    // A fenced primary would refuse writes. A late acknowledgement by a replica is not the primary's fault.
+    // A fenced primary would refuse writes. A late acknowledgement by a replica is not the
+    // primary's fault.
     assert_eq!(load.refused_since(begun), 0);
     assert_eq!(load.unknown_since(begun), 0);
     deployment.finish(load).await;

@@ -146,7 +146,8 @@ async fn watchers(
     watchers
 }
 
-/// Watches until told to stop, and checks after each event that the picture shows all it should and did not go back.
+/// Watches until told to stop, and checks after each event that the picture shows all it should and
+/// did not go back.
 async fn look_on(
     client: Client,
     keys: Vec<Key>,

@@ -51,13 +51,15 @@ impl Bench {
         if self.needs_valkey() {
             VALKEY.ensure()?;
         }
-        // With `tenure` among the packages, the benchmarks get the same features, and so share its compiled crates.
+        // With `tenure` among the packages, the benchmarks get the same features, and so share its
+        // compiled crates.
         let release = Cargo::new(&["build", "--release", "--locked", "--package", "tenure"]);
         release
             .clone()
             .arg("--package=tenure-benches")
             .stage("benchmarks")?;
-        // This does nothing unless a benchmark has added a feature, which the measured program must not have.
+        // This does nothing unless a benchmark has added a feature, which the measured program must
+        // not have.
         release.stage("the release")?;
         let program = target().join("release").join(self.binary());
         let mut command = Command::new(&program);

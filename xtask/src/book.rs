@@ -1,7 +1,8 @@
 //! Builds the documentation as a searchable book, with mdBook.
 //!
-//! The pages link to README, ARCHITECTURE.md and the examples, so that they also work in a clone and in the packages.
-//! mdBook reads only one directory. So the book is built from a copy of these files that keeps their paths.
+//! The pages link to README, ARCHITECTURE.md and the examples, so that they also work in a clone
+//! and in the packages. mdBook reads only one directory. So the book is built from a copy of these
+//! files that keeps their paths.
 
 use std::fs;
 use std::io;
@@ -26,7 +27,8 @@ const CONTENTS: &[&str] = &[
     "docs",
 ];
 
-/// Writes the book to `target/book/html`. Uses the `mdbook` in `PATH`, or else installs one from conda-forge.
+/// Writes the book to `target/book/html`. Uses the `mdbook` in `PATH`, or else installs one from
+/// conda-forge.
 ///
 /// # Errors
 /// A file cannot be copied, or mdBook is missing or fails. A retry is safe.

@@ -1,7 +1,8 @@
-//! The two tiers of tests. CI runs before each commit, cheapest stage first. The full tier runs every test.
+//! The two tiers of tests. CI runs before each commit, cheapest stage first. The full tier runs
+//! every test.
 //!
-//! Plain `cargo test` ignores each test that needs more than Rust, or much time. The reason in its `#[ignore]` says what
-//! it needs, and `.config/smoke-tests.txt` lists those that CI runs.
+//! Plain `cargo test` ignores each test that needs more than Rust, or much time. The reason in its
+//! `#[ignore]` says what it needs, and `.config/smoke-tests.txt` lists those that CI runs.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +23,9 @@ pub struct Ci {
     /// Run every test, not only `cargo test` and the smoke tier.
     #[arg(long)]
     full: bool,
-    /// Run only one area of the full tier, and no lints: the tests whose crate or path contains this text, such as
-    /// `redis`, `mysql`, `copies`, `access`, `namespaces`, or the name of one test.
+    /// Run only one area of the full tier, and no lints: the tests whose crate or path contains
+    /// this text, such as `redis`, `mysql`, `copies`, `access`, `namespaces`, or the name of one
+    /// test.
     area: Option<String>,
     /// Install the missing programs. Packages of the distribution need root and apt-get.
     #[arg(long)]
@@ -34,7 +36,8 @@ pub struct Ci {
 }
 
 impl Ci {
-    /// Runs every stage and stops at the first that fails. The last lines are the test runner's own summary.
+    /// Runs every stage and stops at the first that fails. The last lines are the test runner's own
+    /// summary.
     ///
     /// # Errors
     /// The first stage that failed, with the command to repeat it.
@@ -46,7 +49,8 @@ impl Ci {
         }
         if self.area.is_none() {
             lint()?;
-            // On a new machine nothing is installed yet, so this also shows that README's command needs nothing.
+            // On a new machine nothing is installed yet, so this also shows that README's command
+            // needs nothing.
             stage("README's tests", &Cargo::new(&["test", "--locked"]))?;
         }
         if self.full && self.area.is_none() {
@@ -92,14 +96,16 @@ impl Ci {
     }
 }
 
-/// Checks all that needs no build of the product, so that a slip is reported before any test is compiled.
+/// Checks all that needs no build of the product, so that a slip is reported before any test is
+/// compiled.
 fn lint() -> Result<(), Failure> {
     let format = Cargo::new(&["fmt", "--all", "--check"]);
     stage("format (`cargo fmt --all` repairs it)", &format)?;
     // With clippy as the compiler of both stages, `cargo doc` reuses what the lints have checked.
     let lints = Cargo::linted(&["check", "--workspace", "--locked", "--all-targets"]);
     stage("lints", &lints)?;
-    // In a build of the workspace, other crates turn on features that a user of the library does not get.
+    // In a build of the workspace, other crates turn on features that a user of the library does
+    // not get.
     let client = Cargo::new(&["check", "--locked", "--package", "tenure-client"]);
     stage("the client library alone", &client)?;
     stage(
@@ -128,10 +134,12 @@ fn nextest(verb: &str) -> Cargo {
     Cargo::new(&["nextest", verb, "--locked", "--run-ignored", "all"])
 }
 
-/// Tests by their paths, each with the reason of its `#[ignore]`. The reason is empty for a test that is not ignored.
+/// Tests by their paths, each with the reason of its `#[ignore]`. The reason is empty for a test
+/// that is not ignored.
 type Tests = BTreeMap<String, String>;
 
-/// The tests that `list` names. An unknown name is an error, because a renamed test would leave the tier in silence.
+/// The tests that `list` names. An unknown name is an error, because a renamed test would leave the
+/// tier in silence.
 fn smoke(list: &str, ignored: &Tests) -> Result<Tests, Failure> {
     let mut tests = Tests::new();
     for test in list
@@ -170,12 +178,14 @@ fn of_area(area: &str, ignored: &Tests) -> Result<Tests, Failure> {
     Ok(tests)
 }
 
-/// `line` is nextest's `CRATE::BINARY PATH`. One driver serves MySQL and MariaDB, so they are one area.
+/// `line` is nextest's `CRATE::BINARY PATH`. One driver serves MySQL and MariaDB, so they are one
+/// area.
 fn is_in_area(line: &str, area: &str) -> bool {
     line.contains(area) || (area == "mysql" && line.contains("mariadb"))
 }
 
-/// The tests that this machine can run. Any other fails the run, unless the caller has chosen to skip it.
+/// The tests that this machine can run. Any other fails the run, unless the caller has chosen to
+/// skip it.
 fn runnable(tests: Tests, lacks: &[Lack], skip_missing: bool) -> Result<Vec<String>, Failure> {
     let mut runnable = Vec::new();
     for (test, reason) in tests {
@@ -196,13 +206,15 @@ fn runnable(tests: Tests, lacks: &[Lack], skip_missing: bool) -> Result<Vec<Stri
     Ok(runnable)
 }
 
-/// Filtersets of nextest that together match exactly these tests. One for all could exceed Linux's limit on an argument.
+/// Filtersets of nextest that together match exactly these tests. One for all could exceed Linux's
+/// limit on an argument.
 fn any_of(tests: &[String]) -> Vec<String> {
     let exact = tests.iter().map(|test| format!("test(={test})"));
     exact.chain(["none()".to_owned()]).collect()
 }
 
-/// Asks the test binaries for their ignored tests. A binary says a reason only when it is asked to run the test.
+/// Asks the test binaries for their ignored tests. A binary says a reason only when it is asked to
+/// run the test.
 fn ignored() -> Result<Tests, Failure> {
     let all = Cargo::new(&["test", "--locked", "--tests", "--"]);
     let listed = all.clone().arg("--list").arg("--ignored").output()?;

@@ -1,4 +1,5 @@
-//! Tests the clients that the full tier leaves out: Go, Ruby, PHP, Envoy, systemd-resolved and the Redis exporter.
+//! Tests the clients that the full tier leaves out: Go, Ruby, PHP, Envoy, systemd-resolved and the
+//! Redis exporter.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +10,8 @@ use crate::long::tests_of;
 use crate::stage::{Failure, root};
 use crate::tools::{self, Need};
 
-/// Debian packages that are only unpacked. Installing systemd-resolved would change the machine's name servers.
+/// Debian packages that are only unpacked. Installing systemd-resolved would change the machine's
+/// name servers.
 const PROGRAMS: &[&str] = &[
     "systemd-resolved",
     "libsystemd-shared",
@@ -70,7 +72,8 @@ fn unpack(tools: &Path) -> Result<(), String> {
             .arg(archive.path())
             .arg(&unpacked))?;
     }
-    // Without modules, Go treats the `v9` in an import path as a directory. A symlink provides that directory.
+    // Without modules, Go treats the `v9` in an import path as a directory. A symlink provides that
+    // directory.
     let version = unpacked.join("usr/share/gocode/src/github.com/redis/go-redis/v9");
     std::os::unix::fs::symlink(".", version).map_err(failed)?;
     fs::rename(unpacked, tools.join("debian")).map_err(failed)

@@ -1,5 +1,5 @@
-//! Runs `apt-get` for Debian's unstable release, without installing anything. `cargo xtask verify clients` takes the
-//! latest client libraries from there.
+//! Runs `apt-get` for Debian's unstable release, without installing anything.
+//! `cargo xtask verify clients` takes the latest client libraries from there.
 
 use std::fs;
 use std::io;

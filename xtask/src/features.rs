@@ -1,7 +1,8 @@
-//! Compiles each feature set of the published crates as a user would: from a project outside the workspace.
+//! Compiles each feature set of the published crates as a user would: from a project outside the
+//! workspace.
 //!
-//! Inside the workspace, cargo unifies features. So `tenure-client` always has `tls` there, and code that needs it by
-//! mistake still compiles.
+//! Inside the workspace, cargo unifies features. So `tenure-client` always has `tls` there, and
+//! code that needs it by mistake still compiles.
 
 use std::fs;
 use std::path::Path;

@@ -65,7 +65,8 @@ impl Operators {
     /// Runs the tests named `operators` with `TENURE_OPERATORS_STEPS` and `TENURE_OPERATORS_SEED`.
     ///
     /// # Errors
-    /// When an acknowledged write is lost, or the primary moved without need; the output names the seed.
+    /// When an acknowledged write is lost, or the primary moved without need; the output names the
+    /// seed.
     pub fn run(&self) -> Result<(), Failure> {
         tools::ensure(Need::Tests)?;
         for store in [Store::Redis, Store::Mariadb, Store::Mysql] {
@@ -108,7 +109,8 @@ impl Aimed {
     /// Runs `tests/aimed.rs` with `TENURE_AIMED_STEPS` and `TENURE_AIMED_SEED`.
     ///
     /// # Errors
-    /// When an acknowledged write is lost, or the service does not recover; the output names the seed.
+    /// When an acknowledged write is lost, or the service does not recover; the output names the
+    /// seed.
     pub fn run(&self) -> Result<(), Failure> {
         tools::ensure(Need::Tests)?;
         let tests = [
@@ -132,7 +134,8 @@ impl Aimed {
     }
 }
 
-/// Break one setting, right, port or disk at a time on real stores, and check that the health names it.
+/// Break one setting, right, port or disk at a time on real stores, and check that the health names
+/// it.
 #[derive(Debug, Args)]
 pub struct Breakages {
     /// Try only the breakages whose name contains one of these comma-separated texts.
@@ -224,7 +227,8 @@ pub struct Trials {
     /// Repeat the stalls of the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Repeat each fault of MariaDB and MySQL this often; the full tier runs it once or twice. 0 skips them.
+    /// Repeat each fault of MariaDB and MySQL this often; the full tier runs it once or twice. 0
+    /// skips them.
     #[arg(long, value_name = "ROUNDS", default_value_t = 20)]
     mysql_rounds: u32,
     /// Run only the tests of MariaDB and MySQL.
@@ -233,11 +237,12 @@ pub struct Trials {
 }
 
 impl Trials {
-    /// Runs `tests/namespaces.rs` with `TENURE_AWAY_S`, `TENURE_STRESS_S` and `TENURE_STRESS_SEED`, and
-    /// `tests/mysql.rs` with `TENURE_STORE_ROUNDS`.
+    /// Runs `tests/namespaces.rs` with `TENURE_AWAY_S`, `TENURE_STRESS_S` and `TENURE_STRESS_SEED`,
+    /// and `tests/mysql.rs` with `TENURE_STORE_ROUNDS`.
     ///
     /// # Errors
-    /// When there are no network namespaces here, redis-server, mariadb-server or MySQL is missing, or a trial fails.
+    /// When there are no network namespaces here, redis-server, mariadb-server or MySQL is missing,
+    /// or a trial fails.
     pub fn run(&self) -> Result<(), Failure> {
         tools::ensure(Need::Tests)?;
         if !self.only_mysql {
@@ -279,7 +284,8 @@ pub struct Stores {
     versions: Vec<String>,
 }
 
-/// Each version with the package of conda-forge that has it, unless the full tier has it, and with its store's name in tests.
+/// Each version with the package of conda-forge that has it, unless the full tier has it, and with
+/// its store's name in tests.
 const VERSIONS: [(&str, Option<&str>, &str); 7] = [
     ("redis", None, "redis"),
     ("redis-8", Some("redis-server=8.8.0"), "redis"),
@@ -333,7 +339,8 @@ impl Stores {
     }
 }
 
-/// Lose, drain, remove and join storage nodes under load. The test `faults` also cuts, rots and restores them.
+/// Lose, drain, remove and join storage nodes under load. The test `faults` also cuts, rots and
+/// restores them.
 #[derive(Debug, Args)]
 pub struct Copies {
     /// Items in the store; the full tier has 50.
@@ -379,7 +386,8 @@ pub(crate) fn tests_of(module: &str) -> Cargo {
 }
 
 fn tests_named(start: &str) -> Cargo {
-    // `--package` would select other features than the full tier, and cargo would compile everything again.
+    // `--package` would select other features than the full tier, and cargo would compile
+    // everything again.
     Cargo::new(&["test", "--locked", "--test", "e2e"])
         .only(start)
         .arg("--include-ignored")

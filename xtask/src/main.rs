@@ -17,7 +17,8 @@ use xtask::{
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
 enum Task {
-    /// Run what must pass before a commit: format, lints, `cargo test` and the smoke tier. Add --full for every test.
+    /// Run what must pass before a commit: format, lints, `cargo test` and the smoke tier. Add
+    /// --full for every test.
     Test(ci::Ci),
     /// Install the programs that a check needs.
     Install {
@@ -45,7 +46,8 @@ enum Stress {
     System(system::SimulateSystem),
     /// Kill, freeze and restart servers under load.
     Chaos(long::Chaos),
-    /// Run routine operator actions against real stores. No write may be lost, and no primary may move needlessly.
+    /// Run routine operator actions against real stores. No write may be lost, and no primary may
+    /// move needlessly.
     Operators(long::Operators),
     /// Aim a second fault at the recovery from the first, on real stores with a lagging replica.
     Aimed(long::Aimed),
@@ -64,17 +66,20 @@ enum Stress {
 enum Verify {
     /// Plant safety bugs in a copy of the core, and show which test finds each.
     Planted(planted::Planted),
-    /// Mutate the core's safety rules with cargo-mutants, and list the mutants that no test detects.
+    /// Mutate the core's safety rules with cargo-mutants, and list the mutants that no test
+    /// detects.
     Mutants(mutants::Mutants),
     /// Compile each feature set of the published crates from a project outside the workspace.
     Features,
-    /// Build a version with the next feature level, and upgrade a cluster to it, back, and for good.
+    /// Build a version with the next feature level, and upgrade a cluster to it, back, and for
+    /// good.
     Upgrade,
     /// Run each supported version of each store through its tests.
     Stores(long::Stores),
     /// Run clients in Go, Ruby and PHP, Envoy and systemd-resolved through a failover.
     Clients,
-    /// Test the alert rules in a real Prometheus. Each must fire on its fault, and none in normal operation.
+    /// Test the alert rules in a real Prometheus. Each must fire on its fault, and none in normal
+    /// operation.
     Alerts(long::Alerts),
 }
 

@@ -78,10 +78,12 @@ pub struct Mutants {
 }
 
 impl Mutants {
-    /// Runs the quick tests against each mutant, and compares the survivors with the accepted mutants.
+    /// Runs the quick tests against each mutant, and compares the survivors with the accepted
+    /// mutants.
     ///
     /// # Errors
-    /// When cargo-mutants is missing, a mutant survives without a reason, or a reason is out of date.
+    /// When cargo-mutants is missing, a mutant survives without a reason, or a reason is out of
+    /// date.
     pub fn run(&self) -> Result<(), Failure> {
         if !Cargo::new(&["mutants", "--version"]).succeeds() {
             return Err(Failure {
@@ -112,7 +114,8 @@ impl Mutants {
         };
         checks.pass(&search)?;
         let mut survived = BTreeMap::new();
-        // Most mutants fail a test that has found another one in the same file, so those few tests run first.
+        // Most mutants fail a test that has found another one in the same file, so those few tests
+        // run first.
         let mut finders: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
         for mutant in &mutants {
             let likely = finders.entry(mutant.name.split(':').next()).or_default();
@@ -198,7 +201,8 @@ fn accepted(text: &str) -> Result<Counts, String> {
     Ok(counts)
 }
 
-/// Fails if a surviving mutant has no listed reason. With `whole`, also fails if a listed mutant no longer survives.
+/// Fails if a surviving mutant has no listed reason. With `whole`, also fails if a listed mutant no
+/// longer survives.
 fn judge(survived: &Counts, accepted: &Counts, whole: bool) -> Result<(), String> {
     let mut errors = Vec::new();
     for (name, &places) in survived {

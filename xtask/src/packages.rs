@@ -1,5 +1,5 @@
-//! Packages that checks need and the distribution lacks. They go into `target/tools`, which needs no root.
-//! Tests find them through `tests/src/tools.rs`.
+//! Packages that checks need and the distribution lacks. They go into `target/tools`, which needs
+//! no root. Tests find them through `tests/src/tools.rs`.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -15,7 +15,8 @@ pub enum Package {
     Npm(&'static str),
     /// `NAME=VERSION` of conda-forge, for `target/tools/conda`.
     Conda(&'static str),
-    /// Like `Conda`, in a directory of its own. So several versions of a program can stand side by side.
+    /// Like `Conda`, in a directory of its own. So several versions of a program can stand side by
+    /// side.
     Apart(&'static str),
 }
 
@@ -49,7 +50,8 @@ impl Package {
 
     fn mark(self) -> PathBuf {
         let name = self.pinned().replace('/', "-");
-        // With one mark for both places, tests would run the system's Redis and report it as Valkey.
+        // With one mark for both places, tests would run the system's Redis and report it as
+        // Valkey.
         let directory = match self {
             Self::Apart(_) => self.prefix(),
             Self::Pip(_) | Self::Npm(_) | Self::Conda(_) => root().join("target/tools"),

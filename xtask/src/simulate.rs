@@ -1,4 +1,5 @@
-//! Simulates the core under random faults: more seeds than the full tier tries, or one seed step by step.
+//! Simulates the core under random faults: more seeds than the full tier tries, or one seed step by
+//! step.
 
 use clap::{Args, ValueEnum};
 
@@ -17,8 +18,8 @@ enum Store {
 /// Simulate controllers and agents in the model world, under random faults.
 #[derive(Debug, Args)]
 pub struct Simulate {
-    /// Run this store's real plan against its model. Only the seeds whose worlds imitate that store are run: a half of them
-    /// for Redis, and a third for MySQL.
+    /// Run this store's real plan against its model. Only the seeds whose worlds imitate that store
+    /// are run: a half of them for Redis, and a third for MySQL.
     #[arg(long, conflicts_with = "exhaustive")]
     store: Option<Store>,
     /// Try this many seeds, one per core at a time. The default is 10,000, or 1 with `--seed`.
@@ -55,8 +56,8 @@ impl Simulate {
     /// Runs the test of random faults, built to run fast.
     ///
     /// # Errors
-    /// When a promise is broken; its output has the seed, the shortest list of faults that was found, and the
-    /// command that replays it.
+    /// When a promise is broken; its output has the seed, the shortest list of faults that was
+    /// found, and the command that replays it.
     pub fn run(&self) -> Result<(), Failure> {
         timed("simulation", || self.command().stage("simulation"))
     }

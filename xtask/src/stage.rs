@@ -60,7 +60,8 @@ impl Cargo {
 
     /// `cargo` with clippy as the compiler of our crates. A warning fails the build.
     ///
-    /// Unlike a build, this is incremental unless the caller says otherwise, because lints must answer within seconds.
+    /// Unlike a build, this is incremental unless the caller says otherwise, because lints must
+    /// answer within seconds.
     pub fn linted(arguments: &[&str]) -> Self {
         let incremental = std::env::var("CARGO_INCREMENTAL").unwrap_or_else(|_| "1".to_owned());
         Self::new(arguments)
@@ -76,9 +77,11 @@ impl Cargo {
         self
     }
 
-    /// Limits a `cargo test` to the tests whose paths contain `filter`. Later arguments go to the tests.
+    /// Limits a `cargo test` to the tests whose paths contain `filter`. Later arguments go to the
+    /// tests.
     ///
-    /// Cargo reports success when no test matches, for example after a rename. [`Self::stage`] fails then.
+    /// Cargo reports success when no test matches, for example after a rename. [`Self::stage`]
+    /// fails then.
     #[must_use]
     pub fn only(mut self, filter: &str) -> Self {
         self.filter = Some(filter.to_owned());
@@ -92,7 +95,8 @@ impl Cargo {
         self
     }
 
-    /// Prints `name`, then runs the command in the root of the repository. The output goes to this terminal.
+    /// Prints `name`, then runs the command in the root of the repository. The output goes to this
+    /// terminal.
     ///
     /// # Errors
     /// When cargo cannot be started or fails, or when no test matches the filter.
@@ -164,7 +168,8 @@ impl Cargo {
             .args(&self.arguments)
             .current_dir(root())
             .stdin(Stdio::null());
-        // Cargo's variables describe the package xtask. They would be wrong for the packages built now, so remove them.
+        // Cargo's variables describe the package xtask. They would be wrong for the packages built
+        // now, so remove them.
         for (name, _) in std::env::vars_os() {
             if name.to_str().is_some_and(is_about_this_package) {
                 command.env_remove(&name);

@@ -1,4 +1,5 @@
-//! Servers, clients and agents in simulated time, with more seeds than the full tier tries, or one seed again.
+//! Servers, clients and agents in simulated time, with more seeds than the full tier tries, or one
+//! seed again.
 
 use clap::Args;
 
@@ -8,7 +9,8 @@ use crate::stage::{Cargo, Failure, timed};
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub struct SimulateSystem {
-    /// Passed on, for instance `--seeds 500 --seed 1000 --seconds 60`, `--seed 7 --trace`, or `--help`.
+    /// Passed on, for instance `--seeds 500 --seed 1000 --seconds 60`, `--seed 7 --trace`, or
+    /// `--help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }

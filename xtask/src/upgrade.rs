@@ -1,7 +1,8 @@
 //! Builds a stand-in for the next release, and tests an upgrade to it.
 //!
-//! A release must know how to be the old version before a newer one exists. The stand-in is a copy of this tree with a
-//! higher feature level and one new command, `tenure node pin`, whose log entry the present version cannot read.
+//! A release must know how to be the old version before a newer one exists. The stand-in is a copy
+//! of this tree with a higher feature level and one new command, `tenure node pin`, whose log entry
+//! the present version cannot read.
 
 use std::fs;
 use std::path::{Path, PathBuf};

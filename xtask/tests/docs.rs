@@ -84,7 +84,8 @@ fn named(text: &str) -> Vec<String> {
     found
 }
 
-/// The targets of links inside the repository: a page, empty for the same one, and a heading, empty for none.
+/// The targets of links inside the repository: a page, empty for the same one, and a heading, empty
+/// for none.
 fn linked(text: &str) -> Vec<(String, String)> {
     text.split("](")
         .skip(1)

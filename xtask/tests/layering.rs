@@ -1,4 +1,5 @@
-//! Checks the crates' manifests against the table of allowed dependencies. Checks that the core stays pure.
+//! Checks the crates' manifests against the table of allowed dependencies. Checks that the core
+//! stays pure.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,8 +8,8 @@ use toml::{Table, Value};
 use xtask::stage::{Cargo, root};
 use xtask::{ci, source};
 
-/// Each directory, and the directories that it may depend on, also for builds and tests. A test that needs
-/// more belongs in `tests`.
+/// Each directory, and the directories that it may depend on, also for builds and tests. A test
+/// that needs more belongs in `tests`.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("core", &[WORLD]),
     ("proto/host", &[]),
@@ -134,8 +135,9 @@ const OWNED: &[(&str, &[&str])] = &[
         "clap",
         &["cli", "cli/demo", "benches", "xtask", "tests/system"],
     ),
-    // The agent derives the passwords of stores, and reads the dates of their certificates.
-    // The server hashes the passwords of its Sentinel port, and a storage node checks the ids of Git objects.
+    // The agent derives the passwords of stores, and reads the dates of their certificates. The
+    // server hashes the passwords of its Sentinel port, and a storage node checks the ids of Git
+    // objects.
     (
         "ring",
         &[
@@ -245,7 +247,8 @@ fn nothing(complaints: &[String]) {
     assert!(complaints.is_empty(), "\n  {}\n", complaints.join("\n  "));
 }
 
-/// A source without its comments and strings. This is rough: the core has no raw strings and no block comments.
+/// A source without its comments and strings. This is rough: the core has no raw strings and no
+/// block comments.
 fn code(text: &str) -> String {
     let lines = text
         .lines()

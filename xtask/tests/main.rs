@@ -1,4 +1,5 @@
-//! Checks of the repository itself: its manifests, its pages and its words. They build no product crate.
+//! Checks of the repository itself: its manifests, its pages and its words. They build no product
+//! crate.
 
 mod docs;
 mod layering;

@@ -1,8 +1,10 @@
-//! Every message of the product, in the files of `tests/messages`, and the rules that each one follows.
+//! Every message of the product, in the files of `tests/messages`, and the rules that each one
+//! follows.
 //!
-//! The files are for reading the messages as a whole, and they put each new one into the diff of its commit. To update
-//! them, run `TENURE_WRITE_GOLDEN=1 cargo test --package xtask`. They have the text as the source has it, with
-//! placeholders. `core/tests/reasons` has the findings and blockers with values, and `docs/reference/commands.md` the help.
+//! The files are for reading the messages as a whole, and they put each new one into the diff of
+//! its commit. To update them, run `TENURE_WRITE_GOLDEN=1 cargo test --package
+//! xtask`. They have the text as the source has it, with placeholders. `core/tests/reasons` has the
+//! findings and blockers with values, and `docs/reference/commands.md` the help.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -76,7 +78,8 @@ fn text(literal: &str) -> Option<String> {
     Some(joined.replace("\\\"", "\"").replace('\n', "\\n"))
 }
 
-/// A message has at least two plain words in a row. Keys, paths and most commands for a store do not.
+/// A message has at least two plain words in a row. Keys, paths and most commands for a store do
+/// not.
 fn is_prose(text: &str) -> bool {
     let is_word = |word: &str| {
         let word = word

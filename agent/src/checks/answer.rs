@@ -34,7 +34,8 @@ impl Check {
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) line: String,
-    /// Whether the instance is refused only because its node takes no load. Its open connections may finish.
+    /// Whether the instance is refused only because its node takes no load. Its open connections
+    /// may finish.
     pub(super) is_draining: bool,
 }
 
@@ -64,7 +65,8 @@ impl Answer {
     }
 }
 
-/// How old an observation may be. An older one means that three observations in a row were late or missed.
+/// How old an observation may be. An older one means that three observations in a row were late or
+/// missed.
 pub(super) fn fresh_for(pace: Millis) -> Duration {
     Duration::from_millis(pace.0.saturating_mul(3).saturating_add(500))
 }

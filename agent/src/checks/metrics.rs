@@ -83,8 +83,8 @@ const WAITS: Name = (
 #[derive(Debug, Default)]
 struct Page(BTreeMap<Name, Vec<Series>>);
 
-/// A scrape of thousands of services could delay a fence, because the agent has one thread. So the scrape yields after
-/// each service, and another thread formats the text.
+/// A scrape of thousands of services could delay a fence, because the agent has one thread. So the
+/// scrape yields after each service, and another thread formats the text.
 pub(super) async fn scrape(context: &CheckContext) -> Option<String> {
     let (mut page, joined) = (Page::default(), context.joined.get());
     let version = env!("CARGO_PKG_VERSION");

@@ -43,7 +43,8 @@ const LINE_BYTES_MAX: u64 = 256;
 const CONNECTION_LASTS: Duration = Duration::from_secs(5);
 /// How long a request may take to arrive.
 const REQUEST_WITHIN: Duration = Duration::from_secs(2);
-/// The pause after the system has failed to accept a connection, for example because too many files are open.
+/// The pause after the system has failed to accept a connection, for example because too many files
+/// are open.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// The answer of `/status` to another machine.
@@ -102,7 +103,8 @@ pub(crate) async fn serve(listener: TcpListener, protocol: Protocol, context: Ar
             }
         };
         open.retain(|task| !task.is_finished());
-        // If new connections had to wait, silent ones could make a load balancer drop a healthy primary.
+        // If new connections had to wait, silent ones could make a load balancer drop a healthy
+        // primary.
         if open.len() >= CONNECTIONS_MAX
             && let Some(oldest) = open.pop_front()
         {
@@ -131,7 +133,8 @@ async fn agent_check(mut stream: TcpStream, context: &CheckContext) {
         return;
     }
     let path = format!("/{}", line.trim().replacen(' ', "/", 1));
-    // Answer `maint`, not `down`. Otherwise each healthy replica would set off alerts for failed servers.
+    // Answer `maint`, not `down`. Otherwise each healthy replica would set off alerts for failed
+    // servers.
     let answer = context.check(&path);
     let answer = match answer.status {
         200 => "ready up\n",

@@ -34,8 +34,8 @@ fn follows(linked: bool) -> Observation {
     seen(Observed::Following { linked }, Health::Healthy, "")
 }
 
-/// An agent's state machine that is primary of `a` and `b` in epoch 4, and the observations of these
-/// services.
+/// An agent's state machine that is primary of `a` and `b` in epoch 4, and the observations of
+/// these services.
 fn shared(observations: &[(&str, Observation)], at: Moment) -> Arc<SharedState> {
     let held = PersistentService {
         epoch: Epoch(4),

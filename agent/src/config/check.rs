@@ -278,7 +278,8 @@ impl Checker<'_> {
     }
 }
 
-/// Checks the driver's settings now. Otherwise an error would show only when the instance needs its driver.
+/// Checks the driver's settings now. Otherwise an error would show only when the instance needs its
+/// driver.
 pub(super) fn check_driver(
     path: &Path,
     key: &str,

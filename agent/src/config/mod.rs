@@ -1,5 +1,5 @@
-//! The configuration of one node's agent. A [`AgentConfig`] is always valid, because it is checked when it is
-//! read.
+//! The configuration of one node's agent. A [`AgentConfig`] is always valid, because it is checked
+//! when it is read.
 
 mod check;
 mod file;
@@ -82,7 +82,8 @@ pub const EMBEDDED: &str = "embedded";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PledgeAddress {
     pub(crate) listen: SocketAddr,
-    /// The address to tell other agents. None if they can use the address that the agent listens on.
+    /// The address to tell other agents. None if they can use the address that the agent listens
+    /// on.
     pub(crate) advertise: Option<Endpoint>,
 }
 
@@ -214,8 +215,8 @@ impl AgentConfig {
         check::check(path, file)
     }
 
-    /// Adds the drivers of stores, such as `tenure_redis::KIND`, and checks the settings of every service. Without this,
-    /// an agent has only [`BUILT_IN`](crate::driver::BUILT_IN).
+    /// Adds the drivers of stores, such as `tenure_redis::KIND`, and checks the settings of every
+    /// service. Without this, an agent has only [`BUILT_IN`](crate::driver::BUILT_IN).
     ///
     /// # Errors
     /// As for [`AgentConfig::load`], also if a service names a driver that is still unknown.
@@ -234,8 +235,8 @@ impl AgentConfig {
         Ok(self)
     }
 
-    /// The barriers that a proxy can send, by the name of the driver. A proxy without a login of its own has that of this
-    /// node's instance.
+    /// The barriers that a proxy can send, by the name of the driver. A proxy without a login of
+    /// its own has that of this node's instance.
     pub(crate) fn barriers(
         &self,
         proxy: &ProxyConfig,
@@ -262,7 +263,8 @@ impl AgentConfig {
         Ok(barriers)
     }
 
-    /// The settings that a proxy takes from this node's instance. None if the node has no instance of its service.
+    /// The settings that a proxy takes from this node's instance. None if the node has no instance
+    /// of its service.
     pub(crate) fn inherited_by(&self, proxy: &ProxyConfig) -> Option<toml::Table> {
         const LOGIN: [&str; 3] = ["username", "password", "password_file"];
         let has_login = LOGIN.iter().any(|key| proxy.settings.contains_key(*key));
@@ -410,8 +412,8 @@ impl AgentConfig {
         &self.state_dir
     }
 
-    /// The services, in the order of the file, each with what the agent does with its primary role when it is
-    /// asked to stop.
+    /// The services, in the order of the file, each with what the agent does with its primary role
+    /// when it is asked to stop.
     pub fn services(&self) -> impl Iterator<Item = (&ServiceName, OnStop)> {
         self.services
             .iter()

@@ -5,7 +5,8 @@ use super::{AgentConfig, ServiceConfig};
 const OF_A_SERVICE: &str = "a removed service, or its driver or endpoint";
 
 impl AgentConfig {
-    /// This configuration with what a reload takes from `new`, and each key that differs, with whether it was taken.
+    /// This configuration with what a reload takes from `new`, and each key that differs, with
+    /// whether it was taken.
     pub(crate) fn reloaded(&self, new: AgentConfig) -> (AgentConfig, Vec<(&'static str, bool)>) {
         // No `..` here: a new key must be put into one of the two groups.
         let AgentConfig {

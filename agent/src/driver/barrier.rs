@@ -10,11 +10,12 @@ use super::{DriverFuture, Opaque, Session, SettingsError};
 
 /// Proves that replicas have all that one primary has done so far.
 ///
-/// The first confirmed barrier binds this value to the data of one process. A restart ends that bond, and so does a time
-/// as another instance's replica.
+/// The first confirmed barrier binds this value to the data of one process. A restart ends that
+/// bond, and so does a time as another instance's replica.
 pub trait Barrier: Send {
-    /// Sends one barrier, and returns within a bounded time. `Ok` proves two things. `acks` of the `instances` have
-    /// everything that the primary had answered before this call. And they still followed it after this call began.
+    /// Sends one barrier, and returns within a bounded time. `Ok` proves two things. `acks` of the
+    /// `instances` have everything that the primary had answered before this call. And they still
+    /// followed it after this call began.
     ///
     /// # Errors
     /// [`Unconfirmed`] says whether a retry can help. A retry is always safe.
@@ -24,8 +25,9 @@ pub trait Barrier: Send {
         instances: &'a [Endpoint],
     ) -> DriverFuture<'a, Result<(), Unconfirmed>>;
 
-    /// Returns when the primary's agent announces a pause, in which no barrier can be confirmed. The agent delays the
-    /// pause for a bounded time, until the returned value is dropped. Never returns if the store has no such pause.
+    /// Returns when the primary's agent announces a pause, in which no barrier can be confirmed.
+    /// The agent delays the pause for a bounded time, until the returned value is dropped. Never
+    /// returns if the store has no such pause.
     fn pause_announced(&mut self) -> DriverFuture<'_, Box<dyn Announcement>> {
         Box::pin(std::future::pending())
     }
@@ -47,8 +49,8 @@ pub trait Barrier: Send {
 
 /// A pause that waits for this proxy.
 pub trait Announcement: Send {
-    /// Says that this proxy forwards no more requests, and returns once no other proxy does. Until then another proxy's
-    /// write can still wake a blocked client of this one. It may never return.
+    /// Says that this proxy forwards no more requests, and returns once no other proxy does. Until
+    /// then another proxy's write can still wake a blocked client of this one. It may never return.
     fn all_have_stopped(&mut self) -> DriverFuture<'_, ()>;
 }
 
@@ -69,8 +71,9 @@ pub enum Unconfirmed {
     Ended,
 }
 
-/// The source ports of a proxy's connections, as a Bloom filter with one hash function. It is small enough for the name of
-/// a connection. A port that it does not contain is certainly not the proxy's.
+/// The source ports of a proxy's connections, as a Bloom filter with one hash function. It is small
+/// enough for the name of a connection. A port that it does not contain is certainly not the
+/// proxy's.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PortSet([u128; 2]);
 

@@ -7,11 +7,13 @@ use rustix::process::Uid;
 use tenure_client::store::WriteAccess;
 use tenure_core::ServiceName;
 
-/// How many bytes the agent may still write under this path, for [`Precondition::FreeSpace`]. If the path does not exist
-/// yet, its nearest existing parent counts. None if that cannot be measured.
+/// How many bytes the agent may still write under this path, for [`Precondition::FreeSpace`]. If
+/// the path does not exist yet, its nearest existing parent counts. None if that cannot be
+/// measured.
 ///
-/// A file system that reports no blocks at all, as many do under FUSE, has no known limit. The result is then `u64::MAX`:
-/// the step is tried, and fails by itself if there is no room. Otherwise it could never be taken there.
+/// A file system that reports no blocks at all, as many do under FUSE, has no known limit. The
+/// result is then `u64::MAX`: the step is tried, and fails by itself if there is no room. Otherwise
+/// it could never be taken there.
 ///
 /// [`Precondition::FreeSpace`]: tenure_core::store::Precondition::FreeSpace
 pub async fn free_space(path: &Path) -> Option<u64> {
@@ -54,8 +56,8 @@ pub const SAVED_BYTES_MAX: u64 = 1 << 30;
 /// Many small files would be a limit of their own.
 const SAVED_FILES_MAX: usize = 100;
 
-/// Deletes a service's oldest saved writes, until the rest have at most `bytes_max`. Promise 11: `newest` stays, however
-/// large it is.
+/// Deletes a service's oldest saved writes, until the rest have at most `bytes_max`. Promise 11:
+/// `newest` stays, however large it is.
 pub fn prune_saved(newest: &Path, service: &ServiceName, bytes_max: u64, _: &WriteAccess) {
     let prefix = format!("{service}.epoch-");
     let entries = newest

@@ -1,6 +1,7 @@
 //! The file `SERVICE.journal`, in which a driver keeps what the store cannot tell it.
 //!
-//! It has two parts. The store owns its notes, and only the reconciler can change the record of destructive acts.
+//! It has two parts. The store owns its notes, and only the reconciler can change the record of
+//! destructive acts.
 
 use std::sync::Arc;
 
@@ -49,13 +50,14 @@ pub struct Journal<N> {
     shared: Arc<Mutex<Shared<N>>>,
 }
 
-/// The reconciler's part of the journal, for [`Reconciler::with_log`](tenure_client::store::Reconciler::with_log).
+/// The reconciler's part of the journal, for
+/// [`Reconciler::with_log`](tenure_client::store::Reconciler::with_log).
 #[derive(Debug)]
 pub struct JournalIntents<N>(Arc<Mutex<Shared<N>>>);
 
 impl<N: Notes> Journal<N> {
-    /// Reads the journal of an instance. A missing file is that of a new instance. A file that cannot be read counts as
-    /// [lost](Intents::is_lost).
+    /// Reads the journal of an instance. A missing file is that of a new instance. A file that
+    /// cannot be read counts as [lost](Intents::is_lost).
     #[must_use]
     pub fn open(instance: &InstanceAt) -> (Self, JournalIntents<N>) {
         let file = StateFile::new(&instance.directory, &instance.service, "journal");
@@ -74,7 +76,8 @@ impl<N: Notes> Journal<N> {
         &self.notes
     }
 
-    /// Changes the notes. They reach the disk in the background. Must be called within a tokio runtime.
+    /// Changes the notes. They reach the disk in the background. Must be called within a tokio
+    /// runtime.
     pub fn note(&mut self, change: impl FnOnce(&mut N)) {
         change(&mut self.notes);
         let mut shared = self.shared.lock();

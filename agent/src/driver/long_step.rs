@@ -1,10 +1,12 @@
 //! A step that outlasts one call, such as a start, the save of a tail or a copy of all data.
 //!
-//! The work runs in a task of its own, so a request that waits for it may be cancelled and repeated. Its
-//! [state](LongStepState) is one of the facts, and the plan decides from that whether to begin, wait or go on.
+//! The work runs in a task of its own, so a request that waits for it may be cancelled and
+//! repeated. Its [state](LongStepState) is one of the facts, and the plan decides from that whether
+//! to begin, wait or go on.
 //!
-//! The task ends with the agent. A destructive step is resumed through the journal: after a restart the plan sees an open
-//! intent beside [`LongStepState::Idle`], and plans the step again. The plan finds any other step again from the facts.
+//! The task ends with the agent. A destructive step is resumed through the journal: after a restart
+//! the plan sees an open intent beside [`LongStepState::Idle`], and plans the step again. The plan
+//! finds any other step again from the facts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +19,8 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-/// One kind of long step. `K` says which work is wanted, and `T` is its result. Dropping this value stops the work.
+/// One kind of long step. `K` says which work is wanted, and `T` is its result. Dropping this value
+/// stops the work.
 #[derive(Debug)]
 pub struct LongStep<K, T> {
     pauses: ExponentialBuilder,
@@ -174,8 +177,8 @@ impl<K: Clone + PartialEq, T: Clone + Send + 'static> LongStep<K, T> {
         work.may_begin_again()
     }
 
-    /// Begins the work, unless it is running or its pause is not over. Other work is stopped. Returns whether it has begun.
-    /// Must be called within a tokio runtime.
+    /// Begins the work, unless it is running or its pause is not over. Other work is stopped.
+    /// Returns whether it has begun. Must be called within a tokio runtime.
     pub fn begin<F>(
         &mut self,
         key: K,
@@ -221,12 +224,14 @@ impl<K: Clone + PartialEq, T: Clone + Send + 'static> LongStep<K, T> {
         self.state()
     }
 
-    /// Returns the result of the work. Unless it has succeeded before, this begins it and waits for `time_limit`.
-    /// `activity` follows "the agent is", as in "saving the writes that exist only on this instance".
+    /// Returns the result of the work. Unless it has succeeded before, this begins it and waits for
+    /// `time_limit`. `activity` follows "the agent is", as in "saving the writes that exist only on
+    /// this instance".
     ///
     /// # Errors
-    /// [`StoreError::UnderWay`] with the progress, if the work takes longer. A retry waits for the same work. Any other
-    /// error says why the work has failed, and a retry repeats that error until the pause is over.
+    /// [`StoreError::UnderWay`] with the progress, if the work takes longer. A retry waits for the
+    /// same work. Any other error says why the work has failed, and a retry repeats that error
+    /// until the pause is over.
     pub async fn run<F>(
         &mut self,
         key: K,

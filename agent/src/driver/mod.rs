@@ -1,7 +1,8 @@
 //! The agent's drivers, and what the drivers of stores share.
 //!
-//! Every kind of store implements the one trait [`Store`](tenure_client::Store). A [`Driver`] is such a store with its
-//! [`Reconciler`], as the agent's configuration names it. These modules help to write one:
+//! Every kind of store implements the one trait [`Store`](tenure_client::Store). A [`Driver`] is
+//! such a store with its [`Reconciler`], as the agent's configuration names it. These modules help
+//! to write one:
 //!
 //! | Module | Helps with |
 //! |---|---|
@@ -75,14 +76,15 @@ impl std::fmt::Debug for Driver {
 
 /// Fetches, drops and verifies copies of items, at the same time as the driver's other calls.
 ///
-/// A future may be dropped at any time, when its order is no longer wanted. The caller needs no timeout,
-/// because the driver's settings limit how long each call takes.
+/// A future may be dropped at any time, when its order is no longer wanted. The caller needs no
+/// timeout, because the driver's settings limit how long each call takes.
 pub trait CopyDriver: Send + Sync {
-    /// Gives the driver the agent's client and the name of its node. The agent calls this once, before it joins.
+    /// Gives the driver the agent's client and the name of its node. The agent calls this once,
+    /// before it joins.
     fn attach(&self, _client: &tenure_client::Client, _node: &tenure_core::NodeName) {}
 
-    /// Carries out an order. Returns what the instance durably has of the item afterwards. None if it has
-    /// nothing.
+    /// Carries out an order. Returns what the instance durably has of the item afterwards. None if
+    /// it has nothing.
     ///
     /// # Errors
     /// [`StoreError`]. A retry is safe. The leader repeats the order, maybe with another source.
@@ -130,18 +132,19 @@ pub struct InstanceAt {
 pub struct DriverKind {
     /// The value of `driver`, such as `redis`.
     pub name: &'static str,
-    /// Checks the table `settings`, and makes the driver. It connects to nothing yet. The error names the key, the
-    /// value and the right form.
+    /// Checks the table `settings`, and makes the driver. It connects to nothing yet. The error
+    /// names the key, the value and the right form.
     pub make: Make<Driver>,
     /// The same for the tools of an operator. None if the driver knows too little of its store.
     pub tools: Option<Make<Box<dyn OperatorTools>>>,
-    /// Checks a proxy's table `settings`. None for a store that answers a write only when its replicas have it.
+    /// Checks a proxy's table `settings`. None for a store that answers a write only when its
+    /// replicas have it.
     pub barriers: Option<MakeBarriers>,
-    /// Whether only its own agent can stop an instance. The leader then replaces a primary whose agent is silent only if
-    /// the instance does not answer either.
+    /// Whether only its own agent can stop an instance. The leader then replaces a primary whose
+    /// agent is silent only if the instance does not answer either.
     pub needs_agent: bool,
-    /// Whether the driver connects to the service's other instances. The agent then resolves their host names in advance, so
-    /// that a failover needs no name server.
+    /// Whether the driver connects to the service's other instances. The agent then resolves their
+    /// host names in advance, so that a failover needs no name server.
     pub connects_to_others: bool,
 }
 
@@ -154,7 +157,8 @@ impl PartialEq for DriverKind {
     }
 }
 
-/// The kinds that every agent has. A program adds those of stores with [`AgentConfig::with_stores`](crate::AgentConfig::with_stores).
+/// The kinds that every agent has. A program adds those of stores with
+/// [`AgentConfig::with_stores`](crate::AgentConfig::with_stores).
 pub const BUILT_IN: [DriverKind; 2] = [
     DriverKind {
         name: "command",

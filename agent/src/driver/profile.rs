@@ -1,4 +1,5 @@
-//! Compares two instances of a service. `tenure adopt`, `tenure check` and the running agent all use this.
+//! Compares two instances of a service. `tenure adopt`, `tenure check` and the running agent all
+//! use this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -13,14 +14,15 @@ const CLOCKS_APART: Millis = Millis(2_000);
 /// What an instance must have in common with the others, and what it must not.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Profile {
-    /// The settings that applications would notice after a failover, by name. Findings quote them, so they must not be secret.
+    /// The settings that applications would notice after a failover, by name. Findings quote them,
+    /// so they must not be secret.
     pub settings: BTreeMap<String, String>,
     /// The values that must be unique, by name.
     pub identities: BTreeMap<String, String>,
     /// What each account has. A replica may have more than its primary. None if they were not read.
     pub accounts: Option<BTreeMap<String, BTreeSet<String>>>,
-    /// A checksum of each account's salted password hash. Replication copies the salt, so equal checksums prove equal
-    /// passwords. Different ones prove nothing.
+    /// A checksum of each account's salted password hash. Replication copies the salt, so equal
+    /// checksums prove equal passwords. Different ones prove nothing.
     pub salted_passwords: BTreeMap<String, String>,
     /// None if the store does not show its clock.
     pub clock: Option<ClockReading>,
@@ -28,7 +30,8 @@ pub struct Profile {
     pub lacks: Vec<InspectionFinding>,
 }
 
-/// By how many milliseconds a store's clock is ahead of this machine's. The round trip leaves a range.
+/// By how many milliseconds a store's clock is ahead of this machine's. The round trip leaves a
+/// range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockReading {
     least: i128,
@@ -73,8 +76,8 @@ impl Profile {
             .collect()
     }
 
-    /// One sentence for each thing that would change if this replica replaced its primary. A setting that only one of them
-    /// shows is not compared.
+    /// One sentence for each thing that would change if this replica replaced its primary. A
+    /// setting that only one of them shows is not compared.
     #[must_use]
     pub fn differences(&self, primary: &Self) -> Vec<String> {
         let mut found = Vec::new();

@@ -1,4 +1,5 @@
-//! What a store supplies so that a proxy can keep a client's connection while it replaces the one to the instance.
+//! What a store supplies so that a proxy can keep a client's connection while it replaces the one
+//! to the instance.
 
 use std::io;
 
@@ -6,7 +7,8 @@ use tokio::net::TcpStream;
 
 use super::DriverFuture;
 
-/// Follows the protocol on one client's connection. Durability never depends on it: the proxy holds every reply.
+/// Follows the protocol on one client's connection. Durability never depends on it: the proxy holds
+/// every reply.
 pub trait Session: Send + Sync {
     /// Notes the first bytes of `requests` as forwarded, and returns their number.
     fn forward(&mut self, requests: &[u8], how: Forward) -> usize;
@@ -17,7 +19,8 @@ pub trait Session: Send + Sync {
     /// What the client is waiting for.
     fn activity(&self) -> SessionActivity;
 
-    /// Whether these replies, which were not delivered, may say that the instance took no writes just then.
+    /// Whether these replies, which were not delivered, may say that the instance took no writes
+    /// just then.
     fn is_refusal(&self, _replies: &[u8]) -> bool {
         false
     }
@@ -36,7 +39,8 @@ pub trait Session: Send + Sync {
         None
     }
 
-    /// Gives a new connection the state of the session, such as its login. Returns what has arrived for the client.
+    /// Gives a new connection the state of the session, such as its login. Returns what has arrived
+    /// for the client.
     ///
     /// # Errors
     /// The connection broke, or the instance refused. The client's connection must end then.
@@ -47,12 +51,14 @@ pub trait Session: Send + Sync {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Whether a reply that begins with this byte says that the request of [`Self::undo`] has succeeded.
+    /// Whether a reply that begins with this byte says that the request of [`Self::undo`] has
+    /// succeeded.
     fn is_undone(&self, _reply_type: u8) -> bool {
         false
     }
 
-    /// The request that puts a job back into its queue, if `undelivered` has one for a client that has gone.
+    /// The request that puts a job back into its queue, if `undelivered` has one for a client that
+    /// has gone.
     fn undo(&self, _undelivered: &[u8]) -> Option<Vec<u8>> {
         None
     }

@@ -113,12 +113,12 @@ impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> State
         let (path, unwritten) = (self.path.clone(), Arc::clone(&self.unwritten));
         let writing = Arc::clone(&self.writing);
         let _writes = tokio::task::spawn_blocking(move || {
-            // These tasks may run in any order. Each writes the latest state, so the last write is never an
-            // old one.
+            // These tasks may run in any order. Each writes the latest state, so the last write is
+            // never an old one.
             let _alone = writing.lock();
             let memory = unwritten.lock().take();
-            // Without this file, a restarted agent would believe the instance's older role. So the operator
-            // gets a warning.
+            // Without this file, a restarted agent would believe the instance's older role. So the
+            // operator gets a warning.
             if let Some(Err(error)) = memory.map(|memory| write(&memory, &path)) {
                 let path = path.display();
                 tracing::warn!(%path, %error, "cannot save the instance's role. Check that the disk has free space. \

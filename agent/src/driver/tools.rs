@@ -1,5 +1,5 @@
-//! What the commands of an operator need of a store: `tenure adopt`, `check`, `rehearse` and `leave`. No agent has to run
-//! for them.
+//! What the commands of an operator need of a store: `tenure adopt`, `check`, `rehearse` and
+//! `leave`. No agent has to run for them.
 
 use serde::{Deserialize, Serialize};
 use tenure_client::store::{StoreError, WriteAccess};
@@ -7,18 +7,19 @@ use tenure_core::{Endpoint, Epoch, Severity};
 
 use super::{DriverFuture, Profile, net::ConnectionError};
 
-/// Why a primary without the replicas that its writes need is not released. It would take writes beside its successor.
+/// Why a primary without the replicas that its writes need is not released. It would take writes
+/// beside its successor.
 pub const DESERTED: &str = "this primary lacks the replicas that its writes need, so another instance may be primary by now. Run the agent \
      until `tenure status` shows this instance's role, or lower write_acks if it is still the primary";
 
 /// The tools for one instance.
 pub trait OperatorTools: Send + Sync {
-    /// Reads this node's instance, or the one at `other` with the same login. It changes nothing, and may run beside an
-    /// agent. Returns within a bounded time.
+    /// Reads this node's instance, or the one at `other` with the same login. It changes nothing,
+    /// and may run beside an agent. Returns within a bounded time.
     fn inspect<'a>(&'a mut self, other: Option<&'a Endpoint>) -> DriverFuture<'a, Inspection>;
 
-    /// Logs in on a new connection, as [`Self::inspect`] does, and reads the part of an inspection that a running agent
-    /// repeats every few seconds.
+    /// Logs in on a new connection, as [`Self::inspect`] does, and reads the part of an inspection
+    /// that a running agent repeats every few seconds.
     ///
     /// # Errors
     /// The instance cannot be read. A retry is safe.
@@ -27,8 +28,8 @@ pub trait OperatorTools: Send + Sync {
         other: Option<&'a Endpoint>,
     ) -> DriverFuture<'a, Result<Profile, ConnectionError>>;
 
-    /// Makes a test write at any instance of the service, as a client would. Returns whether `acks` replicas have
-    /// it. It may run beside an agent, and may take any time.
+    /// Makes a test write at any instance of the service, as a client would. Returns whether `acks`
+    /// replicas have it. It may run beside an agent, and may take any time.
     fn test_write<'a>(
         &'a mut self,
         at: &'a Endpoint,
@@ -36,7 +37,8 @@ pub trait OperatorTools: Send + Sync {
         acks: u32,
     ) -> DriverFuture<'a, bool>;
 
-    /// Prepares the instance's files for the agent, without changing how the instance runs or starts.
+    /// Prepares the instance's files for the agent, without changing how the instance runs or
+    /// starts.
     ///
     /// # Errors
     /// Why that failed. A retry is safe.
@@ -55,8 +57,8 @@ pub trait OperatorTools: Send + Sync {
     /// What is in the way. A retry is safe.
     fn check_release(&mut self) -> DriverFuture<'_, Result<(), StoreError>>;
 
-    /// Undoes the agent's settings, and leaves the instance in its present role. No agent runs meanwhile. Returns
-    /// sentences on what was done, and on what is left for the operator.
+    /// Undoes the agent's settings, and leaves the instance in its present role. No agent runs
+    /// meanwhile. Returns sentences on what was done, and on what is left for the operator.
     ///
     /// # Errors
     /// Why the instance is not released. A retry is safe.
@@ -66,7 +68,8 @@ pub trait OperatorTools: Send + Sync {
     ) -> DriverFuture<'a, Result<Vec<String>, StoreError>>;
 }
 
-/// What [`OperatorTools::prepare`] has done, and which rights an agent needs that runs as a user of its own.
+/// What [`OperatorTools::prepare`] has done, and which rights an agent needs that runs as a user of
+/// its own.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Prepared {
     /// A sentence on what has changed. None if everything was prepared already.
@@ -104,7 +107,8 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    /// Adds what the running agent would report of the node's own instance, and of how it compares with its primary.
+    /// Adds what the running agent would report of the node's own instance, and of how it compares
+    /// with its primary.
     pub async fn add_profile(&mut self, tools: &impl OperatorTools) {
         if self.version.is_none() {
             return;
@@ -152,7 +156,8 @@ pub struct InspectionFinding {
     pub severity: Severity,
     /// What is wrong, and what to do.
     pub what: String,
-    /// The statements for the store's own client that repair it. [`InspectionFinding::PASSWORD`] stands for the agent's password.
+    /// The statements for the store's own client that repair it. [`InspectionFinding::PASSWORD`]
+    /// stands for the agent's password.
     pub statements: Vec<String>,
 }
 

@@ -1,4 +1,5 @@
-//! Accepts a proxy's connections, and decides when each one waits, moves to another instance, or ends.
+//! Accepts a proxy's connections, and decides when each one waits, moves to another instance, or
+//! ends.
 
 mod connect;
 mod probe;
@@ -27,7 +28,8 @@ use crate::driver::{Barriers, Forward, Interruption};
 
 /// The pause after a failure. New routes end it early.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// How long a draining proxy waits for replies that the instance has not sent. Job queues ask again every few seconds.
+/// How long a draining proxy waits for replies that the instance has not sent. Job queues ask again
+/// every few seconds.
 const FINISHED_WITHIN: Duration = Duration::from_secs(6);
 /// How much longer it waits for the replicas to confirm the last replies.
 const DELIVERED_WITHIN: Duration = Duration::from_secs(30);
@@ -68,7 +70,8 @@ enum Next {
 /// What a connection must obey until the routes, the output commit or the stage change.
 #[derive(Clone, Copy)]
 struct Orders {
-    /// Whether the instance has lost its role or its health, or the connection is not as durable as the policy says now.
+    /// Whether the instance has lost its role or its health, or the connection is not as durable as
+    /// the policy says now.
     is_dropped: bool,
     condition: Condition,
     stage: Stage,
@@ -136,7 +139,8 @@ impl Proxy {
         }
     }
 
-    /// Ends each connection once its client has all replies. Call this after the end of [`Self::serve`].
+    /// Ends each connection once its client has all replies. Call this after the end of
+    /// [`Self::serve`].
     pub(super) async fn drain(&self) {
         for (stage, within) in [
             (Stage::Draining, FINISHED_WITHIN),

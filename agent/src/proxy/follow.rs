@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::routes::{Durability, Routes, View};
 use crate::config::{AgentConfig, ProxyConfig};
 
-/// How long new connections wait for a new primary to take writes. After that the proxy connects them anyway. The
-/// primary may answer reads, or only its agent may be down.
+/// How long new connections wait for a new primary to take writes. After that the proxy connects
+/// them anyway. The primary may answer reads, or only its agent may be down.
 const EARLY_FOR: Duration = Duration::from_secs(2);
 /// A starting proxy uses the saved routes if no server answers within this time.
 const SAVED_AFTER: Duration = Duration::from_secs(1);
@@ -37,7 +37,8 @@ impl Follower {
         publish: watch::Sender<Routes>,
     ) -> Self {
         let may_be_durable = proxy.durable && proxy.role == InstanceRole::Primary;
-        // A durable proxy must never load what a plain one has saved, not even one that listened at the same address before.
+        // A durable proxy must never load what a plain one has saved, not even one that listened at
+        // the same address before.
         let kind = if may_be_durable { "durable" } else { "plain" };
         let mut address = Digest::new();
         address.update(proxy.listen.as_bytes());
@@ -130,8 +131,8 @@ impl Follower {
                 }
                 (true, true) | (false, false) => {}
             }
-            // Publishing wakes every connection, so skip unchanged routes. Always publish the first answer, or
-            // `keep_saved` would fall back to the saved routes.
+            // Publishing wakes every connection, so skip unchanged routes. Always publish the first
+            // answer, or `keep_saved` would fall back to the saved routes.
             if std::mem::take(&mut is_first) || *self.publish.borrow() != routes {
                 self.publish.send_replace(routes.clone());
             }
@@ -150,7 +151,8 @@ impl Follower {
         let driver = match view.barrier() {
             BarrierKind::None => return routes,
             BarrierKind::Driver(driver) => Some(driver.to_string()),
-            // After a restore the log may name the primary before it has any report. The store is still the same.
+            // After a restore the log may name the primary before it has any report. The store is
+            // still the same.
             BarrierKind::Unknown => {
                 let current = self.publish.borrow();
                 current
@@ -166,7 +168,8 @@ impl Follower {
             };
         };
         Routes {
-            // A new connection waits for a barrier instead, which shows sooner that the primary is ready.
+            // A new connection waits for a barrier instead, which shows sooner that the primary is
+            // ready.
             is_early: false,
             durability: Some(Durability {
                 driver,
@@ -180,8 +183,8 @@ impl Follower {
         }
     }
 
-    /// Saves the routes. Otherwise a proxy that restarts while all servers are down would cut its clients off.
-    /// An outdated route is safe, because a former primary is fenced.
+    /// Saves the routes. Otherwise a proxy that restarts while all servers are down would cut its
+    /// clients off. An outdated route is safe, because a former primary is fenced.
     async fn keep_saved(&self, mut routes: watch::Receiver<Routes>, saved: Option<Routes>) {
         if timeout(SAVED_AFTER, routes.changed()).await.is_err() {
             match saved {
@@ -203,8 +206,8 @@ impl Follower {
     }
 }
 
-/// Syncs the file, because a power cut must not bring back routes from before the proxy became durable. The reader
-/// ignores a damaged file.
+/// Syncs the file, because a power cut must not bring back routes from before the proxy became
+/// durable. The reader ignores a damaged file.
 fn save(file: &Path, routes: &Routes) -> std::io::Result<()> {
     tenure_host::durable::create_private_directory(file.parent().unwrap_or(file))?;
     let bytes =
@@ -233,7 +236,8 @@ mod tests {
         [0, 1].map(|at| Follower::new(&config, &config.proxies[at], watch::Sender::default()))
     }
 
-    /// The routes of a service whose primary is on node 1. Node 2 is in sync, and node 3 was dropped.
+    /// The routes of a service whose primary is on node 1. Node 2 is in sync, and node 3 was
+    /// dropped.
     fn routes(follower: &Follower, barrier: &BarrierKind) -> Routes {
         let (service, first) = (&follower.service, Revision(1));
         let instance = |node| {

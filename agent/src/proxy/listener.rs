@@ -11,8 +11,8 @@ use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
 
-/// The length of the accept queue. After a failover all clients connect at once, and a full queue delays a client by a
-/// second.
+/// The length of the accept queue. After a failover all clients connect at once, and a full queue
+/// delays a client by a second.
 const BACKLOG: u32 = 65_535;
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
 /// Linux would probe for eleven minutes. Meanwhile a lost client's `BRPOP` would take a job.
@@ -58,7 +58,8 @@ impl Listener {
     }
 
     fn bind_path(path: &str) -> io::Result<Self> {
-        // An earlier process leaves its socket behind. A socket that is in use, or any other file, must stay.
+        // An earlier process leaves its socket behind. A socket that is in use, or any other file,
+        // must stay.
         let is_socket =
             fs::symlink_metadata(path).is_ok_and(|metadata| metadata.file_type().is_socket());
         let answer = std::os::unix::net::UnixStream::connect(path);

@@ -1,7 +1,9 @@
-//! The local proxy: an address that always leads to a service's primary, or to its nearest replica or peer.
+//! The local proxy: an address that always leads to a service's primary, or to its nearest replica
+//! or peer.
 //!
-//! The proxies of a node run in a process of their own, `tenure proxy`. So a restart of the agent breaks no connection, and
-//! load on a proxy delays no heartbeat or fence. That process follows the servers itself, and needs nothing from the agent.
+//! The proxies of a node run in a process of their own, `tenure proxy`. So a restart of the agent
+//! breaks no connection, and load on a proxy delays no heartbeat or fence. That process follows the
+//! servers itself, and needs nothing from the agent.
 
 mod connection;
 mod follow;
@@ -40,7 +42,8 @@ use routes::Routes;
 /// The control socket of the proxy process, in `state_dir`.
 const SOCKET: &str = "proxy.sock";
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// How often the process tries again to start a proxy, for example because its address did not exist yet.
+/// How often the process tries again to start a proxy, for example because its address did not
+/// exist yet.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// The file descriptors that clients must leave for barriers and for the servers.
 const RESERVED_FILES: u64 = 256;
@@ -54,12 +57,14 @@ pub enum ProxyRequest {
     Reload,
     /// Makes it drain its connections and exit.
     Stop,
-    /// Says that a service has left Tenure, so that its replicas confirm no barrier. The servers may be gone.
+    /// Says that a service has left Tenure, so that its replicas confirm no barrier. The servers
+    /// may be gone.
     Released(ServiceName),
 }
 
 impl ProxyRequest {
-    /// Sends the request to the process with this `state_dir`. Returns the state of its proxies before the request.
+    /// Sends the request to the process with this `state_dir`. Returns the state of its proxies
+    /// before the request.
     ///
     /// # Errors
     /// As for [`control::call`]. A retry is safe.
@@ -91,10 +96,12 @@ struct Running {
 }
 
 impl Proxies {
-    /// Starts the proxies of a configuration. One that cannot start is reported through the agent, and tried again.
+    /// Starts the proxies of a configuration. One that cannot start is reported through the agent,
+    /// and tried again.
     ///
     /// # Errors
-    /// [`Error`] if another process runs them, or the credentials file cannot be used. A retry is safe.
+    /// [`Error`] if another process runs them, or the credentials file cannot be used. A retry is
+    /// safe.
     pub fn start(config: AgentConfig) -> Result<Self, Error> {
         let path = config.state_dir.join(SOCKET);
         let control = ControlSocket::bind(&path).map_err(|why| Error::control(&path, &why))?;
@@ -110,8 +117,8 @@ impl Proxies {
         Ok(proxies)
     }
 
-    /// Answers the agent until a request needs the caller, which must then reload or stop. You may drop the
-    /// future and call again.
+    /// Answers the agent until a request needs the caller, which must then reload or stop. You may
+    /// drop the future and call again.
     pub async fn serve(&mut self) -> ProxyRequest {
         let mut retry = tokio::time::interval(RETRY_EVERY);
         loop {
@@ -143,7 +150,8 @@ impl Proxies {
         }
     }
 
-    /// Starts the new proxies of a configuration, and drains those that it removes or changes. The others notice nothing.
+    /// Starts the new proxies of a configuration, and drains those that it removes or changes. The
+    /// others notice nothing.
     pub async fn reload(&mut self, config: AgentConfig) {
         let config = unpublished(config);
         // A service that has left takes its settings out of the file, but its proxy must go on.
@@ -160,8 +168,8 @@ impl Proxies {
         self.start_missing();
     }
 
-    /// Accepts no more connections, and ends each open one when its client has all replies. That takes a few seconds if a
-    /// client is blocked, and half a minute more if the replicas stall.
+    /// Accepts no more connections, and ends each open one when its client has all replies. That
+    /// takes a few seconds if a client is blocked, and half a minute more if the replicas stall.
     pub async fn drain(mut self) {
         for running in std::mem::take(&mut self.running) {
             self.begin_to_drain(running).await;

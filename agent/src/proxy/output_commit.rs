@@ -1,8 +1,9 @@
 //! Holds a primary's answers until its replicas have all that it had when it answered.
 //!
-//! This is output commit (Strom and Yemini, 1985), in batches as in Remus (Cully et al., 2008). One barrier is under way
-//! at a time. It releases every answer that the proxy had read before it was sent. So the proxy need not understand the
-//! answers, and reads are covered too: a deposed primary gets no barrier confirmed.
+//! This is output commit (Strom and Yemini, 1985), in batches as in Remus (Cully et al., 2008). One
+//! barrier is under way at a time. It releases every answer that the proxy had read before it was
+//! sent. So the proxy need not understand the answers, and reads are covered too: a deposed primary
+//! gets no barrier confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,9 +20,11 @@ use super::routes::Routes;
 use crate::driver::health::Every;
 use crate::driver::{Barrier, PortSet, Session, Unconfirmed};
 
-/// The pause after a failed barrier doubles from the first to the second. A promotion takes about a millisecond.
+/// The pause after a failed barrier doubles from the first to the second. A promotion takes about a
+/// millisecond.
 const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(100)];
-/// How long the proxy waits for its own last answers once a pause is announced. The agent waits a little longer.
+/// How long the proxy waits for its own last answers once a pause is announced. The agent waits a
+/// little longer.
 const STOPPED_WITHIN: Duration = Duration::from_millis(250);
 /// An announced pause begins sooner than this.
 const BEFORE_PAUSE: Duration = Duration::from_millis(500);
@@ -53,8 +56,8 @@ pub(super) enum BarrierState {
     #[default]
     Working,
     Failing,
-    /// The instance has not acted as a primary for the proxy's `wait`. The proxy may be cut off from the servers, and so
-    /// never hear of a successor.
+    /// The instance has not acted as a primary for the proxy's `wait`. The proxy may be cut off
+    /// from the servers, and so never hear of a successor.
     GivenUp,
     Ended,
 }
@@ -115,7 +118,8 @@ impl Shared {
         std::future::poll_fn(|context| self.poll_confirmed(ticket, context)).await;
     }
 
-    /// A large answer takes many barriers. Its next part is read only after a barrier, so one quiet barrier proves nothing.
+    /// A large answer takes many barriers. Its next part is read only after a barrier, so one quiet
+    /// barrier proves nothing.
     async fn until_quiet(&self) {
         let mut quiet = 0;
         while quiet < 2 {
@@ -141,7 +145,8 @@ impl Shared {
         ports
     }
 
-    /// A failure wakes those who wait too. Otherwise the wakers of clients that have gone would pile up.
+    /// A failure wakes those who wait too. Otherwise the wakers of clients that have gone would
+    /// pile up.
     fn note(&self, result: Result<(), Unconfirmed>, barriers: BarrierState) {
         let waiting = {
             let mut state = self.state.lock();
@@ -165,7 +170,8 @@ impl Drop for OutputCommit {
 }
 
 impl OutputCommit {
-    /// `routes` says how many replicas must confirm each barrier. `give_up_after` is the time until [`BarrierState::GivenUp`].
+    /// `routes` says how many replicas must confirm each barrier. `give_up_after` is the time until
+    /// [`BarrierState::GivenUp`].
     pub(super) fn new(
         barrier: impl Fn() -> Box<dyn Barrier>,
         routes: watch::Receiver<Routes>,
@@ -182,7 +188,8 @@ impl OutputCommit {
         }
     }
 
-    /// Waits for a barrier that is sent after this call, and after any switchover. None if the output commit ends first.
+    /// Waits for a barrier that is sent after this call, and after any switchover. None if the
+    /// output commit ends first.
     pub(super) async fn pass(&self) -> Option<()> {
         let (mut ending, mut switching) = (self.condition(), self.condition());
         let passing = async {
@@ -287,8 +294,8 @@ impl Drop for Participant {
     }
 }
 
-/// The answer to a command that runs just before a pause would get no barrier. So the proxy first stops the requests, and
-/// gets the last answers confirmed. Durability does not rest on this.
+/// The answer to a command that runs just before a pause would get no barrier. So the proxy first
+/// stops the requests, and gets the last answers confirmed. Durability does not rest on this.
 async fn drain_before_pauses(mut barrier: Box<dyn Barrier>, shared: Arc<Shared>) {
     loop {
         let mut announcement = barrier.pause_announced().await;
@@ -309,7 +316,8 @@ async fn drain_before_pauses(mut barrier: Box<dyn Barrier>, shared: Arc<Shared>)
         let _pause_comes_anyway = timeout_at(began + BEFORE_PAUSE, drained).await;
         drop(announcement);
         sleep_until(began + BEFORE_PAUSE).await;
-        // A barrier that has waited in the pause may be confirmed after the fence. Only the next shows a cancellation.
+        // A barrier that has waited in the pause may be confirmed after the fence. Only the next
+        // shows a cancellation.
         shared.pass().await;
         shared.pass().await;
         shared

@@ -1,4 +1,5 @@
-//! Moves the bytes of one connection, and holds them back where it must. `connection.rs` decides what each [`Stop`] means.
+//! Moves the bytes of one connection, and holds them back where it must. `connection.rs` decides
+//! what each [`Stop`] means.
 
 use std::cell::RefCell;
 use std::io;
@@ -16,16 +17,18 @@ use super::output_commit::{Participant, Ticket};
 use crate::driver::{Forward, Interruption, Opaque, Session, SessionActivity};
 
 const BUFFER_BYTES: usize = 128 * 1024;
-/// A client that closes its side right after a request still wants the reply. One that has waited this long has given up.
+/// A client that closes its side right after a request still wants the reply. One that has waited
+/// this long has given up.
 const GIVES_UP_AFTER: Duration = Duration::from_millis(250);
 /// How often one request is repeated after a refusal.
 const REPEATS_MAX: u8 = 6;
-/// Each repetition waits this much longer than the one before. Redis may refuse for a second after its replicas are back.
+/// Each repetition waits this much longer than the one before. Redis may refuse for a second after
+/// its replicas are back.
 const REPEAT_STEP: Duration = Duration::from_millis(100);
 
 thread_local! {
-    /// All connections of a thread share one buffer. It stays in the processor's cache, and an idle connection
-    /// needs none.
+    /// All connections of a thread share one buffer. It stays in the processor's cache, and an idle
+    /// connection needs none.
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES]);
 }
 
@@ -133,7 +136,8 @@ impl Downstream {
         }
     }
 
-    /// Moves all bytes that may move. `delay` says until when a proxy that is not durable holds a chunk of replies.
+    /// Moves all bytes that may move. `delay` says until when a proxy that is not durable holds a
+    /// chunk of replies.
     pub(super) fn poll(
         &mut self,
         context: &mut Context<'_>,
@@ -178,7 +182,8 @@ impl Downstream {
             && self.unsent.is_empty()
     }
 
-    /// Puts the unanswered requests in front of the held ones. False if the session cannot go on elsewhere.
+    /// Puts the unanswered requests in front of the held ones. False if the session cannot go on
+    /// elsewhere.
     pub(super) fn rewind(&mut self, upstream: &Upstream, cause: Interruption) -> bool {
         let Some(requests) = self.session.rewind(upstream.undelivered(), cause) else {
             return false;
@@ -209,7 +214,8 @@ impl Downstream {
         })
     }
 
-    /// A request that its client has given up must not run much later, and a job must not go to a closed connection.
+    /// A request that its client has given up must not run much later, and a job must not go to a
+    /// closed connection.
     fn is_gone(&mut self, context: &mut Context<'_>, upstream: &Upstream) -> bool {
         self.closed.is_some()
             && self.is_held_up(upstream)

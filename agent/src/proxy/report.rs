@@ -1,6 +1,8 @@
-//! What the proxy process tells the agent, which passes it on in heartbeats, `/status` and `/metrics`.
+//! What the proxy process tells the agent, which passes it on in heartbeats, `/status` and
+//! `/metrics`.
 //!
-//! The two processes may be of different versions, because an upgrade leaves the proxy process running.
+//! The two processes may be of different versions, because an upgrade leaves the proxy process
+//! running.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -130,7 +132,8 @@ impl ProxyReport {
     }
 }
 
-/// Has the proxy process read the agent's file again, and then publishes a report for each of the `configured` proxies.
+/// Has the proxy process read the agent's file again, and then publishes a report for each of the
+/// `configured` proxies.
 pub(crate) async fn follow_reports(
     state_dir: PathBuf,
     configured: Vec<ProxyConfig>,

@@ -50,7 +50,8 @@ impl Routes {
         }
     }
 
-    /// Released replicas confirm no barrier, and applications must not lose their address with the service.
+    /// Released replicas confirm no barrier, and applications must not lose their address with the
+    /// service.
     pub(super) fn after_leaving(&self) -> Self {
         Self {
             is_final: true,
@@ -58,7 +59,8 @@ impl Routes {
         }
     }
 
-    /// Whether an open connection must end. So must one that is less durable than the policy says now.
+    /// Whether an open connection must end. So must one that is less durable than the policy says
+    /// now.
     pub(super) fn drops(&self, target: &Endpoint, is_durable: bool) -> bool {
         !self.kept.contains(target) || (self.durability.is_some() && !is_durable)
     }
@@ -208,8 +210,8 @@ impl View<'_> {
         }
         routes.groups.retain(|group| !group.is_empty());
         if routes.groups.is_empty() {
-            // No instance is known to serve, but perhaps only the agents have failed. So try all that take load, and
-            // keep the open connections.
+            // No instance is known to serve, but perhaps only the agents have failed. So try all
+            // that take load, and keep the open connections.
             let node = |instance: &Instance| {
                 self.records
                     .get(&Key::Node(instance.node))

@@ -100,7 +100,8 @@ impl Rig {
         timeout(BOUND, self.barriers.recv()).await.unwrap().unwrap()
     }
 
-    /// A client of a durable proxy that has read its greeting. That takes one barrier to connect, and one to read.
+    /// A client of a durable proxy that has read its greeting. That takes one barrier to connect,
+    /// and one to read.
     async fn greeted_client(&mut self) -> TcpStream {
         let mut client = self.client();
         for _ in 0..2 {
@@ -171,7 +172,8 @@ async fn a_barrier_releases_only_what_was_read_before_it_and_in_its_epoch() {
     early.write_u8(7).await.unwrap();
     let under_way = rig.barrier().await;
     late.write_u8(8).await.unwrap();
-    // The same path, begun later. So the proxy has read the late answer by the time that this one is back.
+    // The same path, begun later. So the proxy has read the late answer by the time that this one
+    // is back.
     let echo = Rig::start(BOUND, &[&instance(1).await]);
     assert_eq!(next(&mut echo.client()).await, Ok(1));
     assert!(early.try_read(&mut [0]).is_err(), "nothing is confirmed");

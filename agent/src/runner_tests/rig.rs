@@ -255,8 +255,8 @@ impl Rig {
         self.grants.send(grant).unwrap();
     }
 
-    /// Sends grants until the instance is primary. The agent ignores a grant that answers a heartbeat from
-    /// before its latest idle report.
+    /// Sends grants until the instance is primary. The agent ignores a grant that answers a
+    /// heartbeat from before its latest idle report.
     pub(super) async fn promoted(&mut self, lease: Millis, directive: Directive) {
         let serves = async {
             loop {

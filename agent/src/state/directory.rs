@@ -1,4 +1,5 @@
-//! The agent's directory. Only one agent can use it at a time, and each write replaces a whole file.
+//! The agent's directory. Only one agent can use it at a time, and each write replaces a whole
+//! file.
 
 use std::fs::{self, OpenOptions, Permissions, TryLockError};
 use std::io;
@@ -36,7 +37,8 @@ impl Directory {
         Self::locked(path, file)
     }
 
-    /// Takes the lock without changing anything, as root must in another user's directory. None if no agent has run.
+    /// Takes the lock without changing anything, as root must in another user's directory. None if
+    /// no agent has run.
     pub(crate) fn lock_out(path: &Path) -> Result<Option<Self>, StateError> {
         match tenure_host::pinned::open(&path.join("lock")) {
             Ok(file) => Self::locked(path, file).map(Some),
@@ -72,8 +74,8 @@ impl Directory {
         }
     }
 
-    /// Replaces a file. After a crash at any time, either the old or the new file is there. The new file is
-    /// durable when this returns.
+    /// Replaces a file. After a crash at any time, either the old or the new file is there. The new
+    /// file is durable when this returns.
     pub(super) fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), StateError> {
         let path = self.file(name);
         tenure_host::durable::write(&path, bytes)
@@ -81,8 +83,8 @@ impl Directory {
     }
 }
 
-/// Removes the rights of all users but the owner from the directory and everything in it. The directory holds
-/// passwords, and data that were saved from a store.
+/// Removes the rights of all users but the owner from the directory and everything in it. The
+/// directory holds passwords, and data that were saved from a store.
 ///
 /// # Errors
 /// [`StateError::Exposed`] if another user owns a file.

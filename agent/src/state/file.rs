@@ -1,13 +1,14 @@
-//! Saves the agent's state, such as leases and pledges. An agent process that starts later in the same boot
-//! of the machine reads it.
+//! Saves the agent's state, such as leases and pledges. An agent process that starts later in the
+//! same boot of the machine reads it.
 //!
-//! The file has two slots of a fixed size, and the agent writes them in turn. If the process is killed
-//! during a write, the other slot still holds a complete record. That older record is then the right one,
-//! because nothing that depends on a record happens before it is written.
+//! The file has two slots of a fixed size, and the agent writes them in turn. If the process is
+//! killed during a write, the other slot still holds a complete record. That older record is then
+//! the right one, because nothing that depends on a record happens before it is written.
 //!
-//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs, complete runs, membership
-//! records, the high-water mark and the length of the longest pledge are still valid. So a new epoch, complete run,
-//! membership record, era or longer pledge is synced, beside the saves.
+//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs,
+//! complete runs, membership records, the high-water mark and the length of the longest pledge are
+//! still valid. So a new epoch, complete run, membership record, era or longer pledge is synced,
+//! beside the saves.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -28,8 +29,8 @@ const KIND: Kind = Kind {
     version: 3,
 };
 
-/// Upper bounds, in bytes, for the parts of a record: one service, one pledger, and the rest. A service's bound allows
-/// for its name twice and for the longest numbers.
+/// Upper bounds, in bytes, for the parts of a record: one service, one pledger, and the rest. A
+/// service's bound allows for its name twice and for the longest numbers.
 const SERVICE_BYTES: u64 = 640 + MEMBERSHIP_RECORD_BYTES;
 const MEMBERSHIP_RECORD_BYTES: u64 = 464 + 21 * MEMBERSHIP_RECORD_MEMBERS_MAX as u64;
 const PLEDGER_BYTES: u64 = 320;
@@ -53,8 +54,9 @@ pub(crate) struct StateFile {
 }
 
 impl StateFile {
-    /// Opens the file, and makes room for these services and for those in the file. Also returns the state that an earlier agent
-    /// process of the same node saved in the same boot. None if there is no such state, or if it is damaged.
+    /// Opens the file, and makes room for these services and for those in the file. Also returns
+    /// the state that an earlier agent process of the same node saved in the same boot. None if
+    /// there is no such state, or if it is damaged.
     ///
     /// # Errors
     /// [`StateError`] if the file cannot be opened, has no room, or has an unknown version.
@@ -109,8 +111,8 @@ impl StateFile {
         Ok(bytes)
     }
 
-    /// A sync on this thread would delay the promotion that waits for the next save. If the sync fails, the kernel
-    /// still writes the page later, and the other agents know the epoch too.
+    /// A sync on this thread would delay the promotion that waits for the next save. If the sync
+    /// fails, the kernel still writes the page later, and the other agents know the epoch too.
     fn sync_later(&self) {
         if let Ok(file) = self.file.try_clone()
             && !tenure_proto::net::is_simulated()
@@ -146,10 +148,12 @@ impl StateFile {
     }
 }
 
-/// Gives the file its full size now. So the agent can still save its state when the disk is full. If the
-/// slots were smaller than `place` bytes, their content is copied. Returns the length of a slot.
+/// Gives the file its full size now. So the agent can still save its state when the disk is full.
+/// If the slots were smaller than `place` bytes, their content is copied. Returns the length of a
+/// slot.
 ///
-/// Larger slots stay as they are. To shrink them would cut off the second one, and would fail on a full disk.
+/// Larger slots stay as they are. To shrink them would cut off the second one, and would fail on a
+/// full disk.
 fn make_room(directory: &Directory, place: u64) -> Result<u64, StateError> {
     let path = directory.file(FILE);
     let whole = place.saturating_mul(2);

@@ -1,4 +1,5 @@
-//! Damages the agent's files as a failing disk may do. The agent must refuse them, or read what was written.
+//! Damages the agent's files as a failing disk may do. The agent must refuse them, or read what was
+//! written.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! The agent's identity: its node's id and incarnation, and the boot of the machine in which that incarnation
-//! began.
+//! The agent's identity: its node's id and incarnation, and the boot of the machine in which that
+//! incarnation began.
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{Incarnation, Member, Millis, NodeId};
@@ -74,7 +74,8 @@ impl Identity {
         Ok(Some(identity))
     }
 
-    /// The node's id in the directory `state_dir`, also while an agent runs. None if no identity can be read there.
+    /// The node's id in the directory `state_dir`, also while an agent runs. None if no identity
+    /// can be read there.
     pub(crate) fn id_in(state_dir: &std::path::Path) -> Option<NodeId> {
         let path = state_dir.join(FILE);
         match envelope::decode::<Self>(&path, KIND, &tenure_host::secret::read(&path).ok()?) {

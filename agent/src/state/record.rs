@@ -6,11 +6,12 @@ use serde::{Deserialize, Serialize};
 use tenure_core::agent::{PersistentRules, PersistentService, PersistentState};
 use tenure_core::{Endpoint, HighWaterMark, MembershipRecord, NodeId, ServiceName};
 
-/// The most pledgers that a record holds, for all services together. A pledger is a member that could be
-/// promoted, and so has to pledge. If the pledgers of a service do not fit, a restarted agent does not ask
-/// them.
+/// The most pledgers that a record holds, for all services together. A pledger is a member that
+/// could be promoted, and so has to pledge. If the pledgers of a service do not fit, a restarted
+/// agent does not ask them.
 pub(super) const PLEDGERS_MAX: usize = 128;
-/// A larger membership record is not saved. A roll call then needs an agent that has not been restarted.
+/// A larger membership record is not saved. A roll call then needs an agent that has not been
+/// restarted.
 pub(super) const MEMBERSHIP_RECORD_MEMBERS_MAX: usize = 32;
 
 /// One record. A change that an earlier agent cannot ignore needs a new format version.

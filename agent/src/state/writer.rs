@@ -1,5 +1,5 @@
-//! Saves the agent's state on a separate thread. Otherwise a disk that hangs would keep the agent from
-//! fencing.
+//! Saves the agent's state on a separate thread. Otherwise a disk that hangs would keep the agent
+//! from fencing.
 
 use std::io;
 use std::sync::Arc;

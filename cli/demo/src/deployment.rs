@@ -1,7 +1,7 @@
 //! The deployment of the demo: its ports, its files and its processes.
 //!
-//! It has three servers, the nodes db-1 to db-3 with a store each, the nodes storage-1 to storage-3 with files and
-//! repositories, and the node app-1 with a proxy.
+//! It has three servers, the nodes db-1 to db-3 with a store each, the nodes storage-1 to storage-3
+//! with files and repositories, and the node app-1 with a proxy.
 
 use crate::{DemoOptions, Error, processes::Processes, stand_in};
 use std::{
@@ -31,7 +31,8 @@ impl Ports {
     const BLOCK: u16 = 40;
 
     fn choose(usual: bool) -> io::Result<Self> {
-        // An outgoing connection could take a port from 32,768 on while its process is away. So these are lower.
+        // An outgoing connection could take a port from 32,768 on while its process is away. So
+        // these are lower.
         let others = (8_000..12_000).step_by(Self::BLOCK.into());
         let mut blocks = usual.then_some(Self::USUAL).into_iter().chain(others);
         let claim = |first: u16| {

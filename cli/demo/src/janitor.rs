@@ -1,7 +1,8 @@
-//! The janitor cleans up after the demo. It is a process of its own, because a demo that gets SIGKILL can do nothing.
+//! The janitor cleans up after the demo. It is a process of its own, because a demo that gets
+//! SIGKILL can do nothing.
 //!
-//! All processes of the deployment are in the janitor's process group. The janitor's stdin is a pipe from the demo, and the
-//! system closes that pipe when the demo ends for any reason.
+//! All processes of the deployment are in the janitor's process group. The janitor's stdin is a
+//! pipe from the demo, and the system closes that pipe when the demo ends for any reason.
 
 use crate::{Error, handle, say};
 use procfs::process::all_processes;
@@ -69,8 +70,8 @@ impl Janitor {
 
 /// The work of the janitor's process.
 pub fn work() -> Result<(), Error> {
-    // The janitor must outlive the demo. The system sends SIGHUP to the group if the demo dies while a process is
-    // frozen, and a person may send SIGTERM to every `tenure`.
+    // The janitor must outlive the demo. The system sends SIGHUP to the group if the demo dies
+    // while a process is frozen, and a person may send SIGTERM to every `tenure`.
     let _ignored = [
         handle(SignalKind::hangup())?,
         handle(SignalKind::terminate())?,

@@ -1,5 +1,5 @@
-//! `tenure dev`: a small deployment on this machine. The demo kills the deployment's primary under load, and shows what happened.
-//! Then the deployment stays up to be played with.
+//! `tenure dev`: a small deployment on this machine. The demo kills the deployment's primary under
+//! load, and shows what happened. Then the deployment stays up to be played with.
 //!
 //! The demo uses what users have: the client library, and the program `tenure`. Every server,
 //! agent and store is a process of its own, so that a person can kill it.
@@ -38,10 +38,12 @@ pub struct DemoOptions {
     no_redis: bool,
 }
 
-/// A process of the demo that `tenure` has no command for. [`run`] starts it as `tenure dev-part ...`.
+/// A process of the demo that `tenure` has no command for. [`run`] starts it as
+/// `tenure dev-part ...`.
 #[derive(Debug, clap::Subcommand)]
 pub enum DemoProcess {
-    /// Make the demo's directory; when stdin closes, end the demo's processes and remove the directory
+    /// Make the demo's directory; when stdin closes, end the demo's processes and remove the
+    /// directory
     Janitor,
     /// Run one instance of the stand-in
     Store {
@@ -77,10 +79,12 @@ impl DemoProcess {
     }
 }
 
-/// Runs the demo until SIGINT, SIGTERM or SIGHUP. The running program must be `tenure`, which the demo starts again.
+/// Runs the demo until SIGINT, SIGTERM or SIGHUP. The running program must be `tenure`, which the
+/// demo starts again.
 ///
 /// # Errors
-/// The deployment does not come up, or its first failover fails. No process and no file is left then either.
+/// The deployment does not come up, or its first failover fails. No process and no file is left
+/// then either.
 pub async fn run(options: DemoOptions) -> Result<(), Error> {
     let mut interrupt = handle(SignalKind::interrupt())?;
     let mut terminate = handle(SignalKind::terminate())?;
@@ -106,6 +110,7 @@ fn handle(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Error> {
 /// Prints a text and the end of its line.
 fn say(text: &str) {
     use std::io::Write as _;
-    // The deployment is of use without its output, and must still be cleaned up when the terminal is gone.
+    // The deployment is of use without its output, and must still be cleaned up when the terminal
+    // is gone.
     let _unread = writeln!(std::io::stdout().lock(), "{text}");
 }

@@ -1,5 +1,5 @@
-//! A minimal client of the Redis protocol: commands are plain lines, and answers have the Redis format. The
-//! real `redis-server` and the stand-in both support it.
+//! A minimal client of the Redis protocol: commands are plain lines, and answers have the Redis
+//! format. The real `redis-server` and the stand-in both support it.
 
 use std::{io, time::Duration};
 use tokio::{
@@ -104,7 +104,8 @@ impl StoreConnection {
         }
     }
 
-    /// The words of the next command, which is a plain line or an array. No word may contain a space.
+    /// The words of the next command, which is a plain line or an array. No word may contain a
+    /// space.
     ///
     /// # Errors
     /// The error of the system, or an invalid command.

@@ -1,4 +1,5 @@
-//! Starts the processes of the deployment. It starts each one again after it has ended, as a service manager would.
+//! Starts the processes of the deployment. It starts each one again after it has ended, as a
+//! service manager would.
 
 use crate::{Error, janitor::Janitor, say};
 use std::{

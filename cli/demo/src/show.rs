@@ -1,4 +1,5 @@
-//! What the demo does and says: it starts the deployment, kills the primary, and then reports what a person does to the deployment.
+//! What the demo does and says: it starts the deployment, kills the primary, and then reports what
+//! a person does to the deployment.
 
 use crate::{
     Error,
@@ -60,12 +61,14 @@ struct Show<'a> {
 }
 
 impl Show<'_> {
-    /// Adds the service, makes db-1 its first primary, and starts the writer. The agents add their nodes and instances.
+    /// Adds the service, makes db-1 its first primary, and starts the writer. The agents add their
+    /// nodes and instances.
     async fn set_up(&self) -> Result<Writer, Error> {
         let (admin, service) = (self.client.admin(), &self.deployment.service);
         let policy = Policy::Primary(PrimaryPolicy {
             replicas: 2,
-            // With the usual minute, the leader would block the failover after a person's first kill.
+            // With the usual minute, the leader would block the failover after a person's first
+            // kill.
             anti_flap_ms: Millis(0),
             ..PrimaryPolicy::default()
         });
@@ -149,7 +152,8 @@ impl Show<'_> {
         }
     }
 
-    /// Waits until the primary serves, both replicas are in sync, and the leader has nothing left to do.
+    /// Waits until the primary serves, both replicas are in sync, and the leader has nothing left
+    /// to do.
     async fn settled(&self) -> Result<(), Error> {
         until("a primary with two replicas in sync", async || {
             let now = self.healthy().await?;
@@ -283,7 +287,8 @@ impl Show<'_> {
         }
     }
 
-    /// Prints the latest receipt. The last step of its timeline arrives a moment after the new primary serves.
+    /// Prints the latest receipt. The last step of its timeline arrives a moment after the new
+    /// primary serves.
     async fn show_receipt(&self, epoch: Epoch) {
         let complete = until("the receipt", async || {
             let read = self.client.admin();
@@ -338,7 +343,8 @@ impl Show<'_> {
              logs      {}\n\nTry these in a second terminal:",
             self.deployment.processes.directory().display()
         ));
-        // Without `--server`, a command would go to the real cluster if this machine has a credentials file of one.
+        // Without `--server`, a command would go to the real cluster if this machine has a
+        // credentials file of one.
         let tenure = format!(
             "{} --server {api}",
             quoted(&self.deployment.tenure.to_string_lossy())

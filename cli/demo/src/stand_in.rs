@@ -1,8 +1,9 @@
-//! The stand-in for Redis: a primary, and replicas that pull from it. It keeps a few keys in memory. Its failovers are
-//! real, because each instance has a node that is built on `tenure_client::Store`.
+//! The stand-in for Redis: a primary, and replicas that pull from it. It keeps a few keys in
+//! memory. Its failovers are real, because each instance has a node that is built on
+//! `tenure_client::Store`.
 //!
-//! Clients use `PING`, `SET KEY VALUE`, `GET KEY` and `WAIT REPLICAS MILLISECONDS`, in the protocol of Redis. Replicas
-//! use `PULL`. All other commands are for the node.
+//! Clients use `PING`, `SET KEY VALUE`, `GET KEY` and `WAIT REPLICAS MILLISECONDS`, in the protocol
+//! of Redis. Replicas use `PULL`. All other commands are for the node.
 
 mod serve;
 mod state;

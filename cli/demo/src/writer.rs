@@ -1,7 +1,8 @@
 //! The writer: an application that knows nothing of Tenure, and connects to the proxy.
 //!
-//! It counts up one key. With Redis the proxy is durable, so the writer sends no `WAIT`. Each write replaces the one
-//! before, and stores replicate in order. So a primary that has the last acknowledged write has lost none.
+//! It counts up one key. With Redis the proxy is durable, so the writer sends no `WAIT`. Each write
+//! replaces the one before, and stores replicate in order. So a primary that has the last
+//! acknowledged write has lost none.
 
 use crate::line::{Answer, StoreConnection};
 use std::{
@@ -76,7 +77,8 @@ struct Writing {
     ended: mpsc::Sender<WriteGap>,
     /// When the last write was acknowledged.
     last: Option<Instant>,
-    /// The lowest number read since then. A later read could see an unacknowledged write that hides a loss.
+    /// The lowest number read since then. A later read could see an unacknowledged write that hides
+    /// a loss.
     found: Option<u64>,
 }
 

@@ -1,4 +1,5 @@
-//! The other processes that an agent needs: `tenure proxy`, and `tenure service leave` once a service is ordered to leave.
+//! The other processes that an agent needs: `tenure proxy`, and `tenure service leave` once a
+//! service is ordered to leave.
 
 use super::AgentArgs;
 use std::{

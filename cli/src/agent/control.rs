@@ -18,8 +18,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 pub enum Request {
     /// As SIGHUP.
     Reload,
-    /// Stops managing a service until the caller closes its connection, and then reloads. So the agent takes the service
-    /// back by itself if `tenure service leave` fails or is killed.
+    /// Stops managing a service until the caller closes its connection, and then reloads. So the
+    /// agent takes the service back by itself if `tenure service leave` fails or is killed.
     LetGo(ServiceName),
 }
 

@@ -53,7 +53,8 @@ Example:
         /// How many nodes may join with this join token
         #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "names")]
         uses: u32,
-        /// Let the token take over a node that has joined before; the machine that has its key is locked out
+        /// Let the token take over a node that has joined before; the machine that has its key is
+        /// locked out
         #[arg(long, requires = "names")]
         replace: bool,
     },

@@ -12,7 +12,8 @@ pub(super) struct Address {
 }
 
 impl Address {
-    /// Takes an IP address or a host name. Without one, it takes the address on the route to the `servers`.
+    /// Takes an IP address or a host name. Without one, it takes the address on the route to the
+    /// `servers`.
     pub(super) fn find(given: Option<&str>, servers: &[Endpoint]) -> Result<Self, CommandError> {
         let routed = || {
             servers
@@ -73,7 +74,8 @@ impl Address {
         Endpoint::new(&text).map_err(CommandError::invalid)
     }
 
-    /// Where a server listens. A name may lead to another address here than on other machines, or tomorrow.
+    /// Where a server listens. A name may lead to another address here than on other machines, or
+    /// tomorrow.
     pub(super) fn listen(&self, port: u16) -> SocketAddr {
         let is_named = self.name.is_some() && !self.ip.is_loopback();
         SocketAddr::new(if is_named { any_like(self.ip) } else { self.ip }, port)

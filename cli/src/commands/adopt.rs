@@ -1,6 +1,8 @@
-//! `adopt`: finds the stores that run on this node, prepares the machine for them, and hands them to the agent.
+//! `adopt`: finds the stores that run on this node, prepares the machine for them, and hands them
+//! to the agent.
 //!
-//! No store changes its role or its settings before the service has its first primary (`adopt/service.rs`).
+//! No store changes its role or its settings before the service has its first primary
+//! (`adopt/service.rs`).
 
 mod find;
 mod machine;
@@ -319,8 +321,8 @@ fn password_file(service: &ServiceName, setup: &Setup<'_>) -> PathBuf {
     setup.home.config.join(format!("{service}.password"))
 }
 
-/// Inspects a store with the agent's settings for it, or else with each password that is known. The inner error says why
-/// there is nothing to try.
+/// Inspects a store with the agent's settings for it, or else with each password that is known. The
+/// inner error says why there is nothing to try.
 async fn log_in(
     &Candidate {
         driver,

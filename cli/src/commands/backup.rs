@@ -32,10 +32,12 @@ Example:
 pub struct BackupArgs {
     /// The backup file to write, or to verify
     file: PathBuf,
-    /// Authenticate the backup with the passphrase in this file, and include the CA's key, encrypted
+    /// Authenticate the backup with the passphrase in this file, and include the CA's key,
+    /// encrypted
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Verify an existing backup, which needs no cluster; only the passphrase shows a deliberate change
+    /// Verify an existing backup, which needs no cluster; only the passphrase shows a deliberate
+    /// change
     #[arg(long)]
     check: bool,
 }
@@ -61,10 +63,12 @@ pub struct RestoreArgs {
     /// Accept another data directory as the source, although nothing can prove that it is genuine
     #[arg(long, requires = "source")]
     directory: bool,
-    /// The server's configuration file; it is written if it is missing [default: that of `tenure init`]
+    /// The server's configuration file; it is written if it is missing [default: that of
+    /// `tenure init`]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// IP address or host name at which other machines reach this one; needed if there is no server.toml
+    /// IP address or host name at which other machines reach this one; needed if there is no
+    /// server.toml
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
     /// Port for clients and agents, if there is no server.toml; Raft uses the next port
@@ -79,7 +83,8 @@ pub struct RestoreArgs {
     /// Create a new CA because the old one's key is lost; every node and user must join again
     #[arg(long)]
     new_ca: bool,
-    /// Only test the backup on a temporary server that talks to nobody; this is safe beside a running cluster
+    /// Only test the backup on a temporary server that talks to nobody; this is safe beside a
+    /// running cluster
     #[arg(long, requires = "source", conflicts_with_all = ["address", "port"])]
     pub(super) drill: bool,
     /// Restore without asking

@@ -1,4 +1,5 @@
-//! `check`: looks at this machine, and from it at all others. It works before and after the start, and changes nothing.
+//! `check`: looks at this machine, and from it at all others. It works before and after the start,
+//! and changes nothing.
 
 mod machine;
 mod network;
@@ -78,7 +79,8 @@ impl Checked {
             .collect()
     }
 
-    /// One line for each check, and one indented line for each statement. A table would fold the statements.
+    /// One line for each check, and one indented line for each statement. A table would fold the
+    /// statements.
     pub fn text(all: &[Self]) -> String {
         lines(all.iter().flat_map(|check| {
             let statements = check
@@ -151,7 +153,8 @@ pub(super) async fn all(context: &Context) -> Vec<Checked> {
     found
 }
 
-/// Reads this node's instances, and logs in at the others of their services, as the agent does in a failover.
+/// Reads this node's instances, and logs in at the others of their services, as the agent does in a
+/// failover.
 async fn stores(home: &Home, config: tenure_agent::AgentConfig, state: &State) -> Vec<Checked> {
     let (own, mut found) = (config.node().clone(), Vec::new());
     if config.pledge_address().is_none()

@@ -87,7 +87,8 @@ Example:
   tenure cluster confirm-recovery
   tenure cluster confirm-recovery --after-era 51")]
     ConfirmRecovery {
-        /// Also begin a new era above this one, so that the agents which have seen it follow these servers
+        /// Also begin a new era above this one, so that the agents which have seen it follow these
+        /// servers
         #[arg(long, value_name = "ERA")]
         after_era: Option<u64>,
     },

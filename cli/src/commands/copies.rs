@@ -1,4 +1,5 @@
-//! `copies`: the items that a service keeps on several nodes, and the repair of items that lack copies.
+//! `copies`: the items that a service keeps on several nodes, and the repair of items that lack
+//! copies.
 
 mod data;
 mod status;

@@ -1,4 +1,5 @@
-//! `helper`: does one task on the files of MariaDB or MySQL. systemd starts it with the agent's connection as its input.
+//! `helper`: does one task on the files of MariaDB or MySQL. systemd starts it with the agent's
+//! connection as its input.
 
 use crate::{
     exit::{CommandError, Exit},

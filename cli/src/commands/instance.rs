@@ -183,7 +183,8 @@ pub(super) fn table(out: Out, instances: &[InstanceView]) -> String {
     })
 }
 
-/// A position for people; None if it is unknown. Long history names are cut: their first characters tell them apart.
+/// A position for people; None if it is unknown. Long history names are cut: their first characters
+/// tell them apart.
 pub(super) fn position(position: &Position) -> Option<String> {
     const SHOWN: usize = 8;
     let (history, offset) = match position {

@@ -43,7 +43,8 @@ struct FurtherArgs {
     /// The password file for `tenure adopt`
     #[arg(long, value_name = "FILE", requires = "adopt")]
     password_file: Option<PathBuf>,
-    /// Name of the node, if neither the join token nor agent.toml has one [default: the host's name]
+    /// Name of the node, if neither the join token nor agent.toml has one [default: the host's
+    /// name]
     #[arg(long)]
     name: Option<NodeName>,
 }
@@ -92,10 +93,12 @@ pub struct JoinArgs {
     /// The join token that `tenure invite` printed
     #[arg(env = "TENURE_JOIN_TOKEN", hide_env_values = true)]
     token: String,
-    /// IP address or host name at which other machines reach this one [default: the one on the route to the servers]
+    /// IP address or host name at which other machines reach this one [default: the one on the
+    /// route to the servers]
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
-    /// Port on which a server listens for clients [default: 7400], or an agent for other agents [default: 7421]
+    /// Port on which a server listens for clients [default: 7400], or an agent for other agents
+    /// [default: 7421]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..65_535))]
     port: Option<u16>,
     #[command(flatten)]
@@ -242,7 +245,8 @@ impl<'a> Setup<'a> {
         Ok(())
     }
 
-    /// Starts the unit of a process. Without the package, it tells the operator to start the process.
+    /// Starts the unit of a process. Without the package, it tells the operator to start the
+    /// process.
     pub(super) fn start(&mut self, process: &str) -> Result<(), CommandError> {
         self.home.hand_over()?;
         match self.units {
@@ -282,7 +286,8 @@ impl<'a> Setup<'a> {
         self.start("agent")
     }
 
-    /// Makes a server's machine a node, unless it is one. A server is an admin, so it invites itself.
+    /// Makes a server's machine a node, unless it is one. A server is an admin, so it invites
+    /// itself.
     pub(super) async fn become_node(
         &mut self,
         name: Option<&NodeName>,
@@ -552,7 +557,8 @@ impl<'a> Setup<'a> {
     }
 }
 
-/// Under which name a node joins: that of its configuration, of `--name`, of the join token, or of its host.
+/// Under which name a node joins: that of its configuration, of `--name`, of the join token, or of
+/// its host.
 fn node_details(
     config: Option<&AgentConfig>,
     name: Option<&NodeName>,
@@ -572,7 +578,8 @@ pub(super) fn check_server_ports(address: &Address, port: u16) -> Result<(), Com
     check_free(&[port + 1, port].map(|port| SocketAddr::new(address.ip, port)))
 }
 
-/// Refuses an address at which this machine cannot listen. The cluster would record it, and use up the join token.
+/// Refuses an address at which this machine cannot listen. The cluster would record it, and use up
+/// the join token.
 fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
     addresses.iter().try_for_each(|address| {
         TcpListener::bind(address).map(drop).map_err(|why| {

@@ -1,7 +1,8 @@
 //! `service leave`: gives databases back to their operator.
 //!
-//! The command orders that through the cluster. The agent of each node then has `tenure service leave --ordered` run on its machine,
-//! which does the work there (`leave/node.rs`).
+//! The command orders that through the cluster. The agent of each node then has
+//! `tenure service leave --ordered` run on its machine, which does the work there
+//! (`leave/node.rs`).
 
 mod node;
 
@@ -38,13 +39,15 @@ pub struct LeaveArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Give back only this machine's databases, because the servers are gone; begin on the primary's machine
+    /// Give back only this machine's databases, because the servers are gone; begin on the
+    /// primary's machine
     #[arg(long, group = "mode")]
     local: bool,
     /// Only stop managing this machine's databases, which stay as they are, even fenced
     #[arg(long, group = "mode")]
     abandon: bool,
-    /// Change nothing, and exit with 1 if a database or an application still needs Tenure on this machine
+    /// Change nothing, and exit with 1 if a database or an application still needs Tenure on this
+    /// machine
     #[arg(long, group = "mode")]
     check: bool,
     /// Carry out the cluster's order on this machine

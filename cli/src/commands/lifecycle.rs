@@ -1,4 +1,5 @@
-//! `node drain`, `maintenance`, `activate` and `remove`: change the lifecycle of a node, and wait until it is empty.
+//! `node drain`, `maintenance`, `activate` and `remove`: change the lifecycle of a node, and wait
+//! until it is empty.
 
 use super::{Context, copies};
 use crate::{
@@ -148,7 +149,8 @@ impl<'a> Changing<'a> {
         }
     }
 
-    /// Starts a drain. The cluster would reject a second one, but a command must be able to wait again.
+    /// Starts a drain. The cluster would reject a second one, but a command must be able to wait
+    /// again.
     async fn drain(&mut self, accept_loss: bool) -> Result<Done, CommandError> {
         if self.node.lifecycle == Lifecycle::Draining
             && self.args.expected.or(self.node.modified) == self.node.modified
@@ -177,7 +179,8 @@ impl<'a> Changing<'a> {
             .filter_map(|name| state.assignment(name));
         progress.moved = moved.map(|now| AssignmentView::new(&state, now)).collect();
         for name in &here {
-            // The drain goes on without a reason, so a leader that cannot give one must not fail the command.
+            // The drain goes on without a reason, so a leader that cannot give one must not fail
+            // the command.
             let why = self.ops.client().admin().explain(name).await;
             // If the primary has moved meanwhile, the explanation is about its successor.
             let later = self
@@ -307,7 +310,8 @@ impl<'a> Changing<'a> {
         }
     }
 
-    /// Removes the node's instance from a service of the kind `copies`, and the node's copies from the catalog.
+    /// Removes the node's instance from a service of the kind `copies`, and the node's copies from
+    /// the catalog.
     async fn take_away(
         &self,
         service: &ServiceName,
@@ -395,8 +399,8 @@ pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, Co
     Ok(Exit::ok_if(args.no_wait || progress.remaining().is_empty()))
 }
 
-/// A silent node under maintenance raises no alarm, so the loss of a primary there would go unnoticed. A node
-/// with primaries is therefore drained first.
+/// A silent node under maintenance raises no alarm, so the loss of a primary there would go
+/// unnoticed. A node with primaries is therefore drained first.
 pub(super) async fn maintenance(
     args: LifecycleArgs,
     context: &Context,
@@ -423,8 +427,9 @@ pub(super) async fn maintenance(
 
 pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut it = Changing::read(args.change, context).await?;
-    // An active node would get new copies, and would register the instances again that are removed below.
-    // Draining prevents both. A joining node cannot drain, and does neither: it never had an agent.
+    // An active node would get new copies, and would register the instances again that are removed
+    // below. Draining prevents both. A joining node cannot drain, and does neither: it never had an
+    // agent.
     if !it.holding.is_empty() && it.node.lifecycle != Lifecycle::Joining {
         it.drain(args.accept_loss).await?;
         let progress = match args.accept_loss {

@@ -103,7 +103,8 @@ pub enum WhatIfCommand {
 /// The assumed event on a node.
 #[derive(Debug, Subcommand)]
 pub enum NodeEvent {
-    /// Assume that the node is lost now: show who would take over each primary, and what peers and copies are left
+    /// Assume that the node is lost now: show who would take over each primary, and what peers and
+    /// copies are left
     #[command(after_help = "\
 This command changes nothing. Exit code 0 when another node would take over every primary, 1 when a service
 would stop taking writes, would have too few peers, or could not read an item.

@@ -30,7 +30,8 @@ pub struct SwitchoverArgs {
 struct Move {
     /// Name of the service
     service: ServiceName,
-    /// Node of the new primary, by its name or its id in the form id:7 [default: the best candidate]
+    /// Node of the new primary, by its name or its id in the form id:7 [default: the best
+    /// candidate]
     #[arg(long, value_name = "NODE")]
     to: Option<NodeRef>,
     #[command(flatten)]
@@ -59,7 +60,8 @@ pub struct FailoverArgs {
     /// Allow the loss of acknowledged writes, as far as the service's policy allows it
     #[arg(long)]
     accept_loss: bool,
-    /// State that the old primary is off or permanently cut off; if it is not, you risk a split brain
+    /// State that the old primary is off or permanently cut off; if it is not, you risk a split
+    /// brain
     #[arg(long)]
     fenced: bool,
 }

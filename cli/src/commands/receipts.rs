@@ -121,8 +121,8 @@ pub(super) fn body(view: &ReceiptView) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// A sentence that says how long the service took no writes. None for the first primary of a service: there
-/// was no outage.
+/// A sentence that says how long the service took no writes. None for the first primary of a
+/// service: there was no outage.
 pub(super) fn outage(receipt: &Receipt) -> Option<String> {
     let confirmed = receipt.account.timeline.get(&Phase::Confirmed);
     match (&receipt.account.completeness, confirmed) {
@@ -145,7 +145,8 @@ pub(super) fn outage(receipt: &Receipt) -> Option<String> {
     }
 }
 
-/// Whether the old primary is known to have stopped. A database whose agent is dead outlives its lease.
+/// Whether the old primary is known to have stopped. A database whose agent is dead outlives its
+/// lease.
 fn is_confirmed(fence: &FenceProof) -> bool {
     match fence {
         FenceProof::Nobody | FenceProof::Confirmed | FenceProof::Exited => true,

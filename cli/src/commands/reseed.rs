@@ -38,7 +38,8 @@ pub struct ReseedArgs {
     /// Give up the data, instead of only showing which
     #[arg(long)]
     accept_loss: bool,
-    /// State that the old primary is off or permanently cut off; if it is not, you risk a split brain
+    /// State that the old primary is off or permanently cut off; if it is not, you risk a split
+    /// brain
     #[arg(long)]
     fenced: bool,
     #[command(flatten)]

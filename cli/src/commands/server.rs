@@ -54,7 +54,8 @@ pub struct ProbeImageArgs {
 
 pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandError> {
     let _log = args.daemon.take_up(json)?;
-    // Huge pages make the unused parts of all buffers resident: 39 KB for each connection instead of 24 KB.
+    // Huge pages make the unused parts of all buffers resident: 39 KB for each connection instead
+    // of 24 KB.
     if let Err(why) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%why, "cannot disable transparent huge pages");
     }

@@ -319,7 +319,8 @@ async fn start(
     Ok(Exit::ok_if(started.pending.is_empty()))
 }
 
-/// Says whether a new outage objective is met. That is known only once the old, longer lease has expired.
+/// Says whether a new outage objective is met. That is known only once the old, longer lease has
+/// expired.
 async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, CommandError> {
     let admin = context.ops().await?.client().admin();
     while let Ok((_, explained)) = admin.explain(service).await {

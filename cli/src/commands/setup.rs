@@ -1,4 +1,5 @@
-//! What `init`, `join` and `adopt` have done. Each of them can be repeated, and then says that nothing changed.
+//! What `init`, `join` and `adopt` have done. Each of them can be repeated, and then says that
+//! nothing changed.
 
 use super::{Context, check::Checked};
 use crate::{

@@ -12,7 +12,8 @@ use tenure_core::{Severity, wording::counted};
 /// A larger deployment would push its problems off the screen.
 const PRIMARIES_SHOWN: usize = 20;
 
-/// Tells the reader what the codes are for. The packages install the documentation below `/usr/share/doc/tenure`.
+/// Tells the reader what the codes are for. The packages install the documentation below
+/// `/usr/share/doc/tenure`.
 pub(super) const RUNBOOK: &str = "Each [code] has a page in the runbook: docs/runbook/CODE.md";
 
 /// The options of `status`.
@@ -102,7 +103,8 @@ fn primaries(out: Out, status: &StatusView) -> String {
                 "confirmed" => "ok".to_owned(),
                 other => other.to_owned(),
             },
-            // This is the recorded number. Without a working primary, it says nothing about the present.
+            // This is the recorded number. Without a working primary, it says nothing about the
+            // present.
             dash((primary.writes == "confirmed").then_some(primary.replicas_in_sync)),
         ]
     });

@@ -1,7 +1,8 @@
 //! `support`: one archive for a bug report.
 //!
-//! Two rules keep secrets out. The archive has only listed values of the configuration, and never a key file. And every
-//! secret that this machine's configuration knows is struck from all texts, because a log or a reason may quote one.
+//! Two rules keep secrets out. The archive has only listed values of the configuration, and never a
+//! key file. And every secret that this machine's configuration knows is struck from all texts,
+//! because a log or a reason may quote one.
 
 use super::{Context, check};
 use crate::{
@@ -169,7 +170,8 @@ async fn of_cluster(context: &Context) -> Vec<Part> {
         }
         parts
     };
-    // One limit for all services. Otherwise a leader that is lost meanwhile would cost a wait for each.
+    // One limit for all services. Otherwise a leader that is lost meanwhile would cost a wait for
+    // each.
     let each = stream::iter(&names)
         .map(of_service)
         .buffer_unordered(8)
@@ -223,7 +225,8 @@ async fn journal() -> String {
     }
 }
 
-/// The text of a configuration, without comments and without any text that is not known to be harmless.
+/// The text of a configuration, without comments and without any text that is not known to be
+/// harmless.
 fn without_secrets(table: toml::Table, secrets: &mut Vec<String>) -> String {
     let mut all = toml::Value::Table(table);
     withhold("", &mut all, secrets);
@@ -273,7 +276,8 @@ fn withhold(key: &str, value: &mut toml::Value, secrets: &mut Vec<String>) {
             );
         }
         toml::Value::String(text) if is_secret || !is_harmless(key, text) => {
-            // A token may be one part of a URL, a header or an argument. Short parts are ordinary words.
+            // A token may be one part of a URL, a header or an argument. Short parts are ordinary
+            // words.
             let parts = text
                 .split(['/', '?', '&', '=', ':', '@', ' '])
                 .filter(|part| part.len() >= 10);
@@ -295,7 +299,8 @@ fn withhold(key: &str, value: &mut toml::Value, secrets: &mut Vec<String>) {
     }
 }
 
-/// People run this command when their file is wrong. So a listed key may hold a URL with a password.
+/// People run this command when their file is wrong. So a listed key may hold a URL with a
+/// password.
 fn is_harmless(key: &str, text: &str) -> bool {
     let is_plain = !text.contains(['@', '?', '=', ' ']) && !text.contains("://");
     (SHOWN.contains(&key) && is_plain) || text.parse::<tenure_core::Period>().is_ok()

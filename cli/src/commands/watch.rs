@@ -107,8 +107,8 @@ impl WatchedState {
         self.change(revision, what, changes)
     }
 
-    /// A line may name a record that a later change of the same batch brings. So all changes are stored
-    /// before the first line is printed.
+    /// A line may name a record that a later change of the same batch brings. So all changes are
+    /// stored before the first line is printed.
     fn change(
         &mut self,
         revision: Revision,
@@ -153,9 +153,9 @@ impl WatchedState {
         Ok(())
     }
 
-    /// Whether a change is printed. With named services, changes of nodes are left out, but every pause is
-    /// printed because it may concern them. The first snapshot is long, so people see only its primaries and
-    /// pauses.
+    /// Whether a change is printed. With named services, changes of nodes are left out, but every
+    /// pause is printed because it may concern them. The first snapshot is long, so people see only
+    /// its primaries and pauses.
     fn is_reported(&self, what: ChangeKind, key: &Key) -> bool {
         let is_pause = matches!(key, Key::Pause(_));
         let is_asked = self.services.is_empty() || key.service().is_some() || is_pause;

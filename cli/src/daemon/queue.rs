@@ -1,7 +1,7 @@
 //! A log that never blocks.
 //!
-//! A write to stderr blocks when stderr is a full pipe that nobody reads. An agent must still fence its primary then,
-//! `tenure run` must still stop its program, and a leader must still fail over.
+//! A write to stderr blocks when stderr is a full pipe that nobody reads. An agent must still fence
+//! its primary then, `tenure run` must still stop its program, and a leader must still fail over.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -44,7 +44,8 @@ impl LogQueue {
             write();
             drop(waiter);
         });
-        // The channel has no send with a timeout, and a plain send would wait for ever while stderr is not read.
+        // The channel has no send with a timeout, and a plain send would wait for ever while stderr
+        // is not read.
         let deadline = Instant::now() + WRITTEN_WITHIN;
         while let Err(TrySendError::Full(returned)) = self.jobs.try_send(job) {
             if Instant::now() >= deadline {
@@ -56,7 +57,8 @@ impl LogQueue {
         let _either_way = written.recv_timeout(deadline.saturating_duration_since(Instant::now()));
     }
 
-    /// Makes a panic wait for the lines so far. A release build aborts on a panic, so no destructor would do that.
+    /// Makes a panic wait for the lines so far. A release build aborts on a panic, so no destructor
+    /// would do that.
     pub fn drain_on_panic(&self) {
         let queue = self.clone();
         let report = std::panic::take_hook();

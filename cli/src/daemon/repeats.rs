@@ -1,10 +1,12 @@
 //! Logs a repeated warning or error once, and then only how often it was repeated.
 //!
-//! The filter sits between the formatter and stderr, and compares whole lines without their timestamps. So two lines
-//! count as the same only if they come from the same place in the code, and a reader could not tell them apart. The
-//! report of the repeats is the same line again with a count, so a search for the service or the error finds it too.
+//! The filter sits between the formatter and stderr, and compares whole lines without their
+//! timestamps. So two lines count as the same only if they come from the same place in the code,
+//! and a reader could not tell them apart. The report of the repeats is the same line again with a
+//! count, so a search for the service or the error finds it too.
 //!
-//! The filter's lock is never held during a write, so the filter never makes a thread wait for stderr.
+//! The filter's lock is never held during a write, so the filter never makes a thread wait for
+//! stderr.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -99,7 +101,8 @@ impl Recent {
         false
     }
 
-    /// Ends the windows that are at least `age` old. A line that was repeated gets a new window. Any other is forgotten.
+    /// Ends the windows that are at least `age` old. A line that was repeated gets a new window.
+    /// Any other is forgotten.
     fn end_windows(&mut self, now: Instant, age: Duration) -> Vec<Repeated> {
         let mut repeated = Vec::new();
         self.0.retain(|key, window| {
@@ -146,7 +149,8 @@ impl RepeatFilter {
         }
     }
 
-    /// Starts the thread that reports the counts. Without it, the count of an error that has stopped would be lost.
+    /// Starts the thread that reports the counts. Without it, the count of an error that has
+    /// stopped would be lost.
     pub fn start_reporting(&self) -> io::Result<()> {
         let filter = self.clone();
         let report_for_ever = move || {

@@ -1,5 +1,5 @@
-//! A progress bar on stderr; stdout stays free for the answer. A terminal shows one line that is redrawn in
-//! place. Other outputs get a new line now and then.
+//! A progress bar on stderr; stdout stays free for the answer. A terminal shows one line that is
+//! redrawn in place. Other outputs get a new line now and then.
 
 use super::{escape, remark};
 use std::io::{self, IsTerminal, Write};

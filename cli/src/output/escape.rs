@@ -1,5 +1,5 @@
-//! Escapes control characters. Without this, a name or a note from the cluster could move the cursor or
-//! change the terminal.
+//! Escapes control characters. Without this, a name or a note from the cluster could move the
+//! cursor or change the terminal.
 
 /// The text with every control character as an escape, such as `\u{1b}` or `\n`.
 pub fn escape(text: &str) -> String {

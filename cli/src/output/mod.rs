@@ -1,5 +1,5 @@
-//! All output: tables for people, JSON for programs. Only this module writes to the terminal, so that all
-//! text from the cluster is escaped.
+//! All output: tables for people, JSON for programs. Only this module writes to the terminal, so
+//! that all text from the cluster is escaped.
 
 mod bar;
 mod escape;
@@ -80,7 +80,8 @@ impl Out {
         grid.to_string()
     }
 
-    /// Escapes a message, and wraps it if stdout is a terminal. In a pipe it stays one line, for `grep`.
+    /// Escapes a message, and wraps it if stdout is a terminal. In a pipe it stays one line, for
+    /// `grep`.
     pub fn paragraph(self, text: &str) -> String {
         let text = escape(text);
         match self.width {

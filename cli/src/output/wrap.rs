@@ -2,8 +2,8 @@
 
 const INDENT: &str = "    ";
 
-/// Breaks `text` at spaces, and indents every line but the first. A command in backticks stays on one line, so that it
-/// can be copied.
+/// Breaks `text` at spaces, and indents every line but the first. A command in backticks stays on
+/// one line, so that it can be copied.
 pub(super) fn hanging(text: &str, width: usize) -> String {
     let mut wrapped = String::new();
     let mut column = 0;

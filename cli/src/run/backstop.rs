@@ -1,6 +1,8 @@
-//! Has the kernel kill the program when no process of Tenure can: the keeper is stopped, or both are dead.
+//! Has the kernel kill the program when no process of Tenure can: the keeper is stopped, or both
+//! are dead.
 //!
-//! A [`Timer`] kills the keeper at the end of the lease. Its death closes a [`Tripwire`], which kills the program.
+//! A [`Timer`] kills the keeper at the end of the lease. Its death closes a [`Tripwire`], which
+//! kills the program.
 
 #![expect(
     unsafe_code,
@@ -25,7 +27,8 @@ fn check(result: libc::c_int) -> io::Result<()> {
     }
 }
 
-/// A process inherits the blocked signals of its caller. With SIGCHLD among them, it would never notice an exit.
+/// A process inherits the blocked signals of its caller. With SIGCHLD among them, it would never
+/// notice an exit.
 pub fn unblock_signals() -> io::Result<()> {
     // SAFETY: all zeros is a valid `sigset_t`, and the pointer outlives both calls.
     unsafe {
@@ -43,12 +46,13 @@ pub fn unblock_signals() -> io::Result<()> {
 pub struct Tripwire(#[expect(dead_code, reason = "only its end counts")] [OwnedFd; 2]);
 
 impl Tripwire {
-    /// Makes the command start a process group, which dies when the result is dropped or this process ends.
+    /// Makes the command start a process group, which dies when the result is dropped or this
+    /// process ends.
     pub fn around(command: &mut Command) -> io::Result<Self> {
         let ends = <[OwnedFd; 2]>::from(rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?);
         let raw = [ends[0].as_raw_fd(), ends[1].as_raw_fd()];
-        // The child does this before `exec`, so the program never runs unguarded. Whichever end closes first
-        // signals the owner of the other.
+        // The child does this before `exec`, so the program never runs unguarded. Whichever end
+        // closes first signals the owner of the other.
         let arm = move || {
             raw.into_iter().try_for_each(|end| {
                 // SAFETY: these calls take no pointer.
@@ -84,11 +88,13 @@ impl Timer {
         Ok(Self(id))
     }
 
-    /// Fires after the time that `left` returns. The clock is read first, so a freeze in between cannot delay it.
+    /// Fires after the time that `left` returns. The clock is read first, so a freeze in between
+    /// cannot delay it.
     pub fn set(&self, left: impl FnOnce() -> Duration) -> io::Result<()> {
         let at = Duration::try_from(clock_gettime(ClockId::Boottime)).map_err(io::Error::other)?
             + left();
-        // SAFETY: all zeros is a valid `itimerspec`, the timer exists, and the pointer outlives the call.
+        // SAFETY: all zeros is a valid `itimerspec`, the timer exists, and the pointer outlives the
+        // call.
         unsafe {
             let mut setting: libc::itimerspec = std::mem::zeroed();
             setting.it_value.tv_sec = at.as_secs().try_into().map_err(io::Error::other)?;

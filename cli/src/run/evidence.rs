@@ -13,7 +13,8 @@ use tokio::net::{TcpStream, unix::pipe};
 use tokio::time::{Instant, sleep, timeout};
 
 const EVERY: Duration = Duration::from_secs(1);
-/// The pause after a failure. A program that is starting should not be unknown for longer than it must.
+/// The pause after a failure. A program that is starting should not be unknown for longer than it
+/// must.
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 const WITHIN: Duration = Duration::from_secs(5);
 
@@ -40,7 +41,8 @@ impl Outcome {
     }
 }
 
-/// Tells the node the result of each check. Returns why the program must be replaced, once it has failed for too long.
+/// Tells the node the result of each check. Returns why the program must be replaced, once it has
+/// failed for too long.
 ///
 /// `pause` delays the first check of a program that was asked to stop.
 pub async fn until_unhealthy(args: &RunArgs, node: &Node, program: Pid, pause: Duration) -> String {
@@ -129,8 +131,9 @@ async fn run_command(line: &str) -> io::Result<Outcome> {
     let mut output = pipe::Receiver::from_owned_fd(OwnedFd::from(output))?;
     let mut code = String::new();
     let Ok(read) = timeout(WITHIN, output.read_to_string(&mut code)).await else {
-        // A command such as `timeout` leaves the process group, and each check would add one that hangs. The search
-        // reads all of /proc, and must not delay the renewal of the keeper's timer.
+        // A command such as `timeout` leaves the process group, and each check would add one that
+        // hangs. The search reads all of /proc, and must not delay the renewal of the keeper's
+        // timer.
         tokio::task::spawn_blocking(move || super::tree::kill_from(Pid::from_child(&child)))
             .await?;
         return Ok(Outcome::timed_out());

@@ -14,11 +14,12 @@ pub const NAME: &str = "run-keeper";
 
 /// How often the keeper looks whether the front is stopped.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The program gets SIGKILL this long before the lease ends, or a sixteenth of a shorter lease. The kernel's timer fires
-/// at half of it.
+/// The program gets SIGKILL this long before the lease ends, or a sixteenth of a shorter lease. The
+/// kernel's timer fires at half of it.
 const MARGIN: Duration = Duration::from_millis(50);
 
-/// How long a node whose program has failed its check stands back, so that another machine gets the role if one can.
+/// How long a node whose program has failed its check stands back, so that another machine gets the
+/// role if one can.
 const STANDS_BACK_FOR: Duration = Duration::from_secs(1);
 
 /// Why the keeper has asked the program to stop.
@@ -106,8 +107,8 @@ async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
     Ok(node.join().await?)
 }
 
-/// Reads the node's own record, which is all that a node's credentials file may read about it. A machine may boot before the
-/// servers, so this waits for them.
+/// Reads the node's own record, which is all that a node's credentials file may read about it. A
+/// machine may boot before the servers, so this waits for them.
 async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
     let nodes = Filter {
         kinds: [RecordKind::Node].into(),
@@ -165,8 +166,8 @@ impl Keeper<'_> {
         Ok(0)
     }
 
-    /// Runs the program, and drops the lease once all its processes are gone. Returns the program's exit code, or None
-    /// if the wrapper goes on as a standby.
+    /// Runs the program, and drops the lease once all its processes are gone. Returns the program's
+    /// exit code, or None if the wrapper goes on as a standby.
     async fn run_with_lease(&mut self, node: &Node, lease: Lease) -> Result<Option<i32>, Stop> {
         let (timer, margin) = (Timer::new()?, MARGIN.min(lease.remaining() / 16));
         let arm = || timer.set(|| lease.remaining().saturating_sub(margin / 2));
@@ -207,7 +208,8 @@ impl Keeper<'_> {
         Ok(None)
     }
 
-    /// Waits until the program has exited or is out of time. `arm` sets the kernel's timer to the end of the lease.
+    /// Waits until the program has exited or is out of time. `arm` sets the kernel's timer to the
+    /// end of the lease.
     async fn supervise(
         &mut self,
         node: &Node,
@@ -217,7 +219,8 @@ impl Keeper<'_> {
         arm: impl Fn() -> std::io::Result<()>,
     ) -> Result<RunEnd, Stop> {
         let mut cause = None;
-        // Only a planned move bounds the renewals. In any other stop, they must not keep a program that got SIGTERM.
+        // Only a planned move bounds the renewals. In any other stop, they must not keep a program
+        // that got SIGTERM.
         let mut kill_at: Option<Instant> = None;
         let mut unhealthy = None;
         let mut has_got_sigterm = false;
@@ -262,7 +265,8 @@ impl Keeper<'_> {
                 signal = self.wake(next) => {
                     let is_repeat = cause.is_some() && signal == Some(Signal::TERM);
                     has_got_sigterm |= signal == Some(Signal::TERM);
-                    // SIGQUIT makes nginx wind down, but Java only prints its threads. So the checks must resume.
+                    // SIGQUIT makes nginx wind down, but Java only prints its threads. So the
+                    // checks must resume.
                     if signal.is_some_and(asks_to_stop) {
                         checking.set(check_after(args.start_timeout));
                     }

@@ -1,7 +1,8 @@
 //! `run`: runs a program while this machine holds a lease.
 //!
-//! It takes two processes, so that each can clean up after the other. The *front* is the one that the user starts. It
-//! starts the *keeper*, which is the node and the program's parent. If both fail, the kernel kills the program.
+//! It takes two processes, so that each can clean up after the other. The *front* is the one that
+//! the user starts. It starts the *keeper*, which is the node and the program's parent. If both
+//! fail, the kernel kills the program.
 
 mod backstop;
 mod evidence;
@@ -55,10 +56,12 @@ pub struct RunArgs {
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "PROGRAM")]
     program: Vec<OsString>,
-    /// Node name, unique to this `tenure run` [default: from the credentials file, or else HOST-SERVICE]
+    /// Node name, unique to this `tenure run` [default: from the credentials file, or else
+    /// HOST-SERVICE]
     #[arg(long, value_name = "NAME")]
     node: Option<NodeName>,
-    /// Remove the node from the cluster when this command has ended; implied by the credentials of a user
+    /// Remove the node from the cluster when this command has ended; implied by the credentials of
+    /// a user
     #[arg(long)]
     ephemeral: bool,
     /// Address at which clients reach the program, for `tenure primary`, DNS and proxies
@@ -79,7 +82,8 @@ pub struct RunArgs {
     /// The standby with the highest preference takes over; 0 means never [default: 100]
     #[arg(long, value_name = "N")]
     preference: Option<u32>,
-    /// Address for pledges, with which the nodes keep the program running while no server answers [default: a free port]
+    /// Address for pledges, with which the nodes keep the program running while no server answers
+    /// [default: a free port]
     #[arg(long, value_name = "IP:PORT")]
     pledges: Option<std::net::SocketAddr>,
     #[command(flatten)]

@@ -1,4 +1,5 @@
-//! The descendants of this process. Orphans become its children, so none escapes by a fork or a new session.
+//! The descendants of this process. Orphans become its children, so none escapes by a fork or a new
+//! session.
 
 use procfs::process::{Process, Stat, all_processes};
 use rustix::io::Errno;
@@ -7,7 +8,8 @@ use rustix::process::{
 };
 use std::{io, time::Duration};
 
-/// Returns the children that the process has already. A shell leaves its own to a program that it runs by `exec`.
+/// Returns the children that the process has already. A shell leaves its own to a program that it
+/// runs by `exec`.
 pub fn adopt_orphans() -> io::Result<Vec<Pid>> {
     set_child_subreaper(Some(getpid()))?;
     Ok(children())
@@ -34,7 +36,8 @@ pub async fn kill_all(spared: &[Pid]) {
             return;
         }
         for child in left {
-            // A child of another user stays. The wait for it keeps the lease from being handed over early.
+            // A child of another user stays. The wait for it keeps the lease from being handed over
+            // early.
             let _not_ours = kill_process(child, Signal::KILL);
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -53,7 +56,8 @@ fn children() -> Vec<Pid> {
     children_of(getpid())
 }
 
-/// Kills a process and all that descend from it, whatever their process groups. It does not wait for them.
+/// Kills a process and all that descend from it, whatever their process groups. It does not wait
+/// for them.
 pub fn kill_from(root: Pid) {
     let mut left = vec![root];
     while let Some(process) = left.pop() {

@@ -66,7 +66,8 @@ impl Demo {
             .to_owned()
     }
 
-    /// The processes that have the demo's `TMPDIR`, or work in it. Redis overwrites its environment.
+    /// The processes that have the demo's `TMPDIR`, or work in it. Redis overwrites its
+    /// environment.
     fn processes(&self) -> Vec<String> {
         let directory = self.temporary.path().to_string_lossy();
         let is_ours = |process: &std::path::Path| {
@@ -204,7 +205,8 @@ fn a_store_that_does_not_start_ends_the_demo_with_its_log() {
     let path = tempfile::tempdir().expect("a directory");
     let source = path.path().join("script.txt");
     std::fs::write(&source, "#!/bin/sh\necho no luck\n").expect("a file");
-    // If this process wrote the program, a child of another test could inherit the open file, and `exec` would fail.
+    // If this process wrote the program, a child of another test could inherit the open file, and
+    // `exec` would fail.
     let mut install = std::process::Command::new("install");
     install.arg(source).arg(path.path().join("redis-server"));
     assert!(install.status().expect("install runs").success());

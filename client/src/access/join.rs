@@ -77,12 +77,12 @@ impl Invitation {
         &self.0.servers
     }
 
-    /// Makes a key, registers it with the cluster, and writes the credentials file to `path`. Only a server of the join token's
-    /// CA gets the secret.
+    /// Makes a key, registers it with the cluster, and writes the credentials file to `path`. Only
+    /// a server of the join token's CA gets the secret.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the join token is used up or has expired. A retry is safe, also after a crash. The key is
-    /// saved beside `path`, and the cluster accepts the same key again.
+    /// [`Error::Refused`] if the join token is used up or has expired. A retry is safe, also after
+    /// a crash. The key is saved beside `path`, and the cluster accepts the same key again.
     pub async fn join(
         &self,
         place: JoinDetails,
@@ -131,8 +131,8 @@ impl Invitation {
 }
 
 impl Access {
-    /// Adds an ephemeral node on the word of this client's user, and returns a client with the node's own key. Waits
-    /// without a limit while no leader answers.
+    /// Adds an ephemeral node on the word of this client's user, and returns a client with the
+    /// node's own key. Waits without a limit while no leader answers.
     pub(crate) async fn sponsor(
         &self,
         node: &NodeName,
@@ -167,7 +167,8 @@ impl Access {
     }
 }
 
-/// Loads the key of an earlier attempt, or saves a new key. An unwritable directory fails before the join token is used up.
+/// Loads the key of an earlier attempt, or saves a new key. An unwritable directory fails before
+/// the join token is used up.
 fn waiting_key(path: &Path) -> io::Result<PrivateKey> {
     if !path.exists() {
         secret::write(path, PrivateKey::generate()?.pem().as_bytes())?;

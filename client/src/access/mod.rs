@@ -1,4 +1,5 @@
-//! Identities of a secure cluster: invite, join, renew, revoke. `docs/guides/security.md` explains them.
+//! Identities of a secure cluster: invite, join, renew, revoke. `docs/guides/security.md` explains
+//! them.
 
 #[cfg(feature = "tls")]
 mod join;
@@ -23,8 +24,8 @@ use crate::shared::Shared;
 
 /// The calls about identities. [`Client::access`](crate::Client::access) returns it.
 ///
-/// Each call fails with [`Error::Refused`] if the caller may not make it, and with [`Error::Invalid`] in an open
-/// cluster.
+/// Each call fails with [`Error::Refused`] if the caller may not make it, and with
+/// [`Error::Invalid`] in an open cluster.
 #[derive(Clone)]
 pub struct Access {
     pub(crate) shared: Arc<Shared>,
@@ -46,7 +47,8 @@ pub struct TokenOptions {
     pub valid: Duration,
     /// How long a user lasts. None means for ever.
     pub lasts: Option<Duration>,
-    /// Whether the join token may take over the named node although it has a valid key. That key then stops working.
+    /// Whether the join token may take over the named node although it has a valid key. That key
+    /// then stops working.
     pub replaces: bool,
 }
 
@@ -131,7 +133,8 @@ impl Access {
             .map(done)
     }
 
-    /// Changes the role of `node/NAME` or `user/NAME`, adds the services `allow`, and removes the services `deny`.
+    /// Changes the role of `node/NAME` or `user/NAME`, adds the services `allow`, and removes the
+    /// services `deny`.
     ///
     /// # Errors
     /// [`Error::Rejected`] if the role does not fit. A retry is safe.
@@ -186,7 +189,8 @@ impl Access {
     /// Retires all CAs but the newest.
     ///
     /// # Errors
-    /// [`Error::Rejected`] names the nodes that have not renewed, unless `force` is set. A retry is safe.
+    /// [`Error::Rejected`] names the nodes that have not renewed, unless `force` is set. A retry is
+    /// safe.
     pub async fn finish_rotation(&self, force: bool) -> Result<Done, Error> {
         self.rotate(true, force).await
     }

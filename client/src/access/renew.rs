@@ -1,8 +1,10 @@
-//! Replaces the client's key. The file holds a valid key after each step, so a crash locks nobody out.
+//! Replaces the client's key. The file holds a valid key after each step, so a crash locks nobody
+//! out.
 //!
 //! 1. The cluster accepts the next key beside the old one.
 //! 2. The client writes the next key to its file.
-//! 3. The client connects with the next key and confirms it. Only then does the cluster remove the old one.
+//! 3. The client connects with the next key and confirms it. Only then does the cluster remove the
+//!    old one.
 
 use std::fs::{self, File};
 use std::io;
@@ -25,16 +27,18 @@ use crate::credentials::{RELOAD_EVERY, local, on_disk};
 use crate::shared::Shared;
 use crate::{Credentials, Error};
 
-/// The shortest pause between two checks of [`Access::keep_credentials`]. The leader may ask for a longer pause.
+/// The shortest pause between two checks of [`Access::keep_credentials`]. The leader may ask for a
+/// longer pause.
 const ASK_EVERY: Duration = Duration::from_secs(3);
 /// The pause after a file error. Each attempt may add an entry to the log.
 const AFTER_ERROR: Duration = Duration::from_secs(60);
 
 impl Access {
-    /// Keeps the credentials file current until the future is dropped: see [`Access::renew`]. A failure is logged, and
-    /// changes nothing. Returns at once without a credentials file.
+    /// Keeps the credentials file current until the future is dropped: see [`Access::renew`]. A
+    /// failure is logged, and changes nothing. Returns at once without a credentials file.
     ///
-    /// Do not use this with a file that was copied to other machines: their key would become invalid.
+    /// Do not use this with a file that was copied to other machines: their key would become
+    /// invalid.
     pub fn keep_credentials(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut pause = ASK_EVERY;
@@ -57,8 +61,8 @@ impl Access {
         })
     }
 
-    /// Updates the CAs and servers in the credentials file. Replaces the key if that is due, or if `now` is set. A
-    /// replacement takes two seconds. Returns whether the key was replaced.
+    /// Updates the CAs and servers in the credentials file. Replaces the key if that is due, or if
+    /// `now` is set. A replacement takes two seconds. Returns whether the key was replaced.
     ///
     /// # Errors
     /// [`Error::Invalid`] if the file is read-only or cannot be written. A retry is safe.
@@ -66,7 +70,8 @@ impl Access {
         Box::pin(async move { self.renew_and_pace(now, &mut Duration::default()).await })
     }
 
-    /// Renews, and sets `pause` to the time that the leader asks the client to wait before the next check.
+    /// Renews, and sets `pause` to the time that the leader asks the client to wait before the next
+    /// check.
     async fn renew_and_pace(&self, now: bool, pause: &mut Duration) -> Result<bool, Error> {
         let credentials = self.shared.options.credentials.as_ref();
         let credentials = credentials
@@ -152,7 +157,8 @@ fn with_new_trust(
     (new != old).then_some(new)
 }
 
-/// Locks the credentials file. Two concurrent renewals could leave it with a key that the cluster has replaced.
+/// Locks the credentials file. Two concurrent renewals could leave it with a key that the cluster
+/// has replaced.
 fn lock_file(file: &Path) -> io::Result<FileLock> {
     let error = |why: &str| io::Error::other(format!("{} {why}", file.display()));
     let guarded = Guarded::new(file)?;

@@ -1,4 +1,5 @@
-//! Sends commands. The client resends a command until it gets an answer; the cluster applies it once.
+//! Sends commands. The client resends a command until it gets an answer; the cluster applies it
+//! once.
 
 use super::Admin;
 use crate::{
@@ -27,18 +28,19 @@ impl Admin {
     /// If you drop the future, the outcome is unknown.
     ///
     /// # Errors
-    /// [`Error::Rejected`] says why the change was rejected: read the state again before you decide what to
-    /// do. [`Error::OutcomeUnknown`] means that the command was sent, and then the deadline passed or the
-    /// cluster dropped the client's registration. Check the state before you repeat the change. After all
-    /// other errors the change had no effect, and [`Error::is_retryable`] says whether a retry may help.
+    /// [`Error::Rejected`] says why the change was rejected: read the state again before you decide
+    /// what to do. [`Error::OutcomeUnknown`] means that the command was sent, and then the deadline
+    /// passed or the cluster dropped the client's registration. Check the state before you repeat
+    /// the change. After all other errors the change had no effect, and [`Error::is_retryable`]
+    /// says whether a retry may help.
     pub async fn execute(&self, command: Command) -> Result<Done, Error> {
         let wire = v1::Command::try_from(&command);
         let wire = wire.map_err(|why| Error::Invalid(why.to_string()))?;
         let shared = &self.shared;
         let began = Instant::now();
         let deadline = shared.until(shared.options.deadline);
-        // The cluster may have dropped the registration before this request was sent. The second round
-        // registers again.
+        // The cluster may have dropped the registration before this request was sent. The second
+        // round registers again.
         loop {
             let ticket = ticket(shared, began, deadline).await?;
             let request = || request(shared, Some(ticket.id()), wire.clone());
@@ -148,7 +150,8 @@ impl Admin {
     /// Reports the state of an instance. The report replaces the previous one.
     ///
     /// # Errors
-    /// As for [`Admin::execute`]; rejected with `WrongIncarnation` when the node has joined again since.
+    /// As for [`Admin::execute`]; rejected with `WrongIncarnation` when the node has joined again
+    /// since.
     pub async fn report(
         &self,
         service: &str,
@@ -165,13 +168,13 @@ impl Admin {
         .await
     }
 
-    /// Sets the primary of a service by hand, without fencing the old one. `succeeds` is the current epoch.
-    /// Returns the new epoch.
+    /// Sets the primary of a service by hand, without fencing the old one. `succeeds` is the
+    /// current epoch. Returns the new epoch.
     ///
     /// # Errors
-    /// As for [`Admin::execute`]. Rejected with `WrongEpoch` when another change came first. Rejected with
-    /// `NotInSync` when acknowledged writes could be lost and `accept_loss` is false. Rejected with
-    /// `KeptByAgents` when the service has agents and a primary.
+    /// As for [`Admin::execute`]. Rejected with `WrongEpoch` when another change came first.
+    /// Rejected with `NotInSync` when acknowledged writes could be lost and `accept_loss` is false.
+    /// Rejected with `KeptByAgents` when the service has agents and a primary.
     pub async fn set_primary(
         &self,
         service: &str,
@@ -223,7 +226,8 @@ async fn send(
     Ok(answer.into())
 }
 
-/// Turns a failure into the caller's error. None when it is safe to resend the request with a new id.
+/// Turns a failure into the caller's error. None when it is safe to resend the request with a new
+/// id.
 fn after(shared: &Shared, ticket: &Ticket, failure: Failure) -> Option<Error> {
     let Failure { error, sent_before } = failure;
     let code = match &error {

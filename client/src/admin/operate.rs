@@ -1,4 +1,5 @@
-//! Requests to the leader: move a primary, explain a decision, change the servers or the settings of failover.
+//! Requests to the leader: move a primary, explain a decision, change the servers or the settings
+//! of failover.
 
 use super::{Admin, types::some_server};
 use crate::{
@@ -22,8 +23,8 @@ pub struct MovedPrimary {
     pub node: NodeId,
     /// The new epoch.
     pub epoch: Epoch,
-    /// The evidence for the change, and the time of each step. None when the new primary has not confirmed in
-    /// time. The change is committed even then, and the leader completes it.
+    /// The evidence for the change, and the time of each step. None when the new primary has not
+    /// confirmed in time. The change is committed even then, and the leader completes it.
     pub receipt: Option<Receipt>,
 }
 
@@ -45,7 +46,8 @@ pub struct FailoverOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct ReseedOptions {
-    /// The one replica that copies all data again, from the present primary. With None, all other instances are given up.
+    /// The one replica that copies all data again, from the present primary. With None, all other
+    /// instances are given up.
     pub only: Option<NodeRef>,
     /// The caller guarantees that the old primary takes no more writes.
     pub fenced: bool,
@@ -54,13 +56,14 @@ pub struct ReseedOptions {
 }
 
 impl Admin {
-    /// Moves a working primary without losing a write. With `to` None, the leader chooses the node. Returns
-    /// when the new primary has confirmed, or when the old one continues.
+    /// Moves a working primary without losing a write. With `to` None, the leader chooses the node.
+    /// Returns when the new primary has confirmed, or when the old one continues.
     ///
     /// # Errors
-    /// [`Error::blocked`] says why the leader refused the switchover or rolled it back. [`Error::OutcomeUnknown`]
-    /// when there was no answer: check [`Admin::receipts`] before you repeat the call. After all other errors
-    /// the call had no effect, and [`Error::is_retryable`] says whether a retry may help.
+    /// [`Error::blocked`] says why the leader refused the switchover or rolled it back.
+    /// [`Error::OutcomeUnknown`] when there was no answer: check [`Admin::receipts`] before you
+    /// repeat the call. After all other errors the call had no effect, and [`Error::is_retryable`]
+    /// says whether a retry may help.
     pub async fn switchover(
         &self,
         service: &str,
@@ -99,10 +102,12 @@ impl Admin {
         moved(call::ask(&self.shared, &self.change(), request).await?)
     }
 
-    /// Keeps the data of the instance on `from`, and gives up all others. **Acknowledged writes that it lacks are lost**,
-    /// whatever the policy says. Returns when it has confirmed as primary; the others copy its data afterwards.
+    /// Keeps the data of the instance on `from`, and gives up all others. **Acknowledged writes
+    /// that it lacks are lost**, whatever the policy says. Returns when it has confirmed as
+    /// primary; the others copy its data afterwards.
     ///
-    /// With [`ReseedOptions::only`], this returns without a receipt, once that replica's agent has noted the order.
+    /// With [`ReseedOptions::only`], this returns without a receipt, once that replica's agent has
+    /// noted the order.
     ///
     /// # Errors
     /// As for [`Admin::switchover`].
@@ -140,8 +145,8 @@ impl Admin {
         Ok((header, parsed("explanation", Some(wire))?))
     }
 
-    /// Predicts what the leader would decide for each affected service if a node were lost now. The leader
-    /// answers with the function that makes the real decisions.
+    /// Predicts what the leader would decide for each affected service if a node were lost now. The
+    /// leader answers with the function that makes the real decisions.
     ///
     /// # Errors
     /// As for [`Admin::explain`].
@@ -163,8 +168,8 @@ impl Admin {
         Ok((header, all_parsed("nodes", wire.nodes)?))
     }
 
-    /// Returns the receipts of the latest changes of primary, newest first: of one service, or of all.
-    /// `limit` is their maximum number; 0 means 20.
+    /// Returns the receipts of the latest changes of primary, newest first: of one service, or of
+    /// all. `limit` is their maximum number; 0 means 20.
     ///
     /// # Errors
     /// As for [`Admin::status`].
@@ -184,8 +189,8 @@ impl Admin {
         Ok((header, all_parsed("receipts", wire.receipts)?))
     }
 
-    /// Returns the settings of automatic failover. Until an operator changes them, these are the defaults,
-    /// with `modified` 0.
+    /// Returns the settings of automatic failover. Until an operator changes them, these are the
+    /// defaults, with `modified` 0.
     ///
     /// # Errors
     /// As for [`Discovery::list`](crate::Discovery::list).
@@ -205,11 +210,12 @@ impl Admin {
         Ok(**state.automation())
     }
 
-    /// Changes the settings of automatic failover. `expected` is the `modified` of the old settings.
+    /// Changes the settings of automatic failover. `expected` is the `modified` of the old
+    /// settings.
     ///
     /// # Errors
-    /// As for [`Admin::execute`]. Rejected with `Invalid` and a sentence when settings contradict each other.
-    /// Rejected with `Changed` when another change came first.
+    /// As for [`Admin::execute`]. Rejected with `Invalid` and a sentence when settings contradict
+    /// each other. Rejected with `Changed` when another change came first.
     pub async fn set_automation(
         &self,
         expected: Revision,
@@ -232,13 +238,14 @@ impl Admin {
         }
     }
 
-    /// Adds a server. The server first is a learner, and becomes a voter once it has caught up. With
-    /// `learner` it stays a learner. Returns whether it votes. The call lasts until the server has caught up.
+    /// Adds a server. The server first is a learner, and becomes a voter once it has caught up.
+    /// With `learner` it stays a learner. Returns whether it votes. The call lasts until the server
+    /// has caught up.
     ///
     /// # Errors
-    /// [`Error::Rejected`] when the id belonged to a removed server. [`Error::Refused`] with `Membership`
-    /// when this change is not possible now. [`Error::OutcomeUnknown`] when there was no answer: check the
-    /// status. A retry with the same addresses is safe.
+    /// [`Error::Rejected`] when the id belonged to a removed server. [`Error::Refused`] with
+    /// `Membership` when this change is not possible now. [`Error::OutcomeUnknown`] when there was
+    /// no answer: check the status. A retry with the same addresses is safe.
     pub async fn add_server(
         &self,
         id: ServerId,
@@ -293,8 +300,8 @@ impl Admin {
         answer.map(drop)
     }
 
-    /// Hands leadership to a voter. With None, the leader chooses the voter with the most complete log.
-    /// Returns the new leader.
+    /// Hands leadership to a voter. With None, the leader chooses the voter with the most complete
+    /// log. Returns the new leader.
     ///
     /// # Errors
     /// As for [`Admin::add_server`]; a retry is safe.

@@ -24,11 +24,12 @@ pub(crate) const HEALTH_WITHIN: Duration = Duration::from_secs(4);
 const ASK_ALL_AFTER: Duration = Duration::from_millis(1_500);
 
 impl Admin {
-    /// Returns the leader's health: the servers, each primary and all problems. With [`Consistency::ANY_AGE`], any
-    /// server answers. A finding then says what its answer lacks.
+    /// Returns the leader's health: the servers, each primary and all problems. With
+    /// [`Consistency::ANY_AGE`], any server answers. A finding then says what its answer lacks.
     ///
     /// # Errors
-    /// [`Error::Deadline`], [`Error::Unreachable`], or [`Error::Refused`] with `TooStale`. A retry is safe.
+    /// [`Error::Deadline`], [`Error::Unreachable`], or [`Error::Refused`] with `TooStale`. A retry
+    /// is safe.
     pub async fn status(&self, consistency: Consistency) -> Result<ClusterStatus, Error> {
         let mut plan = read_plan(&self.shared, consistency);
         plan.attempt = plan.attempt.max(HEALTH_WITHIN);
@@ -60,11 +61,12 @@ impl Admin {
         })
     }
 
-    /// Returns the part of that health that is about one service, the worst finding first. The leader asks no other
-    /// server for it.
+    /// Returns the part of that health that is about one service, the worst finding first. The
+    /// leader asks no other server for it.
     ///
     /// # Errors
-    /// [`Error::Refused`] with `NotFound` for an unknown service; otherwise as for [`Admin::status`].
+    /// [`Error::Refused`] with `NotFound` for an unknown service; otherwise as for
+    /// [`Admin::status`].
     pub async fn findings(&self, service: &str) -> Result<Vec<Finding>, Error> {
         let service = &names::service(service)?;
         let mut plan = read_plan(&self.shared, Consistency::Linearizable);
@@ -120,8 +122,8 @@ impl Admin {
     /// Returns one server's own view of the Raft group.
     ///
     /// # Errors
-    /// [`Error::Refused`] with `NotFound` when the client knows no such server. [`Error::Unreachable`] when
-    /// the server does not answer. A retry is safe.
+    /// [`Error::Refused`] with `NotFound` when the client knows no such server.
+    /// [`Error::Unreachable`] when the server does not answer. A retry is safe.
     pub async fn raft_status(&self, server: Target) -> Result<RaftStatus, Error> {
         let plan = self.ask(server, self.shared.options.attempt).await?;
         let wire = call::ask(&self.shared, &plan, v1::RaftStatusRequest {}).await?;
@@ -143,11 +145,12 @@ impl Admin {
         })
     }
 
-    /// Makes a server write a checkpoint now, so that its log can shrink. Returns the last log entry in the
-    /// checkpoint.
+    /// Makes a server write a checkpoint now, so that its log can shrink. Returns the last log
+    /// entry in the checkpoint.
     ///
     /// # Errors
-    /// As for [`Admin::raft_status`]; [`Error::Refused`] when the server cannot write the checkpoint.
+    /// As for [`Admin::raft_status`]; [`Error::Refused`] when the server cannot write the
+    /// checkpoint.
     pub async fn checkpoint(&self, server: Target) -> Result<LogIndex, Error> {
         let plan = self
             .ask(server, self.shared.options.change_deadline)
@@ -156,11 +159,13 @@ impl Admin {
         Ok(LogIndex(wire.applied))
     }
 
-    /// Fetches a backup, and passes the bytes of its file to `write`, in order. It needs no quorum. With a `passphrase`
-    /// the keys of the CAs go along, encrypted. Call [`Admin::confirm_backup`] once the file is stored.
+    /// Fetches a backup, and passes the bytes of its file to `write`, in order. It needs no quorum.
+    /// With a `passphrase` the keys of the CAs go along, encrypted. Call [`Admin::confirm_backup`]
+    /// once the file is stored.
     ///
     /// # Errors
-    /// As for [`Admin::status`], or the error of `write`. The file is incomplete then. A retry is safe.
+    /// As for [`Admin::status`], or the error of `write`. The file is incomplete then. A retry is
+    /// safe.
     pub async fn backup<E: From<Error>>(
         &self,
         passphrase: Option<&str>,
@@ -183,9 +188,11 @@ impl Admin {
         }
     }
 
-    /// Tells the cluster that a current backup is safely stored. Without this, the status goes on asking for one.
+    /// Tells the cluster that a current backup is safely stored. Without this, the status goes on
+    /// asking for one.
     ///
-    /// `current_at` is the time in the backup's label. The backup may lack any later change, such as a new CA.
+    /// `current_at` is the time in the backup's label. The backup may lack any later change, such
+    /// as a new CA.
     ///
     /// # Errors
     /// As for [`Admin::status`]. A retry is safe.
@@ -212,7 +219,8 @@ impl Admin {
         })
     }
 
-    /// The server with this id. If the client does not know it, it refreshes the list of servers once.
+    /// The server with this id. If the client does not know it, it refreshes the list of servers
+    /// once.
     async fn server(&self, id: ServerId) -> Result<Arc<Server>, Error> {
         let servers = &self.shared.servers;
         if let Some(server) = servers.by_id(id) {
@@ -236,12 +244,12 @@ impl Admin {
         })
     }
 
-    /// Returns the items that prevent the drain or the removal of a node, for each service with copies there.
-    /// `limit` is the maximum number of named items of each service; 0 means 20.
+    /// Returns the items that prevent the drain or the removal of a node, for each service with
+    /// copies there. `limit` is the maximum number of named items of each service; 0 means 20.
     ///
     /// # Errors
-    /// [`Error::Refused`] with `NotFound` when the node does not exist; otherwise as for any read. A retry is
-    /// safe.
+    /// [`Error::Refused`] with `NotFound` when the node does not exist; otherwise as for any read.
+    /// A retry is safe.
     pub async fn obstacles(
         &self,
         node: &NodeRef,

@@ -67,7 +67,8 @@ pub struct PrimaryStatus {
     pub endpoint: Option<String>,
     /// The current epoch of the service.
     pub epoch: u64,
-    /// Whether the primary takes writes: confirmed, failing, unknown, or moving during a switchover.
+    /// Whether the primary takes writes: confirmed, failing, unknown, or moving during a
+    /// switchover.
     pub writes: String,
     /// The number of replicas that hold every acknowledged write.
     pub replicas_in_sync: u32,
@@ -156,11 +157,13 @@ pub struct RaftStatus {
     pub clock: Timestamp,
     /// When the server wrote its latest checkpoint. None before the first checkpoint.
     pub checkpoint_at: Option<Timestamp>,
-    /// The 99th percentile of the time to make a log write durable, in microseconds, over the latest writes.
+    /// The 99th percentile of the time to make a log write durable, in microseconds, over the
+    /// latest writes.
     pub sync_p99_us: Option<u64>,
 }
 
-/// The digest of one server's own state. Servers that have applied the same entries have equal digests.
+/// The digest of one server's own state. Servers that have applied the same entries have equal
+/// digests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerDigest {

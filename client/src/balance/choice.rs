@@ -1,8 +1,8 @@
 //! Chooses a peer: draws two at random and takes the less loaded one.
 //!
-//! If every client chose the least loaded peer, all would send to the same peer at once. Two random choices
-//! avoid that and spread the load nearly as evenly (Mitzenmacher, "The Power of Two Choices in Randomized
-//! Load Balancing", 1996).
+//! If every client chose the least loaded peer, all would send to the same peer at once. Two random
+//! choices avoid that and spread the load nearly as evenly (Mitzenmacher, "The Power of Two Choices
+//! in Randomized Load Balancing", 1996).
 
 use super::{peer_stats::PeerStats, usable::Peer};
 use std::{sync::Arc, time::Instant};
@@ -10,8 +10,9 @@ use tenure_core::Zone;
 
 /// Chooses a peer; None when there is none. `draw` returns random numbers.
 ///
-/// Peers in the caller's zone come first, unless all of them are ejected. If all peers are ejected, this
-/// returns the one whose ejection ends first, because without a peer the request would certainly fail.
+/// Peers in the caller's zone come first, unless all of them are ejected. If all peers are ejected,
+/// this returns the one whose ejection ends first, because without a peer the request would
+/// certainly fail.
 pub(super) fn choose<'a>(
     peers: &'a [(Peer, Arc<PeerStats>)],
     zone: Option<&Zone>,
@@ -72,8 +73,8 @@ fn by_weight(
     None
 }
 
-/// Whether the first peer is busier than the second, relative to their weights. The load of a peer is the sum
-/// of this caller's open requests and the load that the peer reports.
+/// Whether the first peer is busier than the second, relative to their weights. The load of a peer
+/// is the sum of this caller's open requests and the load that the peer reports.
 fn is_busier(one: &(Peer, Arc<PeerStats>), other: &(Peer, Arc<PeerStats>)) -> bool {
     let burden = |(peer, stats): &(Peer, Arc<PeerStats>)| {
         u64::from(stats.in_flight()).saturating_add(u64::from(peer.load))

@@ -27,8 +27,8 @@ pub struct BalanceOptions {
     pub zone: Option<Zone>,
     /// A peer is ejected after this many reported failures in a row. At least 1; default: 3.
     pub failures: u32,
-    /// The length of the first ejection. It doubles each time the peer fails again after its return. Default:
-    /// 1 s.
+    /// The length of the first ejection. It doubles each time the peer fails again after its
+    /// return. Default: 1 s.
     pub eject: Duration,
     /// The longest ejection. Default: 1 min.
     pub eject_longest: Duration,
@@ -48,13 +48,16 @@ impl Default for BalanceOptions {
 /// The usable peers, each with its record of requests and failures.
 type Peers = Arc<[(Peer, Arc<PeerStats>)]>;
 
-/// Spreads requests over the peers of a service. [`Client::balance`](crate::Client::balance) returns it.
+/// Spreads requests over the peers of a service. [`Client::balance`](crate::Client::balance)
+/// returns it.
 ///
-/// It draws two peers at random, in proportion to the weights of their nodes, and chooses the less loaded
-/// one. The load of a peer is the caller's own open requests plus the `load` that the peer reports.
+/// It draws two peers at random, in proportion to the weights of their nodes, and chooses the less
+/// loaded one. The load of a peer is the caller's own open requests plus the `load` that the peer
+/// reports.
 ///
-/// Some peers are left out: those that do not serve, those whose node is not active or is pinned down, and
-/// those that are ejected after failures. It watches in the background until it is dropped.
+/// Some peers are left out: those that do not serve, those whose node is not active or is pinned
+/// down, and those that are ejected after failures. It watches in the background until it is
+/// dropped.
 pub struct Balance {
     shared: Arc<Shared>,
     zone: Option<Zone>,
@@ -101,9 +104,9 @@ impl Picked {
         self.node
     }
 
-    /// Reports the result of the request. Report a failure only if the peer was unreachable, did not answer
-    /// in time, or could not serve. An answer that the request was invalid is no failure. If you drop the
-    /// value instead, nothing is reported.
+    /// Reports the result of the request. Report a failure only if the peer was unreachable, did
+    /// not answer in time, or could not serve. An answer that the request was invalid is no
+    /// failure. If you drop the value instead, nothing is reported.
     pub fn report(self, succeeded: bool) {
         if succeeded {
             self.stats.succeeded();
@@ -182,7 +185,8 @@ impl Balance {
             .collect()
     }
 
-    /// How old the list of peers may be, as for [`PrimaryWatcher::age`](crate::PrimaryWatcher::age).
+    /// How old the list of peers may be, as for
+    /// [`PrimaryWatcher::age`](crate::PrimaryWatcher::age).
     #[must_use]
     pub fn age(&self) -> Duration {
         self.freshness.age()
@@ -193,8 +197,8 @@ impl Balance {
     }
 }
 
-/// Replaces the list of peers. A peer keeps its record of requests and failures as long as its address stays
-/// the same.
+/// Replaces the list of peers. A peer keeps its record of requests and failures as long as its
+/// address stays the same.
 fn show(shown: &Mutex<Peers>, records: &Records) {
     let mut shown = shown.lock();
     let stats = |peer: &Peer| {

@@ -11,7 +11,8 @@ use std::{
 pub(super) struct Ejection {
     /// The number of failures in a row that eject a peer.
     pub(super) failures: u32,
-    /// The length of the first ejection. It doubles each time the peer fails again after its return.
+    /// The length of the first ejection. It doubles each time the peer fails again after its
+    /// return.
     pub(super) first: Duration,
     /// The longest ejection.
     pub(super) longest: Duration,
@@ -56,8 +57,8 @@ impl PeerStats {
         *self.state.lock() = FailureState::default();
     }
 
-    /// Records a failure. A peer that has just returned is ejected again after a single failure. Failures
-    /// during an ejection do not count, because those requests were sent before it.
+    /// Records a failure. A peer that has just returned is ejected again after a single failure.
+    /// Failures during an ejection do not count, because those requests were sent before it.
     pub(super) fn failed(&self, now: Instant, ejection: &Ejection) {
         let mut state = self.state.lock();
         if state.until.is_some_and(|until| now < until) {

@@ -13,7 +13,8 @@ pub(super) struct Peer {
     pub(super) weight: u32,
 }
 
-/// The peers that serve on active nodes. A report from an earlier incarnation of the node does not count.
+/// The peers that serve on active nodes. A report from an earlier incarnation of the node does not
+/// count.
 pub(super) fn usable(records: &Records) -> Vec<Peer> {
     let all = records.values();
     all.filter_map(|record| peer(records, record)).collect()

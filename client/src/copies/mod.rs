@@ -1,5 +1,5 @@
-//! Items and their copies: finds the nodes to read from and write to, reports writes, and serves the commands
-//! of operators.
+//! Items and their copies: finds the nodes to read from and write to, reports writes, and serves
+//! the commands of operators.
 
 mod operate;
 mod status;
@@ -25,16 +25,18 @@ use tenure_core::ServiceName;
 use tenure_core::copies::Accepted;
 use tenure_proto::v1;
 
-/// The items of one service of the kind `copies`. [`Client::copies`](crate::Client::copies) returns it.
+/// The items of one service of the kind `copies`. [`Client::copies`](crate::Client::copies) returns
+/// it.
 ///
 /// To write an item:
 ///
 /// 1. Call [`Copies::locate`], or [`Copies::place`] for an item without data.
 /// 2. Write the data with a higher version to the nodes in `writable`.
-/// 3. Call [`Copies::report`] with a checksum, the nodes that have stored it durably, and their [`Locations::directories`].
+/// 3. Call [`Copies::report`] with a checksum, the nodes that have stored it durably, and their
+///    [`Locations::directories`].
 ///
-/// The write is done once the cluster accepts the report. The same log entry marks all other copies as stale,
-/// and the cluster updates them.
+/// The write is done once the cluster accepts the report. The same log entry marks all other copies
+/// as stale, and the cluster updates them.
 ///
 /// To read an item, ask the first node in `fresh`. If it fails, ask the next one.
 ///
@@ -55,7 +57,8 @@ impl std::fmt::Debug for Copies {
 }
 
 impl Copies {
-    /// As [`Client::copies`](crate::Client::copies), for Tenure's gateway, which has checked the name.
+    /// As [`Client::copies`](crate::Client::copies), for Tenure's gateway, which has checked the
+    /// name.
     #[doc(hidden)]
     #[must_use]
     pub fn new(client: &crate::Client, service: ServiceName) -> Self {
@@ -77,7 +80,8 @@ impl Copies {
         self.shared.options.actor.clone()
     }
 
-    /// The route and the timeouts of a change. Every change names the state that it expects, so a resend is safe.
+    /// The route and the timeouts of a change. Every change names the state that it expects, so a
+    /// resend is safe.
     fn change(&self) -> Plan {
         Plan {
             route: Route::Leader,
@@ -87,12 +91,13 @@ impl Copies {
         }
     }
 
-    /// Returns the nodes to read each item from, and those to write it to. Copies in `zone` come first, then
-    /// those on the least busy nodes.
+    /// Returns the nodes to read each item from, and those to write it to. Copies in `zone` come
+    /// first, then those on the least busy nodes.
     ///
     /// # Errors
-    /// [`Error::Refused`] with `NotFound` when the service does not exist, or with `TooStale` when no server
-    /// is up to date enough. [`Error::Invalid`] when there are too many items. A retry is always safe.
+    /// [`Error::Refused`] with `NotFound` when the service does not exist, or with `TooStale` when
+    /// no server is up to date enough. [`Error::Invalid`] when there are too many items. A retry is
+    /// always safe.
     pub async fn locate(
         &self,
         items: &[ItemName],
@@ -116,8 +121,8 @@ impl Copies {
         })
     }
 
-    /// Returns these items with all of their copies, in the given order. Items that do not exist are left
-    /// out.
+    /// Returns these items with all of their copies, in the given order. Items that do not exist
+    /// are left out.
     ///
     /// # Errors
     /// As for [`Copies::locate`].
@@ -134,8 +139,8 @@ impl Copies {
         self.list_items(request, consistency).await
     }
 
-    /// Returns items with all of their copies, in the order of their names. Starts after the item `after`.
-    /// `limit` is the maximum number of items; 0 means 100.
+    /// Returns items with all of their copies, in the order of their names. Starts after the item
+    /// `after`. `limit` is the maximum number of items; 0 means 100.
     ///
     /// # Errors
     /// As for [`Copies::locate`].
@@ -153,8 +158,8 @@ impl Copies {
         self.list_items(request, consistency).await
     }
 
-    /// Returns the items with too few fresh copies, those with the fewest first. `limit` is their maximum
-    /// number; 0 means 100.
+    /// Returns the items with too few fresh copies, those with the fewest first. `limit` is their
+    /// maximum number; 0 means 100.
     ///
     /// # Errors
     /// As for [`Copies::locate`].
@@ -195,13 +200,13 @@ impl Copies {
         })
     }
 
-    /// Creates items, and returns the nodes for their copies. For an existing item, this returns its current
-    /// location.
+    /// Creates items, and returns the nodes for their copies. For an existing item, this returns
+    /// its current location.
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`] when there was no answer; a retry is safe. [`Error::Invalid`] when there are
-    /// too many items. After all other errors the call had no effect, and [`Error::is_retryable`] says
-    /// whether a retry may help.
+    /// [`Error::OutcomeUnknown`] when there was no answer; a retry is safe. [`Error::Invalid`] when
+    /// there are too many items. After all other errors the call had no effect, and
+    /// [`Error::is_retryable`] says whether a retry may help.
     pub async fn place(&self, items: &[PlaceItem]) -> Result<Locations, Error> {
         let item = |item: &PlaceItem| v1::place_items_request::Item {
             name: item.name.as_str().to_owned(),
@@ -221,13 +226,14 @@ impl Copies {
         })
     }
 
-    /// Reports which nodes have stored a write, or have caught up with it. The answers are in the order of
-    /// the reports.
+    /// Reports which nodes have stored a write, or have caught up with it. The answers are in the
+    /// order of the reports.
     ///
     /// # Errors
-    /// As for [`Copies::place`]. A retry with the same report is safe. [`Error::OutcomeUnknown`] also if the client had
-    /// to send the reports again, and one was refused then: the first attempt may have been accepted before another writer
-    /// came. So a refusal always means that this call had no effect on that item.
+    /// As for [`Copies::place`]. A retry with the same report is safe. [`Error::OutcomeUnknown`]
+    /// also if the client had to send the reports again, and one was refused then: the first
+    /// attempt may have been accepted before another writer came. So a refusal always means that
+    /// this call had no effect on that item.
     pub async fn report(
         &self,
         items: &[Reported],
@@ -245,8 +251,9 @@ impl Copies {
         same_number(results, items.len())
     }
 
-    /// Records what an operator has found on the disks: each item gets this version, and exactly these storage nodes are
-    /// fresh. The item need not be known. A version below one that the catalog has, or has removed, is refused.
+    /// Records what an operator has found on the disks: each item gets this version, and exactly
+    /// these storage nodes are fresh. The item need not be known. A version below one that the
+    /// catalog has, or has removed, is refused.
     ///
     /// # Errors
     /// As for [`Copies::report`].
@@ -264,7 +271,8 @@ impl Copies {
         same_number(results.collect(), items.len())
     }
 
-    /// For a storage node: the highest right of this certificate's owner, or why it has none. This needs no quorum.
+    /// For a storage node: the highest right of this certificate's owner, or why it has none. This
+    /// needs no quorum.
     ///
     /// # Errors
     /// No server answers. A retry is safe.
@@ -284,12 +292,12 @@ impl Copies {
         Ok(tenure_proto::copies::admission(answer))
     }
 
-    /// Removes items that still have these versions, and orders their nodes to delete the copies. The answers
-    /// are in the order of the items.
+    /// Removes items that still have these versions, and orders their nodes to delete the copies.
+    /// The answers are in the order of the items.
     ///
     /// # Errors
-    /// As for [`Copies::report`]. A retry is safe, but refuses an item that the first call has removed with
-    /// `NoSuchItem`.
+    /// As for [`Copies::report`]. A retry is safe, but refuses an item that the first call has
+    /// removed with `NoSuchItem`.
     pub async fn remove(
         &self,
         items: &[(ItemName, u64)],
@@ -319,8 +327,8 @@ impl Copies {
     }
 }
 
-/// Promise 6: the refusal of a request that was sent again says nothing about the first attempt. A writer that took it for
-/// "no effect" would write a second time.
+/// Promise 6: the refusal of a request that was sent again says nothing about the first attempt. A
+/// writer that took it for "no effect" would write a second time.
 fn without_refusal<'a>(mut refusals: impl Iterator<Item = &'a ItemRefusal>) -> Result<(), Error> {
     refusals.next().map_or(Ok(()), |refusal| {
         let last = format!(

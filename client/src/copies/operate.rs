@@ -84,13 +84,15 @@ pub struct ObstacleReport {
 }
 
 impl Copies {
-    /// Starts a verification: the nodes read their copies, and the cluster compares the checksums with the
-    /// recorded ones. `items` limits it to these items; empty means all. Returns at once with the number of
-    /// copies to compare. [`Copies::status`] shows the progress. A change of leader ends the verification.
+    /// Starts a verification: the nodes read their copies, and the cluster compares the checksums
+    /// with the recorded ones. `items` limits it to these items; empty means all. Returns at once
+    /// with the number of copies to compare. [`Copies::status`] shows the progress. A change of
+    /// leader ends the verification.
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`] when there was no answer: check the status to see whether it runs. After all
-    /// other errors the call had no effect, and [`Error::is_retryable`] says whether a retry may help.
+    /// [`Error::OutcomeUnknown`] when there was no answer: check the status to see whether it runs.
+    /// After all other errors the call had no effect, and [`Error::is_retryable`] says whether a
+    /// retry may help.
     pub async fn verify(&self, items: &[ItemName]) -> Result<u64, Error> {
         let items = items.iter().map(|item| item.as_str().to_owned()).collect();
         self.send_verify(items, false).await
@@ -114,13 +116,13 @@ impl Copies {
         Ok(wire.copies)
     }
 
-    /// Controls the rebalance, which moves copies to the nodes where they belong. Each move first makes a
-    /// fresh copy on the new node, and then deletes the old one. So no item ever has fewer copies than
-    /// before.
+    /// Controls the rebalance, which moves copies to the nodes where they belong. Each move first
+    /// makes a fresh copy on the new node, and then deletes the old one. So no item ever has fewer
+    /// copies than before.
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`] when there was no answer; a retry is safe. After all other errors the call
-    /// had no effect, and [`Error::is_retryable`] says whether a retry may help.
+    /// [`Error::OutcomeUnknown`] when there was no answer; a retry is safe. After all other errors
+    /// the call had no effect, and [`Error::is_retryable`] says whether a retry may help.
     pub async fn rebalance(&self, action: RebalanceAction) -> Result<Balanced, Error> {
         let request = v1::RebalanceRequest {
             service: self.name(),
@@ -149,12 +151,12 @@ impl Copies {
         })
     }
 
-    /// Removes all copies on a node from the catalog, so that its instance can be removed. With `accept_loss`,
-    /// items may end up with too few fresh copies, or with none.
+    /// Removes all copies on a node from the catalog, so that its instance can be removed. With
+    /// `accept_loss`, items may end up with too few fresh copies, or with none.
     ///
     /// # Errors
-    /// [`Error::Rejected`] without `accept_loss` while an item needs its copy there; the error names the
-    /// items. [`Error::OutcomeUnknown`] when there was no answer; a retry is safe.
+    /// [`Error::Rejected`] without `accept_loss` while an item needs its copy there; the error
+    /// names the items. [`Error::OutcomeUnknown`] when there was no answer; a retry is safe.
     pub async fn empty_storage_node(
         &self,
         node: &NodeRef,

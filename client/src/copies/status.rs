@@ -19,7 +19,8 @@ pub struct CopiesStatus {
     pub summary: Summary,
     /// The nodes that hold copies, by id.
     pub storage_nodes: Vec<StorageNodeSummary>,
-    /// The progress of the repair. Only the leader knows it, so this is None when another server answered.
+    /// The progress of the repair. Only the leader knows it, so this is None when another server
+    /// answered.
     pub repair: Option<RepairStatus>,
     /// The current rebalance, if there is one.
     pub rebalance: Option<RebalanceStatus>,
@@ -142,7 +143,8 @@ pub struct VerifyStatus {
     pub copies: u64,
     /// Number of compared copies.
     pub compared: u64,
-    /// Number of copies that differ or are missing. They are marked as stale, and the cluster replaces them.
+    /// Number of copies that differ or are missing. They are marked as stale, and the cluster
+    /// replaces them.
     pub differ: u64,
     /// Number of copies that changed meanwhile or could not be read in time.
     pub unread: u64,
@@ -165,7 +167,8 @@ pub struct Differing {
 }
 
 impl Copies {
-    /// Returns the status of the service's items. A linearizable read includes the progress of repairs.
+    /// Returns the status of the service's items. A linearizable read includes the progress of
+    /// repairs.
     ///
     /// # Errors
     /// As for [`Copies::locate`]. A retry is always safe.
@@ -180,7 +183,8 @@ impl Copies {
             if status.repair.is_some() || others == 0 {
                 return Ok(status);
             }
-            // Only the leader knows the progress of repairs, so the server that answered is not the leader.
+            // Only the leader knows the progress of repairs, so the server that answered is not the
+            // leader.
             others = others.saturating_sub(1);
             servers.not_leader(&server);
         }

@@ -16,7 +16,8 @@ pub use tenure_core::copies::Located;
 pub struct PlaceItem {
     /// The item's name.
     pub name: ItemName,
-    /// The number of copies, 1 to 16. None follows the policy of the service, also when that changes.
+    /// The number of copies, 1 to 16. None follows the policy of the service, also when that
+    /// changes.
     pub copies: Option<u8>,
 }
 
@@ -55,7 +56,8 @@ pub struct Locations {
 }
 
 impl Locations {
-    /// The ids of these nodes' data directories, for [`Reported::directories`](super::Reported::directories).
+    /// The ids of these nodes' data directories, for
+    /// [`Reported::directories`](super::Reported::directories).
     #[must_use]
     pub fn directories(&self, nodes: &[NodeId]) -> Vec<u64> {
         let directory = |node| {

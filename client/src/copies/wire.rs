@@ -29,8 +29,8 @@ pub(super) fn checksum(bytes: &[u8]) -> Result<Option<Checksum>, Error> {
     Checksum::new(bytes).map(Some).map_err(Error::unreadable)
 }
 
-/// The nodes of an answer. A name or an address that this build cannot read becomes None; the node stays in
-/// the map.
+/// The nodes of an answer. A name or an address that this build cannot read becomes None; the node
+/// stays in the map.
 pub(super) fn storage_nodes(wire: Vec<v1::StorageNode>) -> BTreeMap<NodeId, StorageNodeAt> {
     let storage_node = |wire: v1::StorageNode| {
         let at = StorageNodeAt {

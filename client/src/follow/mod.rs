@@ -30,15 +30,15 @@ pub struct Primary {
 
 /// The state of a service's primary.
 ///
-/// A change of primary has two steps: first the cluster decides it, then the new primary confirms that it
-/// serves. During the few milliseconds between them, no instance takes writes.
+/// A change of primary has two steps: first the cluster decides it, then the new primary confirms
+/// that it serves. During the few milliseconds between them, no instance takes writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum Primacy {
     /// The service has no primary, or was removed.
     Nobody,
-    /// This instance is assigned as primary. It has not confirmed that it takes writes, or reports that it
-    /// takes none.
+    /// This instance is assigned as primary. It has not confirmed that it takes writes, or reports
+    /// that it takes none.
     Moved(Primary),
     /// This instance has confirmed that it takes writes in this epoch.
     Serves(Primary),
@@ -66,11 +66,12 @@ impl Primacy {
 
 /// Follows the primary of one service. [`Client::follow`](crate::Client::follow) returns it.
 ///
-/// It watches in the background until it is dropped, and moves to another server when the watched one fails.
-/// It never returns an older state than before.
+/// It watches in the background until it is dropped, and moves to another server when the watched
+/// one fails. It never returns an older state than before.
 ///
-/// As a [`Stream`], it yields the present state and then each change, independently of [`changed`](Self::changed). Quick
-/// changes may be merged into one. The stream ends only after it has yielded an error.
+/// As a [`Stream`], it yields the present state and then each change, independently of
+/// [`changed`](Self::changed). Quick changes may be merged into one. The stream ends only after it
+/// has yielded an error.
 #[derive(Debug)]
 pub struct PrimaryWatcher {
     primacy: watch::Receiver<Primacy>,
@@ -107,11 +108,12 @@ impl PrimaryWatcher {
         })
     }
 
-    /// The primary that has confirmed that it takes writes in the current epoch. None while the role moves,
-    /// when there is no primary, and when the service was removed. Hold writes back then, and wait with
-    /// [`PrimaryWatcher::changed`] or [`PrimaryWatcher::serving`].
+    /// The primary that has confirmed that it takes writes in the current epoch. None while the
+    /// role moves, when there is no primary, and when the service was removed. Hold writes back
+    /// then, and wait with [`PrimaryWatcher::changed`] or [`PrimaryWatcher::serving`].
     ///
-    /// Without agents, the instances of a service never confirm. Use [`PrimaryWatcher::assigned`] there.
+    /// Without agents, the instances of a service never confirm. Use [`PrimaryWatcher::assigned`]
+    /// there.
     #[must_use]
     pub fn current(&self) -> Option<Primary> {
         self.primacy.borrow().serves().cloned()
@@ -129,18 +131,21 @@ impl PrimaryWatcher {
         self.primacy.borrow().clone()
     }
 
-    /// How old the watcher's knowledge may be: it has every change that was committed longer ago than this.
+    /// How old the watcher's knowledge may be: it has every change that was committed longer ago
+    /// than this.
     ///
-    /// Servers confirm an unchanged state about once a second. The age keeps growing while no server answers, and while
-    /// those that answer are cut off from the leader. It does not include the time that the latest update spent in queues
-    /// on its way here, so it cannot replace the epoch as a fencing token.
+    /// Servers confirm an unchanged state about once a second. The age keeps growing while no
+    /// server answers, and while those that answer are cut off from the leader. It does not include
+    /// the time that the latest update spent in queues on its way here, so it cannot replace the
+    /// epoch as a fencing token.
     #[must_use]
     pub fn age(&self) -> Duration {
         self.freshness.age()
     }
 
-    /// Waits until the state has changed since the last call: the role has moved, or the new primary serves.
-    /// Quick changes may be merged into one. You may drop the future and call again; no change is lost.
+    /// Waits until the state has changed since the last call: the role has moved, or the new
+    /// primary serves. Quick changes may be merged into one. You may drop the future and call
+    /// again; no change is lost.
     ///
     /// # Errors
     /// As for [`Watch::next`](crate::Watch::next). A retry does not help.
@@ -151,7 +156,8 @@ impl PrimaryWatcher {
         Err(self.why_it_ended())
     }
 
-    /// Waits for a primary that takes writes, and returns it. You may drop the future and call again.
+    /// Waits for a primary that takes writes, and returns it. You may drop the future and call
+    /// again.
     ///
     /// # Errors
     /// As for [`PrimaryWatcher::changed`].

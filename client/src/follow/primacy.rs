@@ -31,8 +31,8 @@ pub(super) fn primacy_of(records: &Records) -> Primacy {
     }
 }
 
-/// Whether the instance itself reports that it is primary in the current epoch. A report from an earlier
-/// incarnation of its node, or for another epoch, does not count.
+/// Whether the instance itself reports that it is primary in the current epoch. A report from an
+/// earlier incarnation of its node, or for another epoch, does not count.
 fn confirms(instance: &Instance, primary: &Primary) -> bool {
     let speaker = Member {
         node: instance.node,

@@ -28,8 +28,8 @@ pub struct NodeSpec {
     pub cluster: String,
     /// The name of the node.
     pub name: NodeName,
-    /// The result of the node's latest join, which restored servers may have lost. With None, the node is found by its
-    /// name, or added.
+    /// The result of the node's latest join, which restored servers may have lost. With None, the
+    /// node is found by its name, or added.
     pub former: Option<Member>,
     /// The failure domain. None keeps the current one.
     pub zone: Option<Zone>,
@@ -80,7 +80,8 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
             Error::Invalid(_) => Self::Final(JoinError::Refused(error)),
-            // The next attempt reads the state again. That also resolves unknown outcomes and conflicts.
+            // The next attempt reads the state again. That also resolves unknown outcomes and
+            // conflicts.
             Error::Rejected(_)
             | Error::Refused { .. }
             | Error::Unreachable { .. }
@@ -92,8 +93,8 @@ impl From<Error> for Failure {
 
 /// Joins with a new incarnation. Retries without a limit while no server answers.
 ///
-/// If restored servers have lost [`NodeSpec::former`], the incarnation can be higher than the one that they have
-/// recorded. A [`Registrar`](super::Registrar) then tells them of it.
+/// If restored servers have lost [`NodeSpec::former`], the incarnation can be higher than the one
+/// that they have recorded. A [`Registrar`](super::Registrar) then tells them of it.
 ///
 /// # Errors
 /// [`JoinError`]; a retry cannot help.
@@ -101,8 +102,9 @@ pub async fn join(client: &Client, spec: &NodeSpec) -> Result<Joined, JoinError>
     join_unless(client, spec, |_| false).await
 }
 
-/// As [`join`], for a program that must hear of its mistake. It fails if the credentials file is refused, or if another process
-/// of the node is alive. The heartbeats of a process that has died are older than the first attempt.
+/// As [`join`], for a program that must hear of its mistake. It fails if the credentials file is
+/// refused, or if another process of the node is alive. The heartbeats of a process that has died
+/// are older than the first attempt.
 pub(crate) async fn join_alone(client: &Client, spec: &NodeSpec) -> Result<Joined, JoinError> {
     let began = tokio::time::Instant::now();
     let is_alive = |reject: &Reject| matches!(reject.values.detail, Some(Detail::AgentHeard(silent)) if began.elapsed() > Duration::from_millis(silent.0) + OUTLIVES);
@@ -174,8 +176,8 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
     let node = NodeRef::Id(id);
     let join = Command::JoinNode { node, last };
     let era = client.admin().execute(join).await?.revision.era();
-    // A second process with the same name must not change the node's zone or labels. The cluster refuses its
-    // join, so the update comes after the join.
+    // A second process with the same name must not change the node's zone or labels. The cluster
+    // refuses its join, so the update comes after the join.
     if known.is_some_and(|node| update(spec, &node).is_some()) {
         // The join has modified the record, and an operator may have too. So read it again.
         update_once(client, spec).await?;
@@ -191,15 +193,17 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
 
 /// The lowest incarnation that may follow `former`, even if restored servers have lost that join.
 ///
-/// The same incarnation again would hide the reboot, and a lower one would be refused for good after the restore of a
-/// newer backup. The node must not wait for servers of an earlier era, because only its heartbeats can move them on.
+/// The same incarnation again would hide the reboot, and a lower one would be refused for good
+/// after the restore of a newer backup. The node must not wait for servers of an earlier era,
+/// because only its heartbeats can move them on.
 fn lowest_after(former: Option<Member>) -> Incarnation {
     // Servers that were never restored take no incarnation back.
     let former = former.filter(|former| former.incarnation.era() > Era(0));
     former.map_or(Incarnation(0), |former| former.incarnation.next())
 }
 
-/// Gives a node that has joined the zone, labels and weight of `spec`. Retries without a limit while no server answers.
+/// Gives a node that has joined the zone, labels and weight of `spec`. Retries without a limit
+/// while no server answers.
 ///
 /// # Errors
 /// [`JoinError`]; a retry cannot help.

@@ -1,5 +1,5 @@
-//! Makes a process a member of the cluster: [`join()`] joins its node, and a [`Registrar`] registers its
-//! instances. The agent and [`StorageNode`](crate::StorageNode) both use this module.
+//! Makes a process a member of the cluster: [`join()`] joins its node, and a [`Registrar`]
+//! registers its instances. The agent and [`StorageNode`](crate::StorageNode) both use this module.
 
 mod join;
 mod register;

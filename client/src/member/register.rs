@@ -1,4 +1,5 @@
-//! Registers the node's instances in the cluster as they are configured, as soon as their services exist.
+//! Registers the node's instances in the cluster as they are configured, as soon as their services
+//! exist.
 
 use crate::{Client, Error, SessionStates, Watch, WatchEvent};
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
@@ -62,8 +63,8 @@ pub enum RegistrationProblem {
         "the cluster was restored from a backup without this node, and adding the node back failed: {0}"
     )]
     Forgotten(Error),
-    /// This member has joined under a later restore than that of the servers. No leader may have signed anything for it
-    /// there, so these servers cannot move past that era on its word.
+    /// This member has joined under a later restore than that of the servers. No leader may have
+    /// signed anything for it there, so these servers cannot move past that era on its word.
     #[error(
         "this node has joined the servers of another restore, and these servers cannot take it back. If this lasts, \
          decide which servers should stay. To keep these, stop the others, and run \
@@ -77,8 +78,8 @@ pub enum RegistrationProblem {
 }
 
 impl RegistrationProblem {
-    /// Whether to retry before any record has changed. Each attempt adds an entry to the log, so a rejected
-    /// command waits for a change.
+    /// Whether to retry before any record has changed. Each attempt adds an entry to the log, so a
+    /// rejected command waits for a change.
     fn is_transient(&self) -> bool {
         matches!(self, Self::Command(_, error) | Self::Forgotten(error) if !matches!(error, Error::Rejected(_)))
     }
@@ -94,7 +95,8 @@ struct Cache {
     has_later_node: bool,
     /// The configured services that exist in the cluster, each with this node's instance.
     services: BTreeMap<ServiceName, Option<Arc<Instance>>>,
-    /// The revision of each instance's registration. An entry stays until the cache has reached its revision.
+    /// The revision of each instance's registration. An entry stays until the cache has reached its
+    /// revision.
     done: BTreeMap<ServiceName, Revision>,
 }
 
@@ -116,19 +118,19 @@ pub struct Registrar {
     pub name: NodeName,
     /// The instances to register, from the node's configuration.
     pub instances: Vec<InstanceSpec>,
-    /// Two processes that speak for one member would overwrite each other's registration forever. If this is
-    /// set, the registrar writes only while the leader accepts these sessions.
+    /// Two processes that speak for one member would overwrite each other's registration forever.
+    /// If this is set, the registrar writes only while the leader accepts these sessions.
     pub session_states: Option<SessionStates>,
-    /// A node that drains or is under maintenance takes no new instance. If this is set, the registrar waits
-    /// silently. Otherwise it reports the rejection.
+    /// A node that drains or is under maintenance takes no new instance. If this is set, the
+    /// registrar waits silently. Otherwise it reports the rejection.
     pub waits_for_placement: bool,
     /// Whether the cluster may remove and forget the node while it is silent.
     pub is_ephemeral: bool,
 }
 
 impl Registrar {
-    /// Passes all present problems to `report` after each check, and logs the new ones. Runs until `report`
-    /// breaks, and returns that value.
+    /// Passes all present problems to `report` after each check, and logs the new ones. Runs until
+    /// `report` breaks, and returns that value.
     pub async fn run<T>(
         self,
         mut report: impl FnMut(&[RegistrationProblem]) -> ControlFlow<T>,
@@ -179,7 +181,8 @@ impl Registrar {
         }
     }
 
-    /// Waits for events, or for the time of a retry. Returns whether the registration must be checked again.
+    /// Waits for events, or for the time of a retry. Returns whether the registration must be
+    /// checked again.
     async fn catch_up(
         &self,
         watch: &mut Watch,
@@ -194,7 +197,8 @@ impl Registrar {
         let mut concerned = event
             .transpose()?
             .is_none_or(|event| self.take(cache, event));
-        // Each check goes through all services, and there may be thousands. So process all waiting events first.
+        // Each check goes through all services, and there may be thousands. So process all waiting
+        // events first.
         while let Ok(event) = timeout(Duration::ZERO, watch.next()).await {
             concerned |= self.take(cache, event?);
         }
@@ -275,9 +279,11 @@ impl Registrar {
         }
     }
 
-    /// Sends the commands that are missing. Returns the problems, or None while the records do not show the join.
+    /// Sends the commands that are missing. Returns the problems, or None while the records do not
+    /// show the join.
     async fn register(&self, cache: &mut Cache) -> Option<Vec<RegistrationProblem>> {
-        // The leader accepts no session of a removed node. Without this check, the wait below would never end.
+        // The leader accepts no session of a removed node. Without this check, the wait below would
+        // never end.
         if let Some(problem) = self.displaced(cache) {
             return Some(vec![problem]);
         }

@@ -1,5 +1,5 @@
-//! Wraps the store of a program. It limits how long each call takes, and adds to the observations what only the node
-//! knows.
+//! Wraps the store of a program. It limits how long each call takes, and adds to the observations
+//! what only the node knows.
 
 use crate::clock;
 use crate::store::{
@@ -18,8 +18,8 @@ const RUN_WITHIN: Duration = Duration::from_secs(5);
 pub(super) enum Standing {
     /// The instance is one of the equals of a service of the kind `peers`.
     Peer,
-    /// The instance can be primary. Until `ready_at`, the pledges of the node's earlier process may run, and the node
-    /// refuses a promotion.
+    /// The instance can be primary. Until `ready_at`, the pledges of the node's earlier process may
+    /// run, and the node refuses a promotion.
     Candidate { ready_at: Moment },
 }
 

@@ -10,7 +10,8 @@ use std::{collections::BTreeMap, fmt::Display, net::SocketAddr};
 use tenure_core::{Endpoint, NodeName, ServiceName, Zone};
 use tokio::sync::{oneshot, watch};
 
-/// Describes a node and its instances. [`Client::node`] returns it. [`join`](Self::join) checks all values.
+/// Describes a node and its instances. [`Client::node`] returns it. [`join`](Self::join) checks all
+/// values.
 #[must_use = "nothing happens before `join`"]
 pub struct NodeBuilder {
     client: Client,
@@ -46,20 +47,23 @@ impl NodeBuilder {
         }
     }
 
-    /// Adds an instance of a stateless service. It has no port, so the cluster shows port 9 of this machine.
+    /// Adds an instance of a stateless service. It has no port, so the cluster shows port 9 of this
+    /// machine.
     pub fn instance(mut self, service: &str) -> Self {
         self.instances.push((service.to_owned(), None, None));
         self
     }
 
-    /// Adds an instance that clients reach at `endpoint` (`HOST:PORT`). The service is stateless, or of the kind `peers`.
+    /// Adds an instance that clients reach at `endpoint` (`HOST:PORT`). The service is stateless,
+    /// or of the kind `peers`.
     pub fn instance_at(mut self, service: &str, endpoint: &str) -> Self {
         self.instances
             .push((service.to_owned(), Some(endpoint.to_owned()), None));
         self
     }
 
-    /// Adds an instance of a service with data. Clients and other instances reach it at `endpoint` (`HOST:PORT`).
+    /// Adds an instance of a service with data. Clients and other instances reach it at `endpoint`
+    /// (`HOST:PORT`).
     pub fn store(mut self, service: &str, endpoint: &str, store: impl Store) -> Self {
         self.instances.push((
             service.to_owned(),
@@ -75,32 +79,34 @@ impl NodeBuilder {
         self
     }
 
-    /// Among equal candidates, the leader promotes the one with the highest preference. 0 means never. Without this,
-    /// each instance keeps the one that it has, and a new one gets 100.
+    /// Among equal candidates, the leader promotes the one with the highest preference. 0 means
+    /// never. Without this, each instance keeps the one that it has, and a new one gets 100.
     pub fn preference(mut self, preference: u32) -> Self {
         self.preference = Some(preference);
         self
     }
 
-    /// Sets the address at which other nodes ask this one for pledges. These keep a primary serving while no server
-    /// answers. Without this, the node takes a free port of the address from which it reaches the servers.
+    /// Sets the address at which other nodes ask this one for pledges. These keep a primary serving
+    /// while no server answers. Without this, the node takes a free port of the address from which
+    /// it reaches the servers.
     pub fn pledges_at(mut self, address: SocketAddr) -> Self {
         self.pledges = Some(address);
         self
     }
 
-    /// Has the cluster remove the node a few seconds after it has left, or after five minutes of silence. Use this if each
-    /// process has a new name. A node that joins with the shared credentials of a user is always ephemeral, and a node with
-    /// a [`Store`] never is.
+    /// Has the cluster remove the node a few seconds after it has left, or after five minutes of
+    /// silence. Use this if each process has a new name. A node that joins with the shared
+    /// credentials of a user is always ephemeral, and a node with a [`Store`] never is.
     pub fn ephemeral(mut self) -> Self {
         self.is_ephemeral = true;
         self
     }
 
-    /// Joins the cluster, and registers the instances. The cluster adds a node that it does not know.
+    /// Joins the cluster, and registers the instances. The cluster adds a node that it does not
+    /// know.
     ///
-    /// The call waits without a limit while no leader answers. If an earlier process of this node has just died, it
-    /// waits for the end of that lease. Dropping the future ends the attempt.
+    /// The call waits without a limit while no leader answers. If an earlier process of this node
+    /// has just died, it waits for the end of that lease. Dropping the future ends the attempt.
     ///
     /// # Errors
     /// [`NodeError`] says what to do. A retry is safe.

@@ -4,7 +4,8 @@ use crate::member::{JoinError, RegistrationProblem};
 use crate::{Error, Refusal};
 use tenure_core::{NodeName, Note, RejectCode, ServiceName, access::Denied};
 
-/// Why a program cannot join, or is no node any more. Its sentence says what to do. A retry helps only after that.
+/// Why a program cannot join, or is no node any more. Its sentence says what to do. A retry helps
+/// only after that.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeError {
@@ -82,8 +83,8 @@ impl NodeError {
         }
     }
 
-    /// The end that a problem of the registration means. None if the node goes on. A node that has joined must not
-    /// lose its role over an instance that is slow to be registered again.
+    /// The end that a problem of the registration means. None if the node goes on. A node that has
+    /// joined must not lose its role over an instance that is slow to be registered again.
     pub(super) fn of_problem(
         problem: &RegistrationProblem,
         node: &NodeName,
@@ -94,7 +95,8 @@ impl NodeError {
                 node: node.clone(),
                 reason: it.reason.clone(),
             }),
-            // The removal also ends the node's right to watch, and that may come before the record that says so.
+            // The removal also ends the node's right to watch, and that may come before the record
+            // that says so.
             RegistrationProblem::Watch(error) if error.denied() == Some(&Denied::Removed) => {
                 Some(Self::Removed {
                     node: node.clone(),

@@ -26,7 +26,8 @@ const POLICIES_WITHIN: Duration = Duration::from_millis(500);
 
 /// How long a node that has stopped waits for the leader to hear that.
 const HEARD_WITHIN: Duration = Duration::from_millis(300);
-/// The same for a program that was primary. Without its last word, a successor that joins later could not take over.
+/// The same for a program that was primary. Without its last word, a successor that joins later
+/// could not take over.
 const PRIMARY_HEARD_WITHIN: Duration = Duration::from_secs(10);
 
 /// What happens to the leases of a node that leaves.
@@ -64,8 +65,8 @@ impl Wanted {
         })
     }
 
-    /// Promise 2: the leader takes a node's first heartbeat as proof that its earlier process has stopped. A store in another
-    /// process would outlive that one, so it is fenced first.
+    /// Promise 2: the leader takes a node's first heartbeat as proof that its earlier process has
+    /// stopped. A store in another process would outlive that one, so it is fenced first.
     async fn start(
         self,
         service: &ServiceName,
@@ -94,7 +95,8 @@ pub(super) struct NodeConfig {
 
 /// Runs the node until `left` resolves, or until it has sent an error to `end`.
 ///
-/// The node has a runtime and connections of its own. On the program's runtime, a busy task would cost the lease.
+/// The node has a runtime and connections of its own. On the program's runtime, a busy task would
+/// cost the lease.
 pub(super) fn live(
     client: &Client,
     config: NodeConfig,
@@ -213,8 +215,8 @@ fn has_shared_credentials(_: &Client) -> bool {
     false
 }
 
-/// A client that acts as the node, and the cluster's records. With the shared credentials of a user, the node first gets a
-/// key of its own.
+/// A client that acts as the node, and the cluster's records. With the shared credentials of a
+/// user, the node first gets a key of its own.
 async fn connect(client: &Client, config: &NodeConfig) -> Result<(Client, Vec<Record>), NodeError> {
     let (name, services) = (
         &config.spec.name,
@@ -266,7 +268,8 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Tasks, Registrar)
     let joined = member::join_alone(&client, &config.spec).await;
     let joined = joined.map_err(|why| NodeError::of_join(why, &name, &services))?;
     tracing::info!(node = %name, incarnation = %joined.member.incarnation, "joined");
-    // Before the join, this could replace the key of another process that still runs under this name.
+    // Before the join, this could replace the key of another process that still runs under this
+    // name.
     #[cfg(feature = "tls")]
     tokio::spawn(client.access().keep_credentials());
 
@@ -367,7 +370,8 @@ fn check_name(client: &Client, config: &NodeConfig, records: &[Record]) -> Resul
             &Vec::from_iter(config.instances.keys().cloned()),
         ));
     }
-    // The join would tell the leader that every earlier process of the node has stopped, such as an agent's Redis.
+    // The join would tell the leader that every earlier process of the node has stopped, such as an
+    // agent's Redis.
     for record in records {
         if let Record::Instance(it) = record
             && Some(it.node) == own
@@ -449,7 +453,8 @@ async fn listen(client: &Client, address: SocketAddr) -> Result<PledgeListener, 
     })
 }
 
-/// The endpoint of a listener for other machines. They cannot connect to an address such as `0.0.0.0`.
+/// The endpoint of a listener for other machines. They cannot connect to an address such as
+/// `0.0.0.0`.
 fn reachable(mut address: SocketAddr, own: IpAddr) -> Result<Endpoint, NodeError> {
     if address.ip().is_unspecified() {
         address.set_ip(own);

@@ -25,10 +25,11 @@ const DROPPED_WITHIN: Duration = Duration::from_millis(500);
 
 /// This program, as a member of the cluster. [`Client::node`](crate::Client::node) begins one.
 ///
-/// A thread of the node sends the heartbeats. So a busy program keeps its lease, and a program that hangs keeps it
-/// too. Tell the node of that with [`set_failing`](Self::set_failing).
+/// A thread of the node sends the heartbeats. So a busy program keeps its lease, and a program that
+/// hangs keeps it too. Tell the node of that with [`set_failing`](Self::set_failing).
 ///
-/// Dropping the node ends its leases, and blocks for up to 0.5 s to tell the leader. Prefer [`leave`](Self::leave).
+/// Dropping the node ends its leases, and blocks for up to 0.5 s to tell the leader. Prefer
+/// [`leave`](Self::leave).
 #[derive(Debug)]
 #[must_use = "dropping a node makes it leave"]
 pub struct Node {
@@ -41,8 +42,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Waits until this node's instance of a stateless service is primary. Each lease has a higher epoch than any before.
-    /// You may drop the future and call again.
+    /// Waits until this node's instance of a stateless service is primary. Each lease has a higher
+    /// epoch than any before. You may drop the future and call again.
     ///
     /// # Errors
     /// As for [`next_role`](Self::next_role).
@@ -54,12 +55,12 @@ impl Node {
         }
     }
 
-    /// Waits for a role that the program has not received yet. Quick changes may be merged into one. You may drop the
-    /// future and call again.
+    /// Waits for a role that the program has not received yet. Quick changes may be merged into
+    /// one. You may drop the future and call again.
     ///
     /// # Errors
-    /// The node has ended, as [`ended`](Self::ended) tells. [`NodeError::Invalid`] if the node has no such instance,
-    /// or if that is a [`Store`](crate::Store).
+    /// The node has ended, as [`ended`](Self::ended) tells. [`NodeError::Invalid`] if the node has
+    /// no such instance, or if that is a [`Store`](crate::Store).
     pub async fn next_role(&self, service: &str) -> Result<Role, NodeError> {
         let slot = self.slot(service)?;
         tokio::select! {
@@ -69,8 +70,9 @@ impl Node {
         }
     }
 
-    /// Says why the instance cannot do its work, or with None that it can again. Operators see the reason. A failing
-    /// instance gets no role and no requests. A primary that fails for 2 s is replaced, if a standby is ready.
+    /// Says why the instance cannot do its work, or with None that it can again. Operators see the
+    /// reason. A failing instance gets no role and no requests. A primary that fails for 2 s is
+    /// replaced, if a standby is ready.
     ///
     /// # Errors
     /// [`NodeError::Invalid`] as for [`next_role`](Self::next_role).
@@ -80,8 +82,9 @@ impl Node {
         Ok(())
     }
 
-    /// Says why it is unknown whether the instance serves while it has the lease, or with None that it does. This is for a
-    /// wrapper of another program. The health of the service is UNKNOWN meanwhile, but the role does not move.
+    /// Says why it is unknown whether the instance serves while it has the lease, or with None that
+    /// it does. This is for a wrapper of another program. The health of the service is UNKNOWN
+    /// meanwhile, but the role does not move.
     ///
     /// # Errors
     /// [`NodeError::Invalid`] as for [`next_role`](Self::next_role).
@@ -93,17 +96,19 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until the program is no node any more, and returns why. For example, an operator has removed the node.
-    /// A loss of the servers does not end it. You may drop the future and call again.
+    /// Waits until the program is no node any more, and returns why. For example, an operator has
+    /// removed the node. A loss of the servers does not end it. You may drop the future and call
+    /// again.
     pub async fn ended(&self) -> NodeError {
         why_it_ended(self.ended.clone()).await
     }
 
-    /// Hands all roles over, and leaves. A [`Store`](crate::Store) that is primary gets up to 5 s for a switchover. A [`Lease`] is lost
-    /// at once, but is renewed until it is dropped, for up to the service's `stop_timeout`. The call waits for that.
+    /// Hands all roles over, and leaves. A [`Store`](crate::Store) that is primary gets up to 5 s
+    /// for a switchover. A [`Lease`] is lost at once, but is renewed until it is dropped, for up to
+    /// the service's `stop_timeout`. The call waits for that.
     ///
-    /// The cluster records a clean exit, and does not wait for an instance without data to come back. It keeps the node's
-    /// records unless the node is [ephemeral](NodeBuilder::ephemeral).
+    /// The cluster records a clean exit, and does not wait for an instance without data to come
+    /// back. It keeps the node's records unless the node is [ephemeral](NodeBuilder::ephemeral).
     pub async fn leave(mut self) {
         self.begin_to_leave(Departure::Patient);
         while self.ended.changed().await.is_ok() {}

@@ -1,4 +1,5 @@
-//! An instance without data: the program itself. To the node it is one more [`Store`], whose goals become roles.
+//! An instance without data: the program itself. To the node it is one more [`Store`], whose goals
+//! become roles.
 
 use crate::store::{
     Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, PrimaryGoal, Purpose,
@@ -32,11 +33,12 @@ pub enum Role {
 /// The role of primary, for one epoch. It has the methods of [`Validity`].
 ///
 /// Drop it when the work has stopped: the successor begins at once. If you keep it after it is
-/// [lost](Validity::lost), the successor waits until no time [remains](Validity::remaining). In a planned move, that takes
-/// up to the service's `stop_timeout`.
+/// [lost](Validity::lost), the successor waits until no time [remains](Validity::remaining). In a
+/// planned move, that takes up to the service's `stop_timeout`.
 ///
-/// If you drop it while it is valid, another instance takes over. This one is a candidate again from its next call
-/// of [`Node::next_lease`](super::Node::next_lease) or [`Node::next_role`](super::Node::next_role).
+/// If you drop it while it is valid, another instance takes over. This one is a candidate again
+/// from its next call of [`Node::next_lease`](super::Node::next_lease) or
+/// [`Node::next_role`](super::Node::next_role).
 #[derive(Debug)]
 #[must_use = "dropping a lease hands the role over"]
 pub struct Lease {
@@ -51,7 +53,8 @@ impl Lease {
         self.validity.clone()
     }
 
-    /// Drops the lease after the work had to be broken off for lack of time. The receipt then says that the lease ran out.
+    /// Drops the lease after the work had to be broken off for lack of time. The receipt then says
+    /// that the lease ran out.
     pub fn cut_short(self) {
         self.slot.send_modify(|slot| slot.was_cut_short = true);
     }
@@ -104,8 +107,8 @@ pub(super) struct RoleSlot {
     was_cut_short: bool,
     /// Whether the instance has been primary, and has heard of no successor.
     pub(super) is_latest_primary: bool,
-    /// How many leases have ended. Each lease is a run of its own, so that the leader gives the next one a new epoch, also
-    /// on this node.
+    /// How many leases have ended. Each lease is a run of its own, so that the leader gives the
+    /// next one a new epoch, also on this node.
     leases_ended: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Runs the [`Runner`] for a node of the library. The node keeps no file: each process is a new incarnation.
+//! Runs the [`Runner`] for a node of the library. The node keeps no file: each process is a new
+//! incarnation.
 
 use super::NodeError;
 use crate::pledge::{PledgeListener, PledgeSender};
@@ -124,7 +125,8 @@ impl Tasks {
         }
     }
 
-    /// Stops every instance, and tells the leader. Without that, a successor would wait for the end of the lease.
+    /// Stops every instance, and tells the leader. Without that, a successor would wait for the end
+    /// of the lease.
     pub(super) async fn end(mut self, heard_within: Duration) {
         let _has_ended = self.control.send(Control::StopInstances).await;
         let stopping = async {

@@ -56,8 +56,9 @@ fn forbids_move(finding: &FindingView, service: &ServiceName) -> bool {
 }
 
 impl Ops {
-    /// Shows where the primaries are, and plans switchovers that spread them by the nodes' weights. This changes nothing.
-    /// No move goes against a pin, a pause or a preference, and a service with a finding stays as it is.
+    /// Shows where the primaries are, and plans switchovers that spread them by the nodes' weights.
+    /// This changes nothing. No move goes against a pin, a pause or a preference, and a service
+    /// with a finding stays as it is.
     pub async fn balance(&self) -> Result<BalanceView, Error> {
         let kinds = [OF_SERVICES, &[RecordKind::Pin, RecordKind::Pause]].concat();
         let (status, state) = tokio::try_join!(self.status(), self.state(&kinds, &[]))?;
@@ -117,8 +118,9 @@ impl Ops {
         })
     }
 
-    /// Plans anew, carries out the first switchover, and waits until its service would survive a fault again. None if
-    /// no move is left. [`Error::Refused`] also if the primary has moved, and its service has not recovered in time.
+    /// Plans anew, carries out the first switchover, and waits until its service would survive a
+    /// fault again. None if no move is left. [`Error::Refused`] also if the primary has moved, and
+    /// its service has not recovered in time.
     pub async fn balance_step(&self) -> Result<Option<MovedView>, Error> {
         let Some(next) = self.balance().await?.moves.into_iter().next() else {
             return Ok(None);
@@ -136,7 +138,8 @@ impl Ops {
         }
     }
 
-    /// Waits until a service is well after a move. Returns the worst finding that is left at the client's deadline.
+    /// Waits until a service is well after a move. Returns the worst finding that is left at the
+    /// client's deadline.
     pub(super) async fn wait_for_recovery(
         &self,
         service: &ServiceName,

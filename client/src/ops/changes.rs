@@ -1,4 +1,5 @@
-//! An operator's decisions. Each function reads the records that its command must name, and sends the command.
+//! An operator's decisions. Each function reads the records that its command must name, and sends
+//! the command.
 #![allow(
     missing_docs,
     reason = "a field has a comment where its name does not say all"
@@ -63,7 +64,8 @@ pub struct StartView {
     pub service: ServiceName,
     pub primary: String,
     pub epoch: Epoch,
-    /// What the service still lacked at the deadline. Empty once the primary serves, and a failover would work.
+    /// What the service still lacked at the deadline. Empty once the primary serves, and a failover
+    /// would work.
     pub pending: Vec<FindingView>,
 }
 
@@ -227,8 +229,9 @@ pub struct InstanceData {
     pub offset: Option<u64>,
 }
 
-/// Where a function takes `expected`, the cluster rejects the change unless the record is still at that revision. With
-/// None, the function reads the current one. After [`Error::OutcomeUnknown`], look before you repeat a change.
+/// Where a function takes `expected`, the cluster rejects the change unless the record is still at
+/// that revision. With None, the function reads the current one. After [`Error::OutcomeUnknown`],
+/// look before you repeat a change.
 impl Ops {
     /// Sends a command. `what` says in words what it does.
     pub async fn execute(&self, what: impl ToString, command: Command) -> Result<DoneView, Error> {
@@ -239,9 +242,10 @@ impl Ops {
         ))
     }
 
-    /// Makes the instance on `node` the first primary of a service. Waits for that instance to run, and then until a
-    /// failover would work, for at most the client's `change_deadline`. `waiting` hears what is still missing.
-    /// Repeating the call is safe: it changes nothing once the service has a primary, on whichever node.
+    /// Makes the instance on `node` the first primary of a service. Waits for that instance to run,
+    /// and then until a failover would work, for at most the client's `change_deadline`. `waiting`
+    /// hears what is still missing. Repeating the call is safe: it changes nothing once the service
+    /// has a primary, on whichever node.
     pub async fn start(
         &self,
         service: &str,
@@ -328,8 +332,8 @@ impl Ops {
         moved_view(&state, service, result)
     }
 
-    /// Replaces a failed primary, as [`Admin::failover`](crate::Admin::failover) does. [`Error::Invalid`] when the
-    /// service never had one: [`Ops::start`] names the first.
+    /// Replaces a failed primary, as [`Admin::failover`](crate::Admin::failover) does.
+    /// [`Error::Invalid`] when the service never had one: [`Ops::start`] names the first.
     pub async fn failover(
         &self,
         service: &str,
@@ -352,7 +356,8 @@ impl Ops {
         moved_view(&state, service, result)
     }
 
-    /// Keeps the data of one instance and gives up others, as [`Admin::reseed`](crate::Admin::reseed) does.
+    /// Keeps the data of one instance and gives up others, as
+    /// [`Admin::reseed`](crate::Admin::reseed) does.
     pub async fn reseed(
         &self,
         service: &str,
@@ -368,8 +373,8 @@ impl Ops {
         moved_view(&state, service, result)
     }
 
-    /// Says which data [`Ops::reseed`] would give up, by the latest heartbeats. It changes nothing. [`Error::Invalid`] if a
-    /// node has no instance of the service.
+    /// Says which data [`Ops::reseed`] would give up, by the latest heartbeats. It changes nothing.
+    /// [`Error::Invalid`] if a node has no instance of the service.
     pub async fn plan_reseed(
         &self,
         service: &str,
@@ -455,7 +460,8 @@ impl Ops {
         })
     }
 
-    /// The end of a pause or a pin by the leader's wall clock, because this machine's may be wrong. None means no end.
+    /// The end of a pause or a pin by the leader's wall clock, because this machine's may be wrong.
+    /// None means no end.
     ///
     /// # Errors
     /// [`Error::Invalid`] when the end is not in the future. A retry is safe.
@@ -472,7 +478,8 @@ impl Ops {
         end.timestamp(admin.raft_status(crate::Target::Id(leader)).await?.clock)
     }
 
-    /// Gives an admin's word where a recovery has no proof. With `after`, the cluster also begins an era above that one.
+    /// Gives an admin's word where a recovery has no proof. With `after`, the cluster also begins
+    /// an era above that one.
     ///
     /// # Errors
     /// A reject if `after` is implausibly far ahead. A retry is safe.
@@ -641,8 +648,8 @@ impl Ops {
         })
     }
 
-    /// Carries out a plan. Up to 4,096 steps are one change. After an error, earlier changes stay in effect, and
-    /// `view.revision` is that of the last one. A new plan shows what is left.
+    /// Carries out a plan. Up to 4,096 steps are one change. After an error, earlier changes stay
+    /// in effect, and `view.revision` is that of the last one. A new plan shows what is left.
     pub async fn apply(&self, view: &mut PlanView) -> Result<(), Error> {
         for steps in view.plan.steps.chunks(BATCH_COMMANDS_MAX) {
             let batch = Command::Batch(steps.iter().map(|step| step.command.clone()).collect());
@@ -675,7 +682,8 @@ fn is_too_early(why: &Error) -> bool {
     why.is_retryable() || blocker.is_some_and(is_early)
 }
 
-/// Only an operator ends a pause, adds a spare replica, or checks replaced data. Waiting would not help.
+/// Only an operator ends a pause, adds a spare replica, or checks replaced data. Waiting would not
+/// help.
 fn needs_operator(problem: &Problem) -> bool {
     matches!(
         problem,
@@ -697,7 +705,8 @@ fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
     is_own || is_paused || matches!(what, Problem::NoQuorum | Problem::Incomplete)
 }
 
-/// What the first promotion waits for, to follow "waiting for". The refusal itself would read like a failure.
+/// What the first promotion waits for, to follow "waiting for". The refusal itself would read like
+/// a failure.
 fn awaited_before_start(why: &Error, service: &ServiceName, node: &NodeRef) -> String {
     match why.blocked().and_then(|blocked| blocked.blocker) {
         Some(Blocker::FirstHasNonMembers { .. }) => format!("an agent on each replica of {node}"),
@@ -707,7 +716,8 @@ fn awaited_before_start(why: &Error, service: &ServiceName, node: &NodeRef) -> S
     }
 }
 
-/// What a new service waits for, to follow "waiting for". Its findings would raise an alarm, although nothing is wrong.
+/// What a new service waits for, to follow "waiting for". Its findings would raise an alarm,
+/// although nothing is wrong.
 fn awaited_after_start(problem: &Problem) -> String {
     let awaited = if matches!(problem, Problem::NoQuorum | Problem::Incomplete) {
         "Tenure's leader"

@@ -24,12 +24,14 @@ use tenure_core::{
 #[non_exhaustive]
 pub struct CopiesView {
     pub service: ServiceName,
-    /// Critical when an item has no readable fresh copy. A warning when one lacks copies, or a node is lost.
+    /// Critical when an item has no readable fresh copy. A warning when one lacks copies, or a node
+    /// is lost.
     pub status: Severity,
     #[serde(flatten)]
     pub summary: Summary,
     pub storage_nodes: Vec<StorageNodeSummary>,
-    /// What storage nodes say about themselves, by node: why one fails, or that it has data that the catalog lacks.
+    /// What storage nodes say about themselves, by node: why one fails, or that it has data that
+    /// the catalog lacks.
     pub notes: BTreeMap<String, String>,
     pub repair: Option<RepairStatus>,
     pub rebalance: Option<RebalanceStatus>,
@@ -117,8 +119,8 @@ pub struct DryRunView {
     pub balanced: Balanced,
 }
 
-/// Where a function takes an optional service, None means the only service that keeps copies. [`Error::Invalid`] when
-/// there are several.
+/// Where a function takes an optional service, None means the only service that keeps copies.
+/// [`Error::Invalid`] when there are several.
 impl Ops {
     /// The items of a service.
     pub async fn copies_of(&self, service: Option<&str>) -> Result<Copies, Error> {

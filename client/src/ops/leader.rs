@@ -87,8 +87,9 @@ impl ExplanationView {
     }
 }
 
-/// The predicted decision for one service: the new primary, or the reason why there is none (`blocker`). The outage has a
-/// lower and an upper bound. Both are null when the service takes no writes until an operator acts.
+/// The predicted decision for one service: the new primary, or the reason why there is none
+/// (`blocker`). The outage has a lower and an upper bound. Both are null when the service takes no
+/// writes until an operator acts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -174,7 +175,8 @@ pub struct ReceiptView {
     pub timeline: TimelineView,
     /// The leader's wall clock.
     pub stamp_ms: Timestamp,
-    /// Whether an operator has acknowledged the change, and the writes that the old primary came back with.
+    /// Whether an operator has acknowledged the change, and the writes that the old primary came
+    /// back with.
     pub acknowledged: bool,
     /// What became of the writes that `completeness` does not cover. Null if it covers all.
     pub other_writes: Option<String>,
@@ -223,8 +225,9 @@ pub struct CandidateView {
     pub passed_over: Option<Worded<PassedOver>>,
 }
 
-/// The time of each step. A failover counts from the last sign of life of the old primary, a switchover from the pause
-/// of its writes. Null means that the step was skipped or is not done yet.
+/// The time of each step. A failover counts from the last sign of life of the old primary, a
+/// switchover from the pause of its writes. Null means that the step was skipped or is not done
+/// yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]

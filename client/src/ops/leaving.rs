@@ -1,5 +1,5 @@
-//! Takes a service out of Tenure. An operator gives the order, each node gives its instance back and says so, and then the
-//! service is removed.
+//! Takes a service out of Tenure. An operator gives the order, each node gives its instance back
+//! and says so, and then the service is removed.
 
 use super::{End, Ops, Scoped, find_service};
 use crate::Error;
@@ -20,8 +20,8 @@ impl Ops {
         self.state(&KINDS, &[]).await
     }
 
-    /// Orders a service to leave. [`Error::Invalid`] if an instance lacks its role, because that one would stay fenced.
-    /// Repeating the call is safe.
+    /// Orders a service to leave. [`Error::Invalid`] if an instance lacks its role, because that
+    /// one would stay fenced. Repeating the call is safe.
     pub async fn order_to_leave(&self, service: &str) -> Result<(), Error> {
         let service = &names::service(service)?;
         let state = self.leaving_state().await?;
@@ -56,8 +56,8 @@ impl Ops {
         self.pause(&scope, End::Never, reason, None).await.map(drop)
     }
 
-    /// Records that a node has given its instance back. A primary's instance cannot be removed, so it gets preference 0.
-    /// Repeating the call is safe.
+    /// Records that a node has given its instance back. A primary's instance cannot be removed, so
+    /// it gets preference 0. Repeating the call is safe.
     pub async fn note_released(&self, service: &str, node: &str) -> Result<(), Error> {
         let service = &names::service(service)?;
         let node = &names::node(node)?;
@@ -86,8 +86,8 @@ impl Ops {
         self.client.admin().execute(command).await.map(drop)
     }
 
-    /// Removes a leaving service once all nodes have given their instances back. Returns the nodes that have not.
-    /// Repeating the call is safe.
+    /// Removes a leaving service once all nodes have given their instances back. Returns the nodes
+    /// that have not. Repeating the call is safe.
     pub async fn finish_leaving(&self, service: &str) -> Result<Vec<NodeRef>, Error> {
         let service = &names::service(service)?;
         let state = self.leaving_state().await?;

@@ -1,8 +1,9 @@
 //! An operator's questions and decisions, one typed function for each.
 //!
-//! The command line prints these results, and the HTTP API serialises them. So all three give the same answer.
-//! A result is a *view*: a record with names in place of ids. Its JSON is what `tenure --json` prints. Fields may be
-//! added, but never renamed or removed. A missing value is `null`.
+//! The command line prints these results, and the HTTP API serialises them. So all three give the
+//! same answer. A result is a *view*: a record with names in place of ids. Its JSON is what
+//! `tenure --json` prints. Fields may be added, but never renamed or removed. A missing value is
+//! `null`.
 //!
 //! ```no_run
 //! # async fn example(client: tenure_client::Client) -> Result<(), tenure_client::Error> {
@@ -59,7 +60,8 @@ use tenure_core::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long `status` waits for a leader before it takes the view of one server. Several elections fit in.
+/// How long `status` waits for a leader before it takes the view of one server. Several elections
+/// fit in.
 const LEADER_WITHIN: Duration = Duration::from_secs(2);
 /// A server reads its whole state for a digest.
 const DIGEST_WITHIN: Duration = Duration::from_secs(30);
@@ -86,8 +88,9 @@ pub enum WhichNodes {
 
 /// Answers an operator's questions. [`Client::ops`] returns it.
 ///
-/// Every answer is linearizable. Unless a function says otherwise, it fails with [`Error::Refused`] and `NotFound` for
-/// an unknown name, and with [`Error::Deadline`] or [`Error::Unreachable`] without a leader. Asking again is safe.
+/// Every answer is linearizable. Unless a function says otherwise, it fails with [`Error::Refused`]
+/// and `NotFound` for an unknown name, and with [`Error::Deadline`] or [`Error::Unreachable`]
+/// without a leader. Asking again is safe.
 #[derive(Debug, Clone)]
 pub struct Ops {
     client: Client,
@@ -103,8 +106,8 @@ impl Ops {
         }
     }
 
-    /// Reads records and the history from any server, also without a quorum. They may be of any age. The leader's
-    /// evidence is left out, so the health of every primary is unknown.
+    /// Reads records and the history from any server, also without a quorum. They may be of any
+    /// age. The leader's evidence is left out, so the health of every primary is unknown.
     #[must_use]
     pub fn stale(self) -> Self {
         let consistency = Consistency::ANY_AGE;
@@ -176,11 +179,12 @@ impl Ops {
         Ok(state)
     }
 
-    /// The health of the cluster, as the leader sees it. If no leader answers, another server does, and a finding
-    /// says so.
+    /// The health of the cluster, as the leader sees it. If no leader answers, another server does,
+    /// and a finding says so.
     pub async fn status(&self) -> Result<StatusView, Error> {
         let admin = self.client.admin();
-        // A server that is cut off would report a lost quorum while the others have one. So look for a leader first.
+        // A server that is cut off would report a lost quorum while the others have one. So look
+        // for a leader first.
         let leader_read = timeout(LEADER_WITHIN, self.state(&[RecordKind::Settings], &[])).await;
         if matches!(leader_read, Ok(Ok(_)))
             && let Ok(Ok(status)) =
@@ -206,7 +210,8 @@ impl Ops {
         futures_util::future::try_join_all(servers.into_iter().map(|server| ask(server.api))).await
     }
 
-    /// The assignment of a service, and whether its primary serves. `NotFound` also for a kind of service that has no primary.
+    /// The assignment of a service, and whether its primary serves. `NotFound` also for a kind of
+    /// service that has no primary.
     pub async fn primary(&self, service: &str) -> Result<WithHealth<AssignmentView>, Error> {
         let service = &names::service(service)?;
         let before = self.assignment(service).await?;
@@ -215,7 +220,8 @@ impl Ops {
             return Ok(WithHealth::new(before, vec![health_unknown]));
         }
         let mut findings = self.client.admin().findings(service).await?;
-        // Otherwise a failover between the two reads would give a dead primary the health of its successor.
+        // Otherwise a failover between the two reads would give a dead primary the health of its
+        // successor.
         let after = self.assignment(service).await?;
         if after.epoch != before.epoch {
             findings.insert(0, health_unknown);
@@ -249,8 +255,8 @@ impl Ops {
         Ok(WithHealth::new(view, findings))
     }
 
-    /// What the leader would decide for each primary on a node, if that node were lost now. The node's services without a
-    /// primary follow, each with what would be left of it.
+    /// What the leader would decide for each primary on a node, if that node were lost now. The
+    /// node's services without a primary follow, each with what would be left of it.
     pub async fn what_if_lost(&self, node: &NodeRef) -> Result<Vec<ForecastView>, Error> {
         let state = self.state(&[RecordKind::Node], &[]).await?;
         let node = find_node(&state, node)?.id;
@@ -284,8 +290,8 @@ impl Ops {
             .collect())
     }
 
-    /// Waits until the primary of an epoch has confirmed, and returns its receipt. After the client's deadline, it
-    /// returns the receipt without that step, or `NotFound` if there is none.
+    /// Waits until the primary of an epoch has confirmed, and returns its receipt. After the
+    /// client's deadline, it returns the receipt without that step, or `NotFound` if there is none.
     pub async fn receipt(&self, service: &str, epoch: Epoch) -> Result<ReceiptView, Error> {
         let service = &names::service(service)?;
         let until = Instant::now() + self.client.shared().options.deadline;

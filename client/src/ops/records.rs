@@ -149,7 +149,8 @@ pub enum Assigned {
     InSync,
     /// The replica may acknowledge writes, but may lack older writes.
     Syncing,
-    /// The replica may acknowledge writes, but it is down or further behind than the policy `max_lag` allows.
+    /// The replica may acknowledge writes, but it is down or further behind than the policy
+    /// `max_lag` allows.
     Behind,
 }
 
@@ -202,8 +203,8 @@ pub struct InstanceView {
     pub endpoint: Endpoint,
     pub preference: u32,
     pub assigned: Option<Assigned>,
-    /// unknown, starting, healthy, degraded, failing, or left after a clean exit. A report from an earlier
-    /// incarnation of the node is unknown.
+    /// unknown, starting, healthy, degraded, failing, or left after a clean exit. A report from an
+    /// earlier incarnation of the node is unknown.
     pub health: String,
     /// The role that the instance reports: primary, replica, peer or null.
     pub role: Option<String>,

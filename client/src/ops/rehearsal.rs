@@ -47,15 +47,16 @@ pub struct RehearsalView {
     pub forecast_most_ms: Option<Millis>,
     /// The service's outage objective; null without one.
     pub objective_ms: Option<Millis>,
-    /// Whether the service is whole again, and neither an outage nor the forecast is above the objective.
+    /// Whether the service is whole again, and neither an outage nor the forecast is above the
+    /// objective.
     pub passed: bool,
     /// All this in sentences.
     pub summary: Vec<String>,
 }
 
 impl RehearsalView {
-    /// Adds what a prober has seen: the longest time between two acknowledged writes. None if no write was acknowledged
-    /// after the move.
+    /// Adds what a prober has seen: the longest time between two acknowledged writes. None if no
+    /// write was acknowledged after the move.
     pub fn probed(&mut self, gap: Option<Millis>) {
         self.probed_ms = gap;
         match gap {
@@ -81,14 +82,16 @@ impl RehearsalView {
 }
 
 impl Ops {
-    /// Moves a service's primary to the replica that would take over, waits until the service is whole again, and
-    /// compares the outage with the forecast and the objective. The primary stays on its new node.
+    /// Moves a service's primary to the replica that would take over, waits until the service is
+    /// whole again, and compares the outage with the forecast and the objective. The primary stays
+    /// on its new node.
     ///
-    /// After a [`RehearsalKind::Failover`], this function acknowledges the failover if all went well. It never allows
-    /// loss.
+    /// After a [`RehearsalKind::Failover`], this function acknowledges the failover if all went
+    /// well. It never allows loss.
     ///
-    /// [`Error::Refused`] if the cluster has any finding that is not about access, or the primary is pinned. Nothing has
-    /// moved then. After any other error, look at the receipts before you repeat the call.
+    /// [`Error::Refused`] if the cluster has any finding that is not about access, or the primary
+    /// is pinned. Nothing has moved then. After any other error, look at the receipts before you
+    /// repeat the call.
     pub async fn rehearse(
         &self,
         service: &str,

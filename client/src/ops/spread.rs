@@ -108,7 +108,8 @@ pub(super) struct ServiceSpread {
     pub(super) spread: SpreadView,
 }
 
-/// The spread of each service that has no primary, if it is `only` and runs on `lost`. That node counts as lost.
+/// The spread of each service that has no primary, if it is `only` and runs on `lost`. That node
+/// counts as lost.
 pub(super) async fn spreads(
     ops: &Ops,
     only: Option<&ServiceName>,

@@ -200,7 +200,8 @@ impl ServerView {
     }
 }
 
-/// The digest of one server's state. If the server does not answer, all fields but `api` and `error` are null.
+/// The digest of one server's state. If the server does not answer, all fields but `api` and
+/// `error` are null.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -236,7 +237,8 @@ impl DigestView {
         }
     }
 
-    /// Writes continue while the servers answer, so only digests of the same log entry are compared.
+    /// Writes continue while the servers answer, so only digests of the same log entry are
+    /// compared.
     #[must_use]
     pub fn compare(all: &[Self]) -> DigestComparison {
         let answered: Vec<&Self> = all.iter().filter(|answer| answer.error.is_none()).collect();

@@ -19,7 +19,8 @@ pub struct StopView {
 impl Ops {
     /// Whether the cluster and each service would go on without this server and this node.
     ///
-    /// The answer reserves nothing. Two callers that stop different machines at once both get a yes.
+    /// The answer reserves nothing. Two callers that stop different machines at once both get a
+    /// yes.
     pub async fn may_stop(
         &self,
         server: Option<ServerId>,

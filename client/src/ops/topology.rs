@@ -77,7 +77,8 @@ pub fn parse(file: &str, text: &str) -> Result<Topology, Error> {
     })
 }
 
-/// The topology of a state, as a text that [`parse`] reads. Each present primary is named as the first one.
+/// The topology of a state, as a text that [`parse`] reads. Each present primary is named as the
+/// first one.
 #[must_use]
 pub fn print(state: &State) -> String {
     let quoted = |text: &str| toml::Value::from(text);
@@ -239,7 +240,8 @@ mod tests {
     proptest! {
         #[test]
         fn garbage_is_accepted_or_refused_with_the_file_name(text in garbled_text(Just(EXAMPLE.to_owned()).boxed())) {
-            // The TOML parser needs more memory than the wire decoders. That is safe: the input is an operator's file.
+            // The TOML parser needs more memory than the wire decoders. That is safe: the input is
+            // an operator's file.
             if let Err(refused) = frugally(64 * text.len(), || parse("topology.toml", &text)) {
                 prop_assert!(refused.to_string().contains("topology.toml: "), "{}", refused);
             }

@@ -62,10 +62,12 @@ impl Ops {
         })
     }
 
-    /// Raises the feature level to the highest that all servers and agents support. No older version can run afterwards.
-    /// None if the cluster has that level already. Repeating the call is safe.
+    /// Raises the feature level to the highest that all servers and agents support. No older
+    /// version can run afterwards. None if the cluster has that level already. Repeating the call
+    /// is safe.
     ///
-    /// [`Error::Refused`] while a server does not answer, or one process supports less than another.
+    /// [`Error::Refused`] while a server does not answer, or one process supports less than
+    /// another.
     pub async fn finalize(&self) -> Result<Option<DoneView>, Error> {
         let versions = self.versions().await?;
         let Some(to) = versions.supported else {

@@ -1,8 +1,8 @@
 //! Reads and sets the fields of a policy, a node or the settings as `KEY=VALUE`.
 //!
-//! The keys are those of serde, so no other list of them exists. A field `NAME_ms` has the key `NAME`, and takes a time
-//! such as `350ms`. A field that is a table, such as `labels`, has the keys `labels.NAME`. An empty value removes an
-//! optional field or a label.
+//! The keys are those of serde, so no other list of them exists. A field `NAME_ms` has the key
+//! `NAME`, and takes a time such as `350ms`. A field that is a table, such as `labels`, has the
+//! keys `labels.NAME`. An empty value removes an optional field or a label.
 
 use crate::Error;
 use serde::{Serialize, de::DeserializeOwned};
@@ -71,7 +71,8 @@ pub fn of_policy(policy: &Policy) -> Map<String, Value> {
     fields
 }
 
-/// Each key that can be set, with its value in the form that [`assign`] takes. `value` is a struct or a map.
+/// Each key that can be set, with its value in the form that [`assign`] takes. `value` is a struct
+/// or a map.
 pub fn pairs(value: &impl Serialize) -> Vec<Pair> {
     let mut pairs = Vec::new();
     for (key, value) in fields(value) {
@@ -211,7 +212,8 @@ pub fn new_policy(given: &[Pair]) -> Result<Policy, Error> {
 /// `policy` with these values. Its kind cannot change.
 ///
 /// # Errors
-/// [`Error::Invalid`] for a key of another kind, for a wrong value, and for values that contradict each other.
+/// [`Error::Invalid`] for a key of another kind, for a wrong value, and for values that contradict
+/// each other.
 pub fn changed_policy(mut policy: Policy, given: &[Pair]) -> Result<Policy, Error> {
     let of = format!("a service of kind {}", policy.kind());
     check_keys(given, &pairs(&of_policy(&policy)), &of)?;

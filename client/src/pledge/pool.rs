@@ -1,7 +1,8 @@
 //! Which connection the next question for a pledge uses.
 //!
-//! Silence can mean a broken connection or a slow agent, and a primary has no time to find out which. So questions
-//! never wait behind a connection that is in doubt, and a connection that answers is never given up for being slow.
+//! Silence can mean a broken connection or a slow agent, and a primary has no time to find out
+//! which. So questions never wait behind a connection that is in doubt, and a connection that
+//! answers is never given up for being slow.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,14 +20,15 @@ pub(super) struct Connection {
     pub(super) channel: Channel,
 }
 
-/// The preferred connection to each agent. Others stay open for as long as a question waits on them.
+/// The preferred connection to each agent. Others stay open for as long as a question waits on
+/// them.
 #[derive(Debug, Default)]
 pub(super) struct Pool(BTreeMap<Endpoint, (Arc<Connection>, State)>);
 
 #[derive(Debug, Clone, Copy)]
 enum State {
-    /// Nothing has arrived yet. Later questions get a connection of their own, because TCP repeats a lost SYN only
-    /// after a second.
+    /// Nothing has arrived yet. Later questions get a connection of their own, because TCP repeats
+    /// a lost SYN only after a second.
     New { shared_until: Instant },
     /// The time of the latest answer.
     Answered(Instant),
@@ -48,8 +50,8 @@ impl Pool {
         (is_usable && connection.node == node).then(|| connection.clone())
     }
 
-    /// Offers a new connection to the questions that begin before `shared_until`. Without that, an agent with many
-    /// primaries would make a handshake for each.
+    /// Offers a new connection to the questions that begin before `shared_until`. Without that, an
+    /// agent with many primaries would make a handshake for each.
     pub(super) fn opened(&mut self, agent: &Endpoint, new: Arc<Connection>, shared_until: Instant) {
         self.insert(agent, new, State::New { shared_until });
     }

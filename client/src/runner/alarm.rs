@@ -8,8 +8,8 @@ use tenure_core::Moment;
 
 use crate::clock::now;
 
-/// Rings at a time of the clock of leases. A timer of the tokio runtime stops while the machine sleeps, so it
-/// would ring too late after that. This alarm rings as soon as the machine wakes.
+/// Rings at a time of the clock of leases. A timer of the tokio runtime stops while the machine
+/// sleeps, so it would ring too late after that. This alarm rings as soon as the machine wakes.
 #[derive(Debug)]
 pub(crate) struct Alarm(Kind);
 
@@ -17,7 +17,8 @@ pub(crate) struct Alarm(Kind);
 enum Kind {
     #[cfg(target_os = "linux")]
     Kernel(kernel::Timer),
-    /// For simulations and for systems without such a timer: when to ring by the runtime's time, in microseconds.
+    /// For simulations and for systems without such a timer: when to ring by the runtime's time, in
+    /// microseconds.
     Runtime(AtomicU64),
 }
 
@@ -37,7 +38,8 @@ impl Alarm {
         Ok(Self(Kind::Runtime(AtomicU64::new(NEVER))))
     }
 
-    /// Sets the time to ring, in place of an earlier one. The alarm rings at once if that time has passed.
+    /// Sets the time to ring, in place of an earlier one. The alarm rings at once if that time has
+    /// passed.
     ///
     /// # Errors
     /// The system's error. A retry does not help.

@@ -1,5 +1,5 @@
-//! Puts the error of a request that keeps failing into the instance's report. Otherwise only the agent's log would have
-//! the cause, and `tenure status` only its symptom.
+//! Puts the error of a request that keeps failing into the instance's report. Otherwise only the
+//! agent's log would have the cause, and `tenure status` only its symptom.
 
 use std::time::Duration;
 
@@ -52,7 +52,8 @@ impl Failures {
     }
 
     pub(super) fn report(&mut self, seen: &mut Observation) {
-        // The leader makes a replica that cannot attach idle, and lets it try again only much later.
+        // The leader makes a replica that cannot attach idle, and lets it try again only much
+        // later.
         let is_unlinked = seen.role != Observed::Following { linked: true };
         self.0.take_if(|failure| {
             failure.latest.elapsed() > FORGOTTEN_AFTER

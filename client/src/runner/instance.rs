@@ -1,5 +1,5 @@
-//! The task of one instance. It owns the reconciler, observes the instance, and carries out one order after the
-//! other. A fence interrupts a running call.
+//! The task of one instance. It owns the reconciler, observes the instance, and carries out one
+//! order after the other. A fence interrupts a running call.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,8 +77,8 @@ impl TaskContext {
         }
     }
 
-    /// Reports an exit at once, without observing the instance. Returns whether it was an exit. Any other
-    /// change needs an observation.
+    /// Reports an exit at once, without observing the instance. Returns whether it was an exit. Any
+    /// other change needs an observation.
     async fn notice(&mut self, presence: Presence) -> bool {
         if presence != Presence::Exited {
             return false;
@@ -148,8 +148,8 @@ impl Instance {
                 let is_fence = next.request.is_fence();
                 order = self.carry_out(next).instrument(span.clone()).await;
                 look_at = Instant::now();
-                // A fence may end the instance's run. The state machine must know that before it promotes the instance
-                // again in the same epoch.
+                // A fence may end the instance's run. The state machine must know that before it
+                // promotes the instance again in the same epoch.
                 if is_fence {
                     order = self.look().instrument(span.clone()).await;
                     look_at = Instant::now() + self.context.pace();
@@ -158,17 +158,19 @@ impl Instance {
         }
     }
 
-    /// The span of the log. The leader uses the same span, so one search finds a failover in all logs.
+    /// The span of the log. The leader uses the same span, so one search finds a failover in all
+    /// logs.
     ///
-    /// It has the highest level. With a lower one, `--log warn` would print warnings without their service.
+    /// It has the highest level. With a lower one, `--log warn` would print warnings without their
+    /// service.
     fn span(&self, epoch: Option<Epoch>) -> Span {
         tracing::error_span!("service", service = %self.context.service, epoch = epoch.map(|epoch| epoch.0))
     }
 
     fn take_over_directions(&mut self) {
         let directions = self.context.slot.directions();
-        // A restored backup may be from before the maintenance. That end must not count as an operator's word that the data
-        // can be trusted again.
+        // A restored backup may be from before the maintenance. That end must not count as an
+        // operator's word that the data can be trusted again.
         if std::mem::replace(&mut self.ballot, directions.ballot) != directions.ballot {
             self.reconciler.set_maintenance(Maintenance::Unknown);
         }
@@ -176,7 +178,8 @@ impl Instance {
         self.reconciler.set_goal(directions.goal);
     }
 
-    /// Observes the instance, and reports the result. Returns the fence if one interrupted the observation.
+    /// Observes the instance, and reports the result. Returns the fence if one interrupted the
+    /// observation.
     async fn look(&mut self) -> Option<Order> {
         self.take_over_directions();
         loop {
@@ -194,7 +197,8 @@ impl Instance {
         }
     }
 
-    /// Carries out an order, and reports the result. Returns the order that interrupted it, if one did.
+    /// Carries out an order, and reports the result. Returns the order that interrupted it, if one
+    /// did.
     async fn carry_out(&mut self, order: Order) -> Option<Order> {
         self.context
             .reporter
@@ -251,8 +255,8 @@ impl Instance {
         is_restarted.then_some("the instance was restarted since this action was issued")
     }
 
-    /// Fences the instance, and reports that it never serves again. Without that report, a successor would wait for the
-    /// end of the lease.
+    /// Fences the instance, and reports that it never serves again. Without that report, a
+    /// successor would wait for the end of the lease.
     async fn stop_for_good(mut self) {
         while self.reconciler.make_idle().await.is_err() {
             let seen = self.reconciler.observe().await;
@@ -307,7 +311,8 @@ fn log_result(
     }
 }
 
-/// Awaits a call of the reconciler. Reports an exit of the process at once. An urgent order interrupts the call.
+/// Awaits a call of the reconciler. Reports an exit of the process at once. An urgent order
+/// interrupts the call.
 async fn beside<T>(
     context: &mut TaskContext,
     mut doing: impl Future<Output = T> + Unpin,

@@ -1,5 +1,6 @@
-//! The runner of a node, in the agent and in the library alike. It passes events to the core's state machine and carries
-//! out its outputs in order. Each instance has a task of its own, so a store that hangs delays no other.
+//! The runner of a node, in the agent and in the library alike. It passes events to the core's
+//! state machine and carries out its outputs in order. Each instance has a task of its own, so a
+//! store that hangs delays no other.
 
 mod alarm;
 mod failures;
@@ -35,13 +36,14 @@ use slot::Slot;
 /// The shortest time between two calls of the state machine when its timer is overdue.
 const SHORTEST: Millis = Millis(1);
 
-/// How many reports of instances may wait for the runner, and how many it processes at once. More would delay a grant or the alarm.
+/// How many reports of instances may wait for the runner, and how many it processes at once. More
+/// would delay a grant or the alarm.
 const REPORTS_MAX: usize = 256;
 /// How many other inputs may wait for the runner.
 const INPUTS_MAX: usize = 256;
 
-/// The shortest and longest interval between two observations of an instance. Within these bounds, the interval is half
-/// the heartbeat interval.
+/// The shortest and longest interval between two observations of an instance. Within these bounds,
+/// the interval is half the heartbeat interval.
 const PACE_LEAST: Millis = Millis(20);
 const PACE_MOST: Millis = Millis(1_000);
 
@@ -55,7 +57,8 @@ pub trait Link: Send {
 
 /// Saves the state that must outlive the process, in the background.
 pub trait StateSaver: Send {
-    /// Hands over a state to save, and returns its number. It replaces a state that is not saved yet.
+    /// Hands over a state to save, and returns its number. It replaces a state that is not saved
+    /// yet.
     fn keep(&mut self, kept: PersistentState) -> u64;
     /// Whether the state with this number, or a later one, is saved. Blocks for at most `within`.
     fn is_kept(&self, number: u64, within: Duration) -> bool;
@@ -65,7 +68,8 @@ pub trait StateSaver: Send {
     fn error(&self) -> Option<String>;
 }
 
-/// The saver of a node that joins as a new incarnation each time it starts, and so needs nothing from before.
+/// The saver of a node that joins as a new incarnation each time it starts, and so needs nothing
+/// from before.
 pub(crate) struct Unsaved;
 
 impl StateSaver for Unsaved {
@@ -153,7 +157,8 @@ pub struct Runner<L, S> {
 }
 
 impl<L: Link, S: StateSaver> Runner<L, S> {
-    /// Makes a runner, and adds the task of each instance to `instances`. Must be called within a tokio runtime.
+    /// Makes a runner, and adds the task of each instance to `instances`. Must be called within a
+    /// tokio runtime.
     ///
     /// # Errors
     /// The system's error if it provides no timer.
@@ -247,7 +252,8 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
             self.alarm
                 .set(if due <= now { now.after(SHORTEST) } else { due })?;
             let event = self.wait().await?;
-            // Check the clock first. After a stall of the process or the machine, a lease may have expired.
+            // Check the clock first. After a stall of the process or the machine, a lease may have
+            // expired.
             let woke = clock::now();
             if woke >= due {
                 self.feed(woke, AgentInput::Tick);

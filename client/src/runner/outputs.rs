@@ -1,7 +1,8 @@
 //! Carries out the outputs of the agent's state machine.
 //!
-//! An output that depends on saved state waits until that state is saved. Otherwise a restarted agent could
-//! break a pledge. Only a fence never waits, because a disk that hangs must not keep a primary taking writes.
+//! An output that depends on saved state waits until that state is saved. Otherwise a restarted
+//! agent could break a pledge. Only a fence never waits, because a disk that hangs must not keep a
+//! primary taking writes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -56,19 +57,21 @@ pub(super) struct Outputs<S> {
     pub(super) targets: Targets<S>,
     /// The latest state to save. At first, this is the state that the state machine started with.
     kept: PersistentState,
-    /// The number of the latest state that outputs depend on. `behind` is true until that state is saved.
+    /// The number of the latest state that outputs depend on. `behind` is true until that state is
+    /// saved.
     number: u64,
     behind: bool,
-    /// The outputs that wait for that state: at most one heartbeat, one request for each instance, and
-    /// [`AgentOutput::Left`].
+    /// The outputs that wait for that state: at most one heartbeat, one request for each instance,
+    /// and [`AgentOutput::Left`].
     buffered: Vec<AgentOutput>,
-    /// Oldest first. Each waits only for its own save: every pledge changes the state, so a slow disk may never reach the
-    /// latest one.
+    /// Oldest first. Each waits only for its own save: every pledge changes the state, so a slow
+    /// disk may never reach the latest one.
     unsaved_pledges: VecDeque<UnsavedPledge>,
     asks: JoinSet<()>,
     /// The leases that stores have received.
     leases: BTreeMap<ServiceName, Validity>,
-    /// The services whose lease ran out before its renewal reached the store. The state machine does not know yet.
+    /// The services whose lease ran out before its renewal reached the store. The state machine
+    /// does not know yet.
     pub(super) lapsed: Vec<ServiceName>,
 }
 
@@ -104,7 +107,8 @@ impl<S: StateSaver> Outputs<S> {
         }
     }
 
-    /// Waits for the next save. Waits forever if no output depends on one. May be cancelled and called again.
+    /// Waits for the next save. Waits forever if no output depends on one. May be cancelled and
+    /// called again.
     pub(super) async fn kept(&mut self) {
         if !self.behind {
             std::future::pending::<()>().await;
@@ -124,7 +128,8 @@ impl<S: StateSaver> Outputs<S> {
         for output in out {
             if let AgentOutput::Persist(kept) = output {
                 self.keep(kept);
-                // If the disk has caught up meanwhile, what waited must go first. Otherwise an old request would replace a new one.
+                // If the disk has caught up meanwhile, what waited must go first. Otherwise an old
+                // request would replace a new one.
                 ready.extend(self.released());
             } else if self.behind {
                 ready.extend(self.blocker(output));
@@ -153,8 +158,8 @@ impl<S: StateSaver> Outputs<S> {
         ready
     }
 
-    /// Saves the state. No output waits for a save that only makes leases longer. If that save is lost, a
-    /// restarted agent stops the primary earlier, which is safe.
+    /// Saves the state. No output waits for a save that only makes leases longer. If that save is
+    /// lost, a restarted agent stops the primary earlier, which is safe.
     fn keep(&mut self, kept: PersistentState) {
         let only_leases_grew = only_leases_grew(&self.kept, &kept);
 
@@ -203,8 +208,9 @@ impl<S: StateSaver> Outputs<S> {
         None
     }
 
-    /// Lets a pledge wait for its save. A late pledge is safe, because the primary counts from the time when it asked. A
-    /// refusal would stop that primary. Returns a refusal only if saves fail, or too many pledges wait.
+    /// Lets a pledge wait for its save. A late pledge is safe, because the primary counts from the
+    /// time when it asked. A refusal would stop that primary. Returns a refusal only if saves fail,
+    /// or too many pledges wait.
     fn postpone_pledge(&mut self, ask: u64) -> Option<AgentOutput> {
         let refuse = |ask| AgentOutput::AnswerPledge {
             ask,
@@ -225,7 +231,8 @@ impl<S: StateSaver> Outputs<S> {
             .map(|pledge| refuse(pledge.ask))
     }
 
-    /// Carries out an output. Heartbeats, requests and answers to other agents are the runner's part.
+    /// Carries out an output. Heartbeats, requests and answers to other agents are the runner's
+    /// part.
     pub(super) fn carry_out(&mut self, output: AgentOutput) {
         match output {
             AgentOutput::AskPledge {
@@ -262,7 +269,8 @@ impl<S: StateSaver> Outputs<S> {
             } else {
                 lease.revoke();
             }
-            // Without this, a grant that is already waiting could renew the role while the store's lease stays dead.
+            // Without this, a grant that is already waiting could renew the role while the store's
+            // lease stays dead.
             if !lease.is_renewable() {
                 self.lapsed.push(service.clone());
             }

@@ -1,4 +1,5 @@
-//! Tries the pledges while the servers are up. Otherwise a closed port would show only when it stops the primary.
+//! Tries the pledges while the servers are up. Otherwise a closed port would show only when it
+//! stops the primary.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The agent's state machine and its latest inputs, shared with the HTTP checks and the status page.
+//! The agent's state machine and its latest inputs, shared with the HTTP checks and the status
+//! page.
 
 use std::collections::BTreeMap;
 

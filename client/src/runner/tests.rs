@@ -1,4 +1,5 @@
-//! The checks between the state machine and a store. The agent's tests run the runner with a real state file.
+//! The checks between the state machine and a store. The agent's tests run the runner with a real
+//! state file.
 
 use tenure_core::agent::WriteRight;
 use tenure_core::store::{
@@ -124,7 +125,8 @@ fn primary_goal() -> Goal {
     })
 }
 
-/// Gives the task of an instance an order to promote the process `run`, with a lease that ends at `until`.
+/// Gives the task of an instance an order to promote the process `run`, with a lease that ends at
+/// `until`.
 async fn promote(store: &Obedient, until: Moment, run: u64) -> Result<Proof, RequestError> {
     let (slot, mut reports, _tasks) = spawn_instance(Reconciler::new(store.clone()));
     timeout(BOUND, reports.recv())

@@ -110,8 +110,8 @@ impl SessionTask {
 
     /// Runs one session until it ends. Returns the reason.
     async fn stay_connected(&self, server: &Server, api: &Endpoint) -> SessionEnd {
-        // A broken connection may not notice its end. Dropping `_open` ends the stream of heartbeats with
-        // this attempt.
+        // A broken connection may not notice its end. Dropping `_open` ends the stream of
+        // heartbeats with this attempt.
         let (_open, ended) = oneshot::channel();
         let (id, mut answers) = match self.open(server, ended).await {
             Ok(opened) => opened,
@@ -175,8 +175,9 @@ impl SessionTask {
         }
     }
 
-    /// The messages to a server: a hello, and then the latest heartbeat whenever the connection is ready. A
-    /// slow server skips the heartbeats in between. `id` is the server's, once it has answered.
+    /// The messages to a server: a hello, and then the latest heartbeat whenever the connection is
+    /// ready. A slow server skips the heartbeats in between. `id` is the server's, once it has
+    /// answered.
     fn messages(
         &self,
         id: Arc<OnceLock<ServerId>>,

@@ -1,5 +1,5 @@
-//! The sessions of a member with the servers. They carry heartbeats to every server, and grants from the
-//! leader.
+//! The sessions of a member with the servers. They carry heartbeats to every server, and grants
+//! from the leader.
 
 mod connection;
 mod route;

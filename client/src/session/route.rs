@@ -1,13 +1,15 @@
 //! Decides which servers get a heartbeat.
 //!
-//! Usually all do. But the heartbeats of 10,000 peers would keep the followers as busy as the leader. So a peer with a
-//! long interval sends them to the leader alone, for as long as the leader answers each one.
+//! Usually all do. But the heartbeats of 10,000 peers would keep the followers as busy as the
+//! leader. So a peer with a long interval sends them to the leader alone, for as long as the leader
+//! answers each one.
 
 use std::time::Duration;
 use tenure_core::{Grant, Heartbeat, Millis, ServerId};
 use tokio::time::Instant;
 
-/// A heartbeat interval counts as long above this limit. The leader of a large deployment asks for long intervals.
+/// A heartbeat interval counts as long above this limit. The leader of a large deployment asks for
+/// long intervals.
 const USUAL_INTERVAL: Millis = Millis(1_000);
 /// A follower ends a silent session after three minutes. So all servers get a heartbeat this often.
 const TO_ALL_EVERY: Duration = Duration::from_secs(60);

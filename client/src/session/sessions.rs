@@ -45,12 +45,12 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Opens a session with every known server, and later with new ones. Returns at once. Call it within a
-    /// runtime.
+    /// Opens a session with every known server, and later with new ones. Returns at once. Call it
+    /// within a runtime.
     ///
-    /// `session` identifies this run of the agent, also in its heartbeats. It must be larger than that of
-    /// every earlier run. `cluster` is the id of the cluster: servers of another cluster refuse the session.
-    /// Empty accepts any cluster.
+    /// `session` identifies this run of the agent, also in its heartbeats. It must be larger than
+    /// that of every earlier run. `cluster` is the id of the cluster: servers of another cluster
+    /// refuse the session. Empty accepts any cluster.
     #[must_use]
     pub fn start(client: &Client, member: Member, session: u64, cluster: &str) -> Self {
         let (beats, to_send) = watch::channel(None);
@@ -79,17 +79,18 @@ impl Sessions {
         }
     }
 
-    /// Sends a heartbeat to every server, without waiting. A slow server only gets the latest heartbeat. A
-    /// new session starts with the latest one too.
+    /// Sends a heartbeat to every server, without waiting. A slow server only gets the latest
+    /// heartbeat. A new session starts with the latest one too.
     ///
-    /// A peer with an interval above 1 s sends most heartbeats to the leader alone, while the leader answers each one.
+    /// A peer with an interval above 1 s sends most heartbeats to the leader alone, while the
+    /// leader answers each one.
     pub fn heartbeat(&self, beat: Heartbeat) {
         let only = self.route.lock().only(&beat, tokio::time::Instant::now());
         self.beats.send_replace(Some((Arc::new(beat), only)));
     }
 
-    /// Waits for the next grant from any server. None when the runtime is shutting down. You may drop the
-    /// future and call again; no grant is lost.
+    /// Waits for the next grant from any server. None when the runtime is shutting down. You may
+    /// drop the future and call again; no grant is lost.
     pub async fn next(&mut self) -> Option<Grant> {
         self.grants.recv().await
     }
@@ -107,8 +108,8 @@ struct Group {
     sessions: JoinSet<()>,
     held: BTreeMap<Endpoint, AbortHandle>,
     named: BTreeMap<ServerId, Endpoint>,
-    /// The addresses of the servers that a restore has replaced, for as long as the restored server is alone. If that one is
-    /// lost too, the next restore may run at any of them.
+    /// The addresses of the servers that a restore has replaced, for as long as the restored server
+    /// is alone. If that one is lost too, the next restore may run at any of them.
     former: Vec<Endpoint>,
 }
 
@@ -127,16 +128,16 @@ impl Group {
         &self.attending.shared
     }
 
-    /// Keeps a session with every server open, until the future is dropped. Starts with the servers that the
-    /// client knows, until the cluster names all.
+    /// Keeps a session with every server open, until the future is dropped. Starts with the servers
+    /// that the client knows, until the cluster names all.
     async fn run(&mut self) {
         self.attend(&self.shared().servers.all());
         let filter = Filter {
             kinds: [RecordKind::Server].into(),
             services: BTreeSet::new(),
         };
-        // A further connection for each of 10,000 peers would cost each server 100 MB. So a peer waits for its
-        // sessions, and watches over one of their connections.
+        // A further connection for each of 10,000 peers would cost each server 100 MB. So a peer
+        // waits for its sessions, and watches over one of their connections.
         let is_peer = self.shared().options.keepalive >= Options::KEEPALIVE_SLOW;
         let over = is_peer.then(|| self.attending.connections.clone());
         if is_peer {
@@ -242,7 +243,8 @@ impl Group {
     }
 }
 
-/// The addresses of the servers that were removed before the era of `revision` began, the latest first.
+/// The addresses of the servers that were removed before the era of `revision` began, the latest
+/// first.
 fn replaced_by_restore(records: &[Record], revision: Revision) -> Vec<Endpoint> {
     let mut addresses = Vec::new();
     for record in records.iter().rev() {

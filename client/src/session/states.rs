@@ -32,8 +32,8 @@ impl SessionStates {
 
     /// Waits until this process has a recent grant from a leader.
     ///
-    /// Servers refuse a second process that speaks for the same member. Such a process must not write to the
-    /// log in the member's name, so wait for this first.
+    /// Servers refuse a second process that speaks for the same member. Such a process must not
+    /// write to the log in the member's name, so wait for this first.
     pub async fn accepted(&self) {
         let mut granted = self.granted_at.subscribe();
         let lately = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < GRANT_FRESH);

@@ -8,7 +8,8 @@ use tenure_core::{
 };
 use tokio::sync::{Notify, watch};
 
-/// Most bad copies that a heartbeat names. One is enough to have the leader verify all copies of the node.
+/// Most bad copies that a heartbeat names. One is enough to have the leader verify all copies of
+/// the node.
 const SUSPECTS_MAX: usize = 8;
 
 /// The identity of an order. It stays the same when the leader changes.
@@ -36,8 +37,9 @@ pub(super) struct Taken {
 
 /// A storage node's open orders, and what it must still report to the leader.
 ///
-/// The session task shares the book with the tasks that carry out the orders. A [`StorageNode`](crate::StorageNode) has its own
-/// book. An agent that keeps the sessions for another process must create one.
+/// The session task shares the book with the tasks that carry out the orders. A
+/// [`StorageNode`](crate::StorageNode) has its own book. An agent that keeps the sessions for
+/// another process must create one.
 #[derive(Debug)]
 pub struct OrderBook {
     state: Mutex<BookState>,
@@ -53,7 +55,8 @@ struct BookState {
     /// The orders that the process has not taken yet, oldest first.
     waiting: VecDeque<(OrderName, u64)>,
     next_serial: u64,
-    /// Copies that the process has found bad, oldest first. Each stays until an order names its item.
+    /// Copies that the process has found bad, oldest first. Each stays until an order names its
+    /// item.
     suspects: VecDeque<ItemName>,
     status: StorageNodeStatus,
     health: Health,
@@ -80,7 +83,8 @@ impl Entry {
         }
     }
 
-    /// Whether `order` needs a new attempt, although this entry has an order with the same identity.
+    /// Whether `order` needs a new attempt, although this entry has an order with the same
+    /// identity.
     fn is_another(&self, order: &CopyOrder) -> bool {
         match self.progress {
             OrderProgress::Waiting | OrderProgress::Failed(_) => self.order != *order,
@@ -268,7 +272,8 @@ impl OrderBook {
         self.changed.notified().await;
     }
 
-    /// The report about the storage node and its orders. None if nothing has changed since the last call.
+    /// The report about the storage node and its orders. None if nothing has changed since the last
+    /// call.
     pub fn news(&self) -> Option<StorageNodeStatus> {
         let mut state = self.state.lock();
         if !std::mem::take(&mut state.news) {

@@ -1,5 +1,5 @@
-//! A process that stores copies of items. It joins the cluster as a node, reports its state, and gets orders
-//! to fetch, drop and verify copies.
+//! A process that stores copies of items. It joins the cluster as a node, reports its state, and
+//! gets orders to fetch, drop and verify copies.
 
 mod book;
 mod order;
@@ -23,21 +23,24 @@ use tokio::{sync::watch, task::JoinSet};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StorageNodeOptions {
-    /// The name of the cluster. The storage node refuses to join another cluster. Empty accepts any cluster.
+    /// The name of the cluster. The storage node refuses to join another cluster. Empty accepts any
+    /// cluster.
     pub cluster: String,
-    /// The name of the node. It must be unique. If the cluster has no such node, the storage node adds it.
+    /// The name of the node. It must be unique. If the cluster has no such node, the storage node
+    /// adds it.
     pub node: NodeName,
     /// The failure domain of the node. None keeps the current one.
     pub zone: Option<Zone>,
     /// The node's relative share of the copies. None keeps the current one; a new node gets 100.
     pub weight: Option<u32>,
-    /// The service, of the kind `copies`. An operator adds it. Until then the storage node gets no orders.
+    /// The service, of the kind `copies`. An operator adds it. Until then the storage node gets no
+    /// orders.
     pub service: ServiceName,
     /// The address of this process for readers, writers and other storage nodes.
     pub endpoint: Endpoint,
-    /// Identifies the data of the process. Choose a number once for each data directory, and store it there. If
-    /// the number changes, the cluster treats all copies on the node as lost. 0 means unknown: the cluster
-    /// then assumes that the copies are still there.
+    /// Identifies the data of the process. Choose a number once for each data directory, and store
+    /// it there. If the number changes, the cluster treats all copies on the node as lost. 0 means
+    /// unknown: the cluster then assumes that the copies are still there.
     pub directory: u64,
 }
 
@@ -78,7 +81,8 @@ pub enum StorageNodeError {
         /// The cluster in the options.
         expected: String,
     },
-    /// The node was removed from the cluster. To join again, start the process with an empty directory.
+    /// The node was removed from the cluster. To join again, start the process with an empty
+    /// directory.
     #[error(
         "node {node} was removed from the cluster ({reason}). To join again, start the storage node with an empty \
          data directory. Keep the old directory, because it may hold the only copy of an item"
@@ -107,11 +111,11 @@ pub enum StorageNodeError {
     Ended,
 }
 
-/// A process that stores copies, as a member of the cluster. Dropping it ends its sessions. The cluster then
-/// treats the node as silent, and waits for its return.
+/// A process that stores copies, as a member of the cluster. Dropping it ends its sessions. The
+/// cluster then treats the node as silent, and waits for its return.
 ///
-/// The process may carry out several orders at the same time. An order stays open until the process reports
-/// its outcome, or until the cluster withdraws it ([`Order::given_up`]).
+/// The process may carry out several orders at the same time. An order stays open until the process
+/// reports its outcome, or until the cluster withdraws it ([`Order::given_up`]).
 #[derive(Debug)]
 pub struct StorageNode {
     member: Member,
@@ -122,8 +126,8 @@ pub struct StorageNode {
 }
 
 impl StorageNode {
-    /// Joins the cluster and opens a session with every server. If no server answers, the call retries
-    /// without a limit.
+    /// Joins the cluster and opens a session with every server. If no server answers, the call
+    /// retries without a limit.
     ///
     /// # Errors
     /// [`StorageNodeError`]; a retry cannot help.
@@ -163,7 +167,8 @@ impl StorageNode {
                 endpoint: options.endpoint,
                 preference: None,
             }],
-            // Each process joins with its own incarnation, so two processes never act as the same member.
+            // Each process joins with its own incarnation, so two processes never act as the same
+            // member.
             session_states: None,
             waits_for_placement: true,
             is_ephemeral: false,
@@ -209,8 +214,8 @@ impl StorageNode {
         }
     }
 
-    /// Reports that this node's copy of an item seems bad, such as after a failed read. The cluster orders the node
-    /// to verify it, and replaces it if it differs.
+    /// Reports that this node's copy of an item seems bad, such as after a failed read. The cluster
+    /// orders the node to verify it, and replaces it if it differs.
     pub fn suspect(&self, item: &crate::copies::ItemName) {
         self.book.suspect(item);
     }
@@ -225,8 +230,8 @@ impl StorageNode {
         self.book.set_load(permille);
     }
 
-    /// Reports the health of the process, with a note such as the error that it has. Until the first call,
-    /// the process counts as healthy.
+    /// Reports the health of the process, with a note such as the error that it has. Until the
+    /// first call, the process counts as healthy.
     pub fn set_health(&self, health: Health, note: Note) {
         self.book.set_health(health, note);
     }

@@ -8,8 +8,9 @@ use tokio::sync::watch;
 /// An order for a storage node. Report the outcome with [`Order::stored`], [`Order::missing`] or
 /// [`Order::failed`]. Dropping the order reports a failure.
 ///
-/// Discard fetched data unless they have the version and the checksum of the order. Report them only after
-/// they are durable. If the node already has a later version than the order names, keep that copy.
+/// Discard fetched data unless they have the version and the checksum of the order. Report them
+/// only after they are durable. If the node already has a later version than the order names, keep
+/// that copy.
 #[derive(Debug)]
 pub struct Order {
     what: CopyOrder,
@@ -20,8 +21,8 @@ pub struct Order {
 }
 
 impl OrderBook {
-    /// Waits for the next order, and takes it. Only one task may call this at a time. You may drop the future
-    /// and call again.
+    /// Waits for the next order, and takes it. Only one task may call this at a time. You may drop
+    /// the future and call again.
     pub async fn next(this: &Arc<Self>) -> Order {
         let Taken {
             what,
@@ -51,19 +52,20 @@ impl Order {
         self.book.tell(&self.name(), self.serial, moved);
     }
 
-    /// Reports success. `copy` is the copy that the node now has durably. Its checksum must come from the
-    /// data on disk.
+    /// Reports success. `copy` is the copy that the node now has durably. Its checksum must come
+    /// from the data on disk.
     pub fn stored(self, copy: StoredCopy) {
         self.finish(OrderProgress::Stored(copy));
     }
 
-    /// Reports that the node has no copy. For a drop order, this means success. For a verify order, it
-    /// means that the copy is missing.
+    /// Reports that the node has no copy. For a drop order, this means success. For a verify order,
+    /// it means that the copy is missing.
     pub fn missing(self) {
         self.finish(OrderProgress::Missing);
     }
 
-    /// Reports a failure and its reason. The cluster orders the work again, maybe from another source.
+    /// Reports a failure and its reason. The cluster orders the work again, maybe from another
+    /// source.
     pub fn failed(self, why: impl std::fmt::Display) {
         self.finish(OrderProgress::Failed(sentence(&why.to_string())));
     }
@@ -74,10 +76,12 @@ impl Order {
         *self.wanted.borrow()
     }
 
-    /// Waits until the cluster withdraws the order. The process may then stop the work, or finish it.
+    /// Waits until the cluster withdraws the order. The process may then stop the work, or finish
+    /// it.
     pub async fn given_up(&self) {
         let mut wanted = self.wanted.clone();
-        // The sender is gone when the order was removed from the book, so the order is withdrawn too.
+        // The sender is gone when the order was removed from the book, so the order is withdrawn
+        // too.
         let _gone = wanted.wait_for(|wanted| !wanted).await;
     }
 

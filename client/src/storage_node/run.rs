@@ -1,5 +1,5 @@
-//! Runs the agent's state machine for a process that only holds copies. Such a process can never be primary.
-//! So it has no store and no lease, and does not need the runner of a node.
+//! Runs the agent's state machine for a process that only holds copies. Such a process can never be
+//! primary. So it has no store and no lease, and does not need the runner of a node.
 
 use super::book::OrderBook;
 use crate::Sessions;

@@ -4,7 +4,8 @@ use tenure_core::store::{Aspect, FenceKind, Goal, Proof, StoreRequest};
 use tenure_core::wording::counted;
 use tenure_core::{Position, ServiceName};
 
-/// What a request is meant to do, to follow "could not": `promote redis-server to primary in epoch 1`.
+/// What a request is meant to do, to follow "could not":
+/// `promote redis-server to primary in epoch 1`.
 pub(crate) fn intention(service: &ServiceName, request: &StoreRequest) -> String {
     match request {
         StoreRequest::Fence(FenceKind::Switchover) => format!("fence {service} for a switchover"),

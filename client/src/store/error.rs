@@ -10,8 +10,8 @@ use tenure_core::{Millis, Note};
 
 /// Why a store could not be read or changed. An [`io::Error`] converts into this with `?`.
 ///
-/// A retry is always safe. [`StoreError::retry_helps`] says whether it can succeed before an operator has
-/// done something.
+/// A retry is always safe. [`StoreError::retry_helps`] says whether it can succeed before an
+/// operator has done something.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
@@ -47,7 +47,8 @@ pub enum StoreError {
         /// What was expected, and what came.
         why: String,
     },
-    /// The action is still running, and has outlasted the timeout of one call. A retry waits for the same action.
+    /// The action is still running, and has outlasted the timeout of one call. A retry waits for
+    /// the same action.
     #[error("{what}")]
     UnderWay {
         /// The action and its progress.

@@ -11,12 +11,14 @@ use tenure_core::{
 pub enum Mode {
     /// It is primary, paused or not.
     Primary {
-        /// Whether enough replicas confirm writes now. `tenure status` says that the service serves only then.
+        /// Whether enough replicas confirm writes now. `tenure status` says that the service serves
+        /// only then.
         confirms: bool,
     },
     /// It follows a primary.
     Replica {
-        /// Whether it is connected, and has caught up since it connected. Only then can it be trusted with a failover.
+        /// Whether it is connected, and has caught up since it connected. Only then can it be
+        /// trusted with a failover.
         linked: bool,
     },
     /// It takes no writes, and receives nothing.
@@ -25,7 +27,8 @@ pub enum Mode {
     Gone,
 }
 
-/// What [`Store::read`](super::Store::read) has found, for a store whose only kind of step is a [`Goal`].
+/// What [`Store::read`](super::Store::read) has found, for a store whose only kind of step is a
+/// [`Goal`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     mode: Mode,
@@ -37,8 +40,8 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// The facts of a healthy instance that cannot tell its position. It counts in no proof that a failover loses nothing
-    /// until [`Self::at`] or [`Self::empty`] says more.
+    /// The facts of a healthy instance that cannot tell its position. It counts in no proof that a
+    /// failover loses nothing until [`Self::at`] or [`Self::empty`] says more.
     #[must_use]
     pub fn new(mode: Mode) -> Self {
         Self {
@@ -51,8 +54,9 @@ impl Facts {
         }
     }
 
-    /// Sets the position: the instance has the history of the primary of `epoch`, up to `offset`. The offset grows
-    /// with each write. A new primary says its own epoch from its promotion on, and a replica once it has its data.
+    /// Sets the position: the instance has the history of the primary of `epoch`, up to `offset`.
+    /// The offset grows with each write. A new primary says its own epoch from its promotion on,
+    /// and a replica once it has its data.
     #[must_use]
     pub fn at(mut self, epoch: Epoch, offset: u64) -> Self {
         self.position = Position::at(HistoryId::of_epoch(epoch), offset);
@@ -66,8 +70,8 @@ impl Facts {
         self
     }
 
-    /// Sets the number of the store's run, for a store in another process. It must change whenever the instance may
-    /// have lost acknowledged writes. 0 means unknown.
+    /// Sets the number of the store's run, for a store in another process. It must change whenever
+    /// the instance may have lost acknowledged writes. 0 means unknown.
     #[must_use]
     pub fn in_run(mut self, run: u64) -> Self {
         self.run = run;
@@ -81,8 +85,8 @@ impl Facts {
         self
     }
 
-    /// Tells how the history of a former primary compared with its successor's. The receipt of the failover shows it,
-    /// if the store says so right after [`Goal::Replica`].
+    /// Tells how the history of a former primary compared with its successor's. The receipt of the
+    /// failover shows it, if the store says so right after [`Goal::Replica`].
     #[must_use]
     pub fn rejoined(mut self, rejoin: Rejoin) -> Self {
         self.rejoin = Some(rejoin);
@@ -95,7 +99,8 @@ impl Facts {
         self
     }
 
-    /// The body of [`Store::plan`](super::Store::plan): run the goal once, and then check the [`Mode`].
+    /// The body of [`Store::plan`](super::Store::plan): run the goal once, and then check the
+    /// [`Mode`].
     #[must_use]
     pub fn plan(&self, goal: &Goal, attempt: &Attempt<Goal>) -> Next<Goal> {
         let proof = Proof {

@@ -8,11 +8,13 @@ use tokio::sync::watch;
 /// Tells whether this instance may act as primary. All clones tell the same.
 ///
 /// A check covers only the moment of the call: the process may freeze right after it. So send the
-/// [epoch](Self::epoch) with each request, and let the receiver refuse an epoch below the highest that it has seen.
+/// [epoch](Self::epoch) with each request, and let the receiver refuse an epoch below the highest
+/// that it has seen.
 #[derive(Debug, Clone)]
 pub struct Validity {
     epoch: Epoch,
-    /// Readers and the writer read the clock while they hold this lock. So no renewal follows an answer of "expired".
+    /// Readers and the writer read the clock while they hold this lock. So no renewal follows an
+    /// answer of "expired".
     term: watch::Sender<Term>,
 }
 
@@ -61,23 +63,24 @@ impl Validity {
 
     /// Whether the instance may act as primary now. Once false, it stays false.
     ///
-    /// This reads the clock and needs no other thread. So it is right also just after the process was stopped, or
-    /// the machine slept.
+    /// This reads the clock and needs no other thread. So it is right also just after the process
+    /// was stopped, or the machine slept.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         !self.term.borrow().valid_for().is_zero()
     }
 
-    /// The time after which a successor may begin without waiting for this instance. Each renewal raises it, to
-    /// 1 s by default. In a planned move the renewals go on after [`lost`](Self::lost), for up to the service's
-    /// `stop_timeout`. So work may be finished for as long as this is not zero.
+    /// The time after which a successor may begin without waiting for this instance. Each renewal
+    /// raises it, to 1 s by default. In a planned move the renewals go on after
+    /// [`lost`](Self::lost), for up to the service's `stop_timeout`. So work may be finished for as
+    /// long as this is not zero.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         clock::until(self.term.borrow().until)
     }
 
-    /// Waits until [`is_valid`](Self::is_valid) is false: the role is to move, or nobody has renewed the lease.
-    /// You may drop the future and call again. It needs a Tokio runtime.
+    /// Waits until [`is_valid`](Self::is_valid) is false: the role is to move, or nobody has
+    /// renewed the lease. You may drop the future and call again. It needs a Tokio runtime.
     pub async fn lost(&self) {
         let mut term = self.term.subscribe();
         loop {
@@ -98,8 +101,9 @@ impl Validity {
                     Stage::Active | Stage::Revoked => until,
                 };
             }
-            // A waiter checks again at the earlier end, so a renewal need not wake it. But a restore of the servers
-            // can shorten the lease, and the waiter would then sleep past its end.
+            // A waiter checks again at the earlier end, so a renewal need not wake it. But a
+            // restore of the servers can shorten the lease, and the waiter would then sleep past
+            // its end.
             term.until < earlier || term.valid_for().is_zero()
         });
     }

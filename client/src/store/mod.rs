@@ -1,13 +1,14 @@
-//! The one interface between Tenure and a kind of store. The agent's drivers implement it, and so does a program with
-//! data of its own.
+//! The one interface between Tenure and a kind of store. The agent's drivers implement it, and so
+//! does a program with data of its own.
 //!
-//! Tenure says what an instance should be, as a [`Goal`]. A [`Reconciler`] then repeats three calls until the facts prove
-//! that goal: [`read`](Store::read) the facts, [`plan`](Store::plan) one step, and [`run`](Store::run) it. The result of a
-//! step proves nothing, because a step may fail after its effect and may be cancelled at any time. Only the
-//! [`fence`](Store::fence) skips the first read, because it must be fast and must work in every state.
+//! Tenure says what an instance should be, as a [`Goal`]. A [`Reconciler`] then repeats three calls
+//! until the facts prove that goal: [`read`](Store::read) the facts, [`plan`](Store::plan) one
+//! step, and [`run`](Store::run) it. The result of a step proves nothing, because a step may fail
+//! after its effect and may be cancelled at any time. Only the [`fence`](Store::fence) skips the
+//! first read, because it must be fast and must work in every state.
 //!
-//! A store that can apply a whole goal at once uses [`Facts`] and has [`Goal`] as its only kind of step, as
-//! `client/examples/store.rs` does.
+//! A store that can apply a whole goal at once uses [`Facts`] and has [`Goal`] as its only kind of
+//! step, as `client/examples/store.rs` does.
 
 pub(crate) mod describe;
 mod error;
@@ -34,37 +35,41 @@ use tenure_core::{Endpoint, Position};
 
 /// One instance of a service with data.
 ///
-/// The store does its own replication. Tenure decides who is primary, and picks a successor that has every
-/// acknowledged write.
+/// The store does its own replication. Tenure decides who is primary, and picks a successor that
+/// has every acknowledged write.
 ///
-/// Tenure calls these methods one at a time, on the thread that also keeps the lease, so they must not block. It may drop
-/// any of their futures, for example to fence the instance. In the agent, each call must end within a bounded time. A
-/// [`Node`](crate::Node) gives up a read after 1 s, and a step or a fence after 5 s.
+/// Tenure calls these methods one at a time, on the thread that also keeps the lease, so they must
+/// not block. It may drop any of their futures, for example to fence the instance. In the agent,
+/// each call must end within a bounded time. A [`Node`](crate::Node) gives up a read after 1 s, and
+/// a step or a fence after 5 s.
 pub trait Store: Send + 'static {
     /// All that the plan may know.
     type Facts: Send + Sync;
-    /// One change to the store, which is safe to repeat. Its `Debug` form goes into the log, so it must hide secrets.
-    /// Its `Display` form is for operators, and names an activity, such as "stopping replication".
+    /// One change to the store, which is safe to repeat. Its `Debug` form goes into the log, so it
+    /// must hide secrets. Its `Display` form is for operators, and names an activity, such as
+    /// "stopping replication".
     type Step: Debug + Display + Send + Sync;
 
-    /// Reads the facts, and changes nothing. For a goal, no command that was abandoned earlier may take effect after this
-    /// has returned.
+    /// Reads the facts, and changes nothing. For a goal, no command that was abandoned earlier may
+    /// take effect after this has returned.
     ///
     /// # Errors
-    /// The facts cannot be read. If they were for an observation, the instance counts as failing and operators see the
-    /// error. A retry is safe.
+    /// The facts cannot be read. If they were for an observation, the instance counts as failing
+    /// and operators see the error. A retry is safe.
     fn read(
         &mut self,
         purpose: Purpose<'_>,
     ) -> impl Future<Output = Result<Self::Facts, StoreError>> + Send;
 
-    /// Chooses what to do next for the [aspect](Attempt::aspect) of a goal. This is a pure function.
+    /// Chooses what to do next for the [aspect](Attempt::aspect) of a goal. This is a pure
+    /// function.
     fn plan(facts: &Self::Facts, goal: &Goal, attempt: &Attempt<Self::Step>) -> Next<Self::Step>;
 
     /// Takes a step that was chosen from these facts.
     ///
     /// # Errors
-    /// The step may have taken effect all the same. Tenure reads the facts again, and retries if they demand it.
+    /// The step may have taken effect all the same. Tenure reads the facts again, and retries if
+    /// they demand it.
     fn run(
         &mut self,
         step: &Self::Step,
@@ -85,18 +90,20 @@ pub trait Store: Send + 'static {
     /// Says what the facts of an observation mean.
     fn report(&mut self, facts: Self::Facts) -> Observation;
 
-    /// The [`Observation::run`] of the data from which the facts for a goal were read. If it is not the one that was
-    /// reported last, the instance may lack writes unknown to the leader, so Tenure neither promotes nor measures it.
+    /// The [`Observation::run`] of the data from which the facts for a goal were read. If it is not
+    /// the one that was reported last, the instance may lack writes unknown to the leader, so
+    /// Tenure neither promotes nor measures it.
     fn run_number(&self, facts: &Self::Facts) -> u64;
 
-    /// Chooses the steps that start a stopped store, or restore what somebody has changed. Tenure calls this with the
-    /// facts of each observation. This is a pure function.
+    /// Chooses the steps that start a stopped store, or restore what somebody has changed. Tenure
+    /// calls this with the facts of each observation. This is a pure function.
     fn repairs(_facts: &Self::Facts, _upkeep: Upkeep<'_>) -> Repairs<Self::Step> {
         Vec::new().into()
     }
 
-    /// Whether the instance at this endpoint answers. None means that the store cannot tell. The leader waits longer
-    /// for a silent primary whose instance answers, which helps only a store in another process.
+    /// Whether the instance at this endpoint answers. None means that the store cannot tell. The
+    /// leader waits longer for a silent primary whose instance answers, which helps only a store in
+    /// another process.
     ///
     /// # Errors
     /// Why the store cannot tell. A retry is safe.
@@ -107,8 +114,8 @@ pub trait Store: Send + 'static {
         async { Ok(None) }
     }
 
-    /// Notes that an operator has given up the instance's data. The next plan that makes it a replica in this epoch must
-    /// replace all of them by a copy from the primary, once.
+    /// Notes that an operator has given up the instance's data. The next plan that makes it a
+    /// replica in this epoch must replace all of them by a copy from the primary, once.
     ///
     /// # Errors
     /// [`StoreError::Blocked`] if the store cannot do that, which is the default. A retry is safe.
@@ -118,7 +125,8 @@ pub trait Store: Send + 'static {
         Err(StoreError::Blocked(why.to_owned()))
     }
 
-    /// Waits until the facts should be read ahead of time, for example because the store's process has exited.
+    /// Waits until the facts should be read ahead of time, for example because the store's process
+    /// has exited.
     fn changed(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
@@ -165,21 +173,24 @@ pub enum FenceResult {
 
 /// The permission to change a store. Only [`Store::run`] and [`Store::fence`] receive it.
 ///
-/// Let each function that sends a write, edits a file or starts a process take one. The compiler then proves that reading
-/// changes nothing, and that every change has passed the checks of maintenance and of the journal.
+/// Let each function that sends a write, edits a file or starts a process take one. The compiler
+/// then proves that reading changes nothing, and that every change has passed the checks of
+/// maintenance and of the journal.
 #[derive(Debug, Clone)]
 pub struct WriteAccess {
     lease: Option<Validity>,
 }
 
 impl WriteAccess {
-    /// The permission for a change that an operator has ordered while no agent runs, such as by `tenure service leave`.
+    /// The permission for a change that an operator has ordered while no agent runs, such as by
+    /// `tenure service leave`.
     #[must_use]
     pub fn for_operator() -> Self {
         Self { lease: None }
     }
 
-    /// The lease, for a step towards [`Goal::Primary`]. A store in this process must check it before each write.
+    /// The lease, for a step towards [`Goal::Primary`]. A store in this process must check it
+    /// before each write.
     #[must_use]
     pub fn lease(&self) -> Option<&Validity> {
         self.lease.as_ref()

@@ -12,7 +12,8 @@ struct ProcessState {
 
 /// A watch on an instance's process. Await it while the driver does something else.
 ///
-/// The watch is independent: dropping the future of an action or an observation does not disturb it.
+/// The watch is independent: dropping the future of an action or an observation does not disturb
+/// it.
 #[derive(Debug, Clone)]
 pub struct PresenceWatch {
     seen: watch::Receiver<ProcessState>,
@@ -87,8 +88,8 @@ impl PresenceWatch {
         self.seen.borrow().presence
     }
 
-    /// Waits for a change that this watch has not returned yet. Returns an exit even if the process is
-    /// already back. May be cancelled and called again. Waits forever once the driver is gone.
+    /// Waits for a change that this watch has not returned yet. Returns an exit even if the process
+    /// is already back. May be cancelled and called again. Waits forever once the driver is gone.
     pub async fn changed(&mut self) -> Presence {
         let (reported, exits) = (self.reported, self.exits);
         let news = |seen: &ProcessState| seen.exits != exits || seen.presence != reported;

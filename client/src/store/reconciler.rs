@@ -1,7 +1,9 @@
-//! The one loop that brings a store to a goal: read the facts, choose one step, take it, and read again.
+//! The one loop that brings a store to a goal: read the facts, choose one step, take it, and read
+//! again.
 //!
-//! The loop pursues a goal only while a request of the agent's state machine runs. Between requests it makes
-//! [`Store::repairs`], and those never let writes in. Otherwise it could promote an instance whose lease has ended.
+//! The loop pursues a goal only while a request of the agent's state machine runs. Between requests
+//! it makes [`Store::repairs`], and those never let writes in. Otherwise it could promote an
+//! instance whose lease has ended.
 
 #[cfg(test)]
 mod tests;
@@ -19,9 +21,11 @@ use tokio::time::{Instant, sleep};
 
 use super::{FenceResult, PresenceWatch, Purpose, Store, StoreError, Validity, WriteAccess};
 
-/// How long the instance's remark names a step that affected somebody, so that an operator can see it.
+/// How long the instance's remark names a step that affected somebody, so that an operator can see
+/// it.
 const NOTICE_FOR: Duration = Duration::from_secs(60);
-/// How long it names a step that has failed or was not tried. A store plans such a step again at least once a second.
+/// How long it names a step that has failed or was not tried. A store plans such a step again at
+/// least once a second.
 const PROBLEM_FOR: Duration = Duration::from_secs(3);
 
 /// Where a [`Reconciler`] keeps its record of destructive acts, so that it outlives the process.
@@ -58,8 +62,9 @@ struct LoopState {
     log: Option<Box<dyn IntentLog>>,
     /// The sentences on recent steps, each with its end.
     notices: BTreeMap<String, Instant>,
-    /// The precondition at which the latest request has ended. The leader makes such an instance idle and asks again only
-    /// much later, so a request to be idle does not clear this. Nor does a plan that waits before it gets to that step.
+    /// The precondition at which the latest request has ended. The leader makes such an instance
+    /// idle and asks again only much later, so a request to be idle does not clear this. Nor does a
+    /// plan that waits before it gets to that step.
     unmet: Option<String>,
     /// By problem: why its step has failed or was not tried.
     problems: BTreeMap<String, Problem>,
@@ -94,14 +99,16 @@ impl Reconciler {
         self
     }
 
-    /// Names the [run](Store::run_number) that an earlier process has reported, which counts until the first observation.
+    /// Names the [run](Store::run_number) that an earlier process has reported, which counts until
+    /// the first observation.
     #[must_use]
     pub fn after_run(mut self, run: u64) -> Self {
         self.state.run = run;
         self
     }
 
-    /// Adds a watch on the store's process. An exit is then reported at once, even while a call of the store hangs.
+    /// Adds a watch on the store's process. An exit is then reported at once, even while a call of
+    /// the store hangs.
     #[must_use]
     pub fn with_presence(mut self, presence: PresenceWatch) -> Self {
         self.presence = Some(presence);
@@ -114,8 +121,8 @@ impl Reconciler {
         self.presence.clone()
     }
 
-    /// Says whether the node is in maintenance. The end of a maintenance means that an operator has looked at the
-    /// instance, so destructive acts that did not help before may be tried again.
+    /// Says whether the node is in maintenance. The end of a maintenance means that an operator has
+    /// looked at the instance, so destructive acts that did not help before may be tried again.
     pub fn set_maintenance(&mut self, maintenance: Maintenance) {
         let before = std::mem::replace(&mut self.state.maintenance, maintenance);
         if before == Maintenance::On && maintenance == Maintenance::Off {
@@ -141,8 +148,8 @@ impl Reconciler {
     /// Fulfils a request. `lease` is that of a primary.
     ///
     /// # Errors
-    /// Why the facts do not prove the request. A retry is always safe, and [`StoreError::retry_helps`] says whether it
-    /// can help.
+    /// Why the facts do not prove the request. A retry is always safe, and
+    /// [`StoreError::retry_helps`] says whether it can help.
     pub async fn carry_out(
         &mut self,
         request: StoreRequest,
@@ -293,7 +300,8 @@ async fn reach<S: Store>(
                 state.change_intents(Intents::close);
                 continue;
             }
-            // A store that reads from memory would otherwise keep the thread that renews the leases.
+            // A store that reads from memory would otherwise keep the thread that renews the
+            // leases.
             Next::Wait(Duration::ZERO) => {
                 tokio::task::yield_now().await;
                 continue;
@@ -371,7 +379,8 @@ async fn fence<S: Store>(
     let what = match (seen.presence, seen.role) {
         (Presence::Exited, _)
         | (_, Observed::Fenced | Observed::Following { .. } | Observed::Peer) => {
-            // Promise 3: the leader does not know of a restart yet, and would take this position for that of intact data.
+            // Promise 3: the leader does not know of a restart yet, and would take this position
+            // for that of intact data.
             let is_restarted = state.is_unreported(seen.run);
             return Ok(if is_restarted {
                 Position::Unknown
@@ -428,7 +437,8 @@ async fn observe_and_repair<S: Store>(
         facts = store.read(Purpose::Observation).await?;
     }
     let mut seen = store.report(facts);
-    // An operator who works on a running store expects no repairs, but may wonder why a stopped one is not started.
+    // An operator who works on a running store expects no repairs, but may wonder why a stopped one
+    // is not started.
     if seen.presence != Presence::Running {
         warn(&mut seen, postponed.map(|why| why.to_string()));
     }

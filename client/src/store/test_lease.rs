@@ -1,4 +1,5 @@
-//! Leases that no cluster has granted. They are only for `tenure-test-support`, and may change in any version.
+//! Leases that no cluster has granted. They are only for `tenure-test-support`, and may change in
+//! any version.
 
 use super::Validity;
 use crate::clock;

@@ -8,8 +8,8 @@ use tenure_proto::{
     v1::{self, watch_response::Kind},
 };
 
-/// An event of a watch. A watch delivers the state, not its history: several changes of a record may be
-/// merged into the latest one.
+/// An event of a watch. A watch delivers the state, not its history: several changes of a record
+/// may be merged into the latest one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
 pub enum WatchEvent {
@@ -79,8 +79,8 @@ impl Cursor {
         seen.map(|revision| revision.0)
     }
 
-    /// Drops incomplete snapshots and changes after a reconnect. The new server sends them again from the
-    /// start.
+    /// Drops incomplete snapshots and changes after a reconnect. The new server sends them again
+    /// from the start.
     pub(super) fn reconnected(&mut self) {
         self.parts = None;
         self.portions.clear();

@@ -5,9 +5,11 @@ use crate::{Error, shared::Shared};
 use std::{collections::BTreeMap, sync::Arc};
 use tenure_core::{Filter, Key, Record};
 
-/// A local copy of the records that match a filter. [`Client::mirror`](crate::Client::mirror) returns it.
+/// A local copy of the records that match a filter. [`Client::mirror`](crate::Client::mirror)
+/// returns it.
 ///
-/// It watches two servers, so a server that hangs delays no change. It never returns an older state than before.
+/// It watches two servers, so a server that hangs delays no change. It never returns an older state
+/// than before.
 pub struct Mirror(Pair);
 
 impl Mirror {
@@ -15,8 +17,8 @@ impl Mirror {
         Self(Pair::new(shared, filter))
     }
 
-    /// Waits for an update, and returns all records. It waits for as long as no server answers. The same state may
-    /// come twice. You may drop the future and call again.
+    /// Waits for an update, and returns all records. It waits for as long as no server answers. The
+    /// same state may come twice. You may drop the future and call again.
     ///
     /// # Errors
     /// As for [`Watch::next`](crate::Watch::next). A retry needs a new mirror.

@@ -1,5 +1,5 @@
-//! Combines two watches at two servers. A client notices only after seconds that a server hangs or is cut
-//! off. The other watch delivers the changes meanwhile.
+//! Combines two watches at two servers. A client notices only after seconds that a server hangs or
+//! is cut off. The other watch delivers the changes meanwhile.
 
 use super::{Freshness, event::WatchEvent, slot::PairSlot, stream::Watch};
 use crate::{Error, shared::Shared};
@@ -74,13 +74,15 @@ impl Pair {
         }
     }
 
-    /// The age of the returned views, from now on. Call this after you have published the latest view.
+    /// The age of the returned views, from now on. Call this after you have published the latest
+    /// view.
     pub(crate) fn freshness(&self) -> Freshness {
         self.note_ages();
         self.freshness.clone()
     }
 
-    /// The returned view is at least as new as that of either watch, so the age of either holds for it.
+    /// The returned view is at least as new as that of either watch, so the age of either holds for
+    /// it.
     fn note_ages(&self) {
         for age in self
             .sides
@@ -125,11 +127,12 @@ impl Pair {
         Ok(&side.cache)
     }
 
-    /// Waits until one of the watches has a view that is not older than the last returned one. Returns the
-    /// index of that watch. The future may be dropped and called again.
+    /// Waits until one of the watches has a view that is not older than the last returned one.
+    /// Returns the index of that watch. The future may be dropped and called again.
     async fn step(&mut self) -> Result<usize, Error> {
         loop {
-            // Only now has the caller published the last view. Any earlier, its predecessor would get its age.
+            // Only now has the caller published the last view. Any earlier, its predecessor would
+            // get its age.
             self.note_ages();
             let [one, other] = &mut self.sides;
             // With a single known server, a second watch would deliver nothing new.

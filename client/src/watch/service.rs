@@ -4,7 +4,8 @@ use super::{Pair, Records};
 use crate::{Client, Error, Refusal, ops::find_service};
 use tenure_core::{Filter, Key, Record, RecordKind, Revision, Service, ServiceKind, ServiceName};
 
-/// Watches some kinds of record of a service, which must exist and be of this kind. Also returns the first view.
+/// Watches some kinds of record of a service, which must exist and be of this kind. Also returns
+/// the first view.
 pub(crate) async fn watch_service(
     client: &Client,
     name: ServiceName,
@@ -22,8 +23,8 @@ pub(crate) async fn watch_service(
     let mut pair = Pair::new(client.shared().clone(), &filter);
     let mut view = pair.reach(Revision(0)).await?.clone();
     let seen = view.get(&Key::Service(name.clone()));
-    // The watched server may lag, so only a linearizable read can prove a mistake. That read needs a leader, and a
-    // program with the right name must be able to start without one.
+    // The watched server may lag, so only a linearizable read can prove a mistake. That read needs
+    // a leader, and a program with the right name must be able to start without one.
     if !matches!(seen, Some(Record::Service(it)) if it.kind() == kind) {
         let state = client.ops().service_state(&name).await?;
         let service = find_service(&state, &name)?;

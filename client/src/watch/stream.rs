@@ -23,12 +23,13 @@ use tenure_proto::{filter_to_wire, v1};
 use tokio::time::{Instant, Sleep};
 use tokio_stream::Stream;
 
-/// A watch: it delivers a snapshot and then every change. There are no gaps, and the state never goes back,
-/// even when the server changes. [`Client::watch`](crate::Client::watch) returns it.
+/// A watch: it delivers a snapshot and then every change. There are no gaps, and the state never
+/// goes back, even when the server changes. [`Client::watch`](crate::Client::watch) returns it.
 ///
-/// A watch only ends when the servers refuse its request for good. It reads only as fast as you poll it, so a
-/// slow consumer costs no memory. If it falls too far behind, it delivers [`WatchEvent::Compacted`] and a new
-/// snapshot. Each watch has its own connection, which closes when the watch is dropped.
+/// A watch only ends when the servers refuse its request for good. It reads only as fast as you
+/// poll it, so a slow consumer costs no memory. If it falls too far behind, it delivers
+/// [`WatchEvent::Compacted`] and a new snapshot. Each watch has its own connection, which closes
+/// when the watch is dropped.
 pub struct Watch {
     shared: Arc<Shared>,
     kinds: Vec<i32>,
@@ -88,7 +89,8 @@ impl Watch {
         }
     }
 
-    /// Reuses one of these connections, if it goes to the chosen server. This suits only a watch with few events.
+    /// Reuses one of these connections, if it goes to the chosen server. This suits only a watch
+    /// with few events.
     pub(crate) fn over(self, connections: Option<Connections>) -> Self {
         Self {
             over: connections,
@@ -104,12 +106,13 @@ impl Watch {
         self
     }
 
-    /// Waits for the next event, without a timeout. You may drop the future and call again; no event is lost.
+    /// Waits for the next event, without a timeout. You may drop the future and call again; no
+    /// event is lost.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when the servers refuse the filter. [`Error::Refused`] when this build cannot read
-    /// an answer. Both end the watch: every further call fails, and a retry needs a new watch. All other
-    /// problems are handled by a reconnect.
+    /// [`Error::Invalid`] when the servers refuse the filter. [`Error::Refused`] when this build
+    /// cannot read an answer. Both end the watch: every further call fails, and a retry needs a new
+    /// watch. All other problems are handled by a reconnect.
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
         std::future::poll_fn(|context| self.poll_event(context)).await
     }
@@ -174,7 +177,8 @@ impl Watch {
             None => Duration::ZERO,
             Some(pauses) => self.shared.backoff.pause(pauses),
         };
-        // If retries used the client's shared turns, another request could take the one healthy server's turn each time.
+        // If retries used the client's shared turns, another request could take the one healthy
+        // server's turn each time.
         self.turn = match self.attempts {
             0 => self.shared.servers.take_turn(),
             _ => self.turn.wrapping_add(1),
@@ -212,7 +216,8 @@ impl Watch {
         Ok(event)
     }
 
-    /// If both watches of a pair use the same server, moves this one to another server when there is one.
+    /// If both watches of a pair use the same server, moves this one to another server when there
+    /// is one.
     fn spread(&mut self) {
         let Some(slot) = &self.slot else {
             return;
@@ -222,8 +227,8 @@ impl Watch {
         }
     }
 
-    /// Leaves a server with an outdated state. A server that is cut off from the others reports the age
-    /// itself.
+    /// Leaves a server with an outdated state. A server that is cut off from the others reports the
+    /// age itself.
     fn refuse_outdated(&self, age: Millis) -> Result<(), Lost> {
         let most = self.shared.options.watch_silence;
         if Duration::from_millis(age.0) <= most || self.shared.servers.count() < 2 {

@@ -26,8 +26,9 @@ pub enum TestClusterError {
 
 /// A cluster of one real server, without TLS, on free loopback ports and in a temporary directory.
 ///
-/// Tests may run side by side, each with its own cluster. Dropping the cluster stops the server and removes the directory,
-/// which can block for a few seconds while clients are connected. [`stop`](Self::stop) does the same without blocking.
+/// Tests may run side by side, each with its own cluster. Dropping the cluster stops the server and
+/// removes the directory, which can block for a few seconds while clients are connected.
+/// [`stop`](Self::stop) does the same without blocking.
 #[derive(Debug)]
 pub struct TestCluster {
     client: Client,
@@ -67,10 +68,12 @@ impl TestCluster {
         &self.address
     }
 
-    /// Adds a service. `settings` are those of `tenure service add`, such as `"kind=primary stateless=true"`.
+    /// Adds a service. `settings` are those of `tenure service add`, such as
+    /// `"kind=primary stateless=true"`.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when the name or a setting is invalid, and [`Error::Rejected`] when the name is in use.
+    /// [`Error::Invalid`] when the name or a setting is invalid, and [`Error::Rejected`] when the
+    /// name is in use.
     pub async fn add_service(&self, name: &str, settings: &str) -> Result<(), Error> {
         let mut pairs = Vec::new();
         for setting in settings.split_whitespace() {
@@ -86,13 +89,15 @@ impl TestCluster {
             .map(drop)
     }
 
-    /// Stops the server and removes its data. Clients and nodes live on, so a test can see how they bear the loss.
+    /// Stops the server and removes its data. Clients and nodes live on, so a test can see how they
+    /// bear the loss.
     pub async fn stop(self) {
         let _stopped = tokio::task::spawn_blocking(move || drop(self.server)).await;
     }
 }
 
-/// The server has its own runtime, because `drop` blocks that of the test while it waits for the shutdown.
+/// The server has its own runtime, because `drop` blocks that of the test while it waits for the
+/// shutdown.
 #[derive(Debug)]
 struct ServerThread {
     /// Dropping this stops the server.

@@ -6,7 +6,8 @@ use tenure_client::store::{Aspect, FenceKind, Goal, Store, StoreError};
 use tenure_core::{Epoch, Millis};
 use tokio::time::timeout;
 
-/// A store may hold a write back instead of refusing it. After this long, the write counts as not acknowledged.
+/// A store may hold a write back instead of refusing it. After this long, the write counts as not
+/// acknowledged.
 const HELD_FOR: Duration = Duration::from_millis(500);
 /// The port of the discard protocol, at which no store listens.
 const NO_PRIMARY: &str = "127.0.0.1:9";
@@ -23,11 +24,12 @@ pub enum ConformanceError {
     Failed(#[from] StoreError),
 }
 
-/// Checks that a new, empty store acknowledges writes only when it may, and that its position counts them.
+/// Checks that a new, empty store acknowledges writes only when it may, and that its position
+/// counts them.
 ///
-/// `write` must try one new write as a client would, and return whether it was acknowledged. The store must check its
-/// lease before each write, as every store in a node's own process must. Replication needs several instances, so it is not
-/// checked here; test it with [`StoreHarness`].
+/// `write` must try one new write as a client would, and return whether it was acknowledged. The
+/// store must check its lease before each write, as every store in a node's own process must.
+/// Replication needs several instances, so it is not checked here; test it with [`StoreHarness`].
 ///
 /// # Errors
 /// The first rule that the store breaks, or the first request that fails.

@@ -12,10 +12,11 @@ use tokio::time::{sleep, timeout};
 pub(crate) const REQUEST_WITHIN: Duration = Duration::from_secs(10);
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 
-/// Drives a [`Store`] with the same loop as a node does, while your test takes the place of the cluster.
+/// Drives a [`Store`] with the same loop as a node does, while your test takes the place of the
+/// cluster.
 ///
-/// To test replication, give each instance its own harness. A lease lasts until the test expires it, or gives the
-/// instance another role.
+/// To test replication, give each instance its own harness. A lease lasts until the test expires
+/// it, or gives the instance another role.
 #[derive(Debug)]
 pub struct StoreHarness {
     reconciler: Reconciler,
@@ -31,7 +32,8 @@ impl StoreHarness {
         }
     }
 
-    /// Makes the instance the primary of an epoch. All of `replicas` must have a write before it is acknowledged.
+    /// Makes the instance the primary of an epoch. All of `replicas` must have a write before it is
+    /// acknowledged.
     ///
     /// # Errors
     /// As for [`reach`](Self::reach).
@@ -45,10 +47,12 @@ impl StoreHarness {
         self.reach(goal, Aspect::Members).await
     }
 
-    /// Makes the instance a replica of the primary of an epoch, which is at `primary` (`HOST:PORT`).
+    /// Makes the instance a replica of the primary of an epoch, which is at `primary`
+    /// (`HOST:PORT`).
     ///
     /// # Errors
-    /// [`StoreError::Blocked`] when the address is malformed; otherwise as for [`reach`](Self::reach).
+    /// [`StoreError::Blocked`] when the address is malformed; otherwise as for
+    /// [`reach`](Self::reach).
     pub async fn follow(&mut self, epoch: Epoch, primary: &str) -> Result<Proof, StoreError> {
         let invalid =
             |why| StoreError::Blocked(format!("the address {primary:?} is invalid: {why}"));
@@ -60,7 +64,8 @@ impl StoreHarness {
         self.reach(goal, Aspect::Role).await
     }
 
-    /// Brings the instance to one aspect of any goal. A primary gets a new lease with each new epoch.
+    /// Brings the instance to one aspect of any goal. A primary gets a new lease with each new
+    /// epoch.
     ///
     /// # Errors
     /// The store's error, if a retry cannot help or has not helped for 10 s. Calling again is safe.
@@ -78,7 +83,8 @@ impl StoreHarness {
             .await
     }
 
-    /// Fences the instance. The lease stays valid, so that its end cannot hide a fence that does nothing.
+    /// Fences the instance. The lease stays valid, so that its end cannot hide a fence that does
+    /// nothing.
     ///
     /// # Errors
     /// As for [`reach`](Self::reach).

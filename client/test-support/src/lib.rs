@@ -1,7 +1,9 @@
-//! Helps to test a program that uses [`tenure_client`]. Add this crate to your `[dev-dependencies]`.
+//! Helps to test a program that uses [`tenure_client`]. Add this crate to your
+//! `[dev-dependencies]`.
 //!
 //! - [`TestCluster`] runs a real Tenure server inside the test's process.
-//! - [`StoreHarness`] drives your [`Store`](tenure_client::Store) through goals and fences, without any cluster.
+//! - [`StoreHarness`] drives your [`Store`](tenure_client::Store) through goals and fences, without
+//!   any cluster.
 //! - [`check_store`] checks the rules that a store must follow on its own.
 
 mod cluster;

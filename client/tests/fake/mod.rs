@@ -111,7 +111,8 @@ struct Server {
     shared: Shared,
 }
 
-/// The cluster. Its servers stop accepting when it is dropped; connections end with the test's runtime.
+/// The cluster. Its servers stop accepting when it is dropped; connections end with the test's
+/// runtime.
 pub struct Cluster {
     pub shared: Shared,
     servers: Vec<JoinHandle<()>>,

@@ -1,4 +1,5 @@
-//! Commands on identities, invites and CAs. A retry is harmless, so these commands have no request id.
+//! Commands on identities, invites and CAs. A retry is harmless, so these commands have no request
+//! id.
 
 use super::{Ca, Fingerprint, JoinTokenRecord, KeyEntry, Principal, Rights};
 use crate::{Endpoint, NodeId, NodeName, Revision, ServerId, ServiceName, Timestamp};
@@ -20,7 +21,8 @@ pub enum AccessCommand {
     #[n(3)] Invite(#[n(0)] JoinTokenRecord),
     /// Removes a join token.
     #[n(4)] Withdraw(#[n(0)] Fingerprint),
-    /// Creates an identity from a join token. A node may supply its name. A server supplies its Raft and API addresses.
+    /// Creates an identity from a join token. A node may supply its name. A server supplies its
+    /// Raft and API addresses.
     #[n(5)] Redeem {
         #[n(0)] invite: Fingerprint,
         #[n(1)] key: KeyEntry,
@@ -37,12 +39,13 @@ pub enum AccessCommand {
     #[n(8)] Revoke { #[n(0)] of: Principal, #[n(1)] now: bool },
     /// Changes the rights of an identity that is still at the revision `expected`.
     #[n(9)] SetRights { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] rights: Rights },
-    /// Replaces the key `predecessor` by one that it has signed, at a renewal which the log has lost.
+    /// Replaces the key `predecessor` by one that it has signed, at a renewal which the log has
+    /// lost.
     #[n(10)] Readmit { #[n(0)] of: Principal, #[n(1)] predecessor: Fingerprint, #[n(2)] key: KeyEntry },
     /// Ends a user whose time is over although the wall clock has not reached `until`.
     #[n(11)] Expire { #[n(0)] of: Principal, #[n(1)] until: Timestamp },
-    /// Adds an ephemeral node for a process that has the shared credentials of the user `by`. If that user has added the
-    /// node before, `key` becomes its next key.
+    /// Adds an ephemeral node for a process that has the shared credentials of the user `by`. If
+    /// that user has added the node before, `key` becomes its next key.
     #[n(12)] Sponsor {
         #[n(0)] by: Principal,
         #[n(1)] name: NodeName,

@@ -1,8 +1,8 @@
-//! Access control. A certificate names the caller. The records here say whether its key is valid, and what the caller
-//! may do.
+//! Access control. A certificate names the caller. The records here say whether its key is valid,
+//! and what the caller may do.
 //!
-//! The core compares fingerprints. It hashes nothing, and holds no secret. [`State::may`](crate::State::may) has
-//! the rules.
+//! The core compares fingerprints. It hashes nothing, and holds no secret.
+//! [`State::may`](crate::State::may) has the rules.
 
 mod command;
 mod principal;
@@ -32,5 +32,6 @@ pub const INVITES_MAX: usize = 10_000;
 pub const IDENTITIES_MAX: usize = 200_000;
 /// The maximum number of services in the rights of one identity. This many fit into one stored row.
 pub const RIGHTS_SERVICES_MAX: usize = 512;
-/// The maximum number of nodes that have joined with the credentials of one user, and are not removed yet.
+/// The maximum number of nodes that have joined with the credentials of one user, and are not
+/// removed yet.
 pub const SPONSORED_MAX: usize = 1_000;

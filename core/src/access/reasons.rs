@@ -66,7 +66,8 @@ pub enum AccessProblem {
     RotationUnfinished,
     /// The server has refused many calls lately, most of them from this address.
     Refusals { count: u64, from: String },
-    /// A caller at this address used a key that was already replaced. So somebody has a copy of the key.
+    /// A caller at this address used a key that was already replaced. So somebody has a copy of the
+    /// key.
     ReplacedKeyUsed { from: String },
     /// The node is connected from several addresses at once.
     SeveralPlaces(Vec<String>),

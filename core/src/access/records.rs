@@ -99,13 +99,15 @@ pub struct KeyEntry {
 }
 
 impl KeyEntry {
-    /// The key's age in whole days. A future date also gives an age, because the leader's clock was wrong then.
+    /// The key's age in whole days. A future date also gives an age, because the leader's clock was
+    /// wrong then.
     #[must_use]
     pub fn days(&self, now: Timestamp) -> u64 {
         now.0.abs_diff(self.since.0).checked_div(DAY.0).unwrap_or(0)
     }
 
-    /// Whether the owner should replace the key. Keys are due after 27 to 30 days, which spreads the renewals.
+    /// Whether the owner should replace the key. Keys are due after 27 to 30 days, which spreads
+    /// the renewals.
     #[must_use]
     pub fn is_due(&self, now: Timestamp) -> bool {
         self.days(now).saturating_add((self.key.0[0] % 4).into()) >= 30
@@ -132,12 +134,13 @@ pub struct Identity {
     #[n(6)] pub invite: Option<Fingerprint>,
     /// The revision that last changed the identity.
     #[n(7)] pub modified: Revision,
-    /// How long the user lasts. The leader counts this on its monotonic clock, in case `until` comes from a wrong clock.
+    /// How long the user lasts. The leader counts this on its monotonic clock, in case `until`
+    /// comes from a wrong clock.
     #[n(8)] pub lasts: Option<Millis>,
     /// The revision that last changed `key` or `next`, if that was before `modified`.
     #[n(9)] pub keys_modified: Option<Revision>,
-    /// For an ephemeral node: the user with whose shared credentials it has joined. The node loses its rights with that user.
-    /// None once an admin has revoked the node itself.
+    /// For an ephemeral node: the user with whose shared credentials it has joined. The node loses
+    /// its rights with that user. None once an admin has revoked the node itself.
     #[n(10)] pub sponsor: Option<Principal>,
 }
 
@@ -174,9 +177,11 @@ pub struct JoinTokenRecord {
     #[n(4)] pub uses: u32,
     /// When the join token expires.
     #[n(5)] pub until: Timestamp,
-    /// The author of the join token. The join token becomes invalid when its author loses the right to invite.
+    /// The author of the join token. The join token becomes invalid when its author loses the right
+    /// to invite.
     #[n(6)] pub by: Principal,
-    /// Whether the join token may take over a node that has a valid key. That key then stops working.
+    /// Whether the join token may take over a node that has a valid key. That key then stops
+    /// working.
     #[cbor(n(7), default)] pub replaces: bool,
     /// How long the join token is valid. The leader counts this as it does [`Identity::lasts`].
     #[n(8)] pub valid: Option<Millis>,
@@ -190,8 +195,8 @@ pub struct Ca {
     #[n(0)] pub key: Fingerprint,
     /// Its self-signed certificate, as DER.
     #[cbor(n(1), with = "minicbor::bytes")] pub certificate: Vec<u8>,
-    /// A certificate of the same key, signed by the CA before it. So a machine that missed the rotation
-    /// can verify the servers. The first CA signs its own.
+    /// A certificate of the same key, signed by the CA before it. So a machine that missed the
+    /// rotation can verify the servers. The first CA signs its own.
     #[cbor(n(2), with = "minicbor::bytes")] pub endorsement: Vec<u8>,
     /// False once a rotation has retired this CA.
     #[n(3)] pub trusted: bool,

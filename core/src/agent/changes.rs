@@ -1,11 +1,12 @@
-//! Finds what changed since the last heartbeat and since the last save. The cost of a step depends on the
-//! instances that it concerns, not on all instances of the node.
+//! Finds what changed since the last heartbeat and since the last save. The cost of a step depends
+//! on the instances that it concerns, not on all instances of the node.
 
 use super::{Agent, AgentInput, AgentOutput, Leaving, instance::Instance};
 use crate::{Epoch, Heartbeat, InstanceStatus, Millis, Moment, PrimaryState, ServiceName};
 use std::collections::{BTreeMap, BTreeSet, btree_map::RangeMut};
 
-/// How many sent heartbeats the agent remembers. A grant that answers an older one extends no lease.
+/// How many sent heartbeats the agent remembers. A grant that answers an older one extends no
+/// lease.
 const SENT_MAX: usize = 128;
 
 impl AgentInput {
@@ -61,7 +62,8 @@ impl Due {
 }
 
 impl Agent {
-    /// Checks whether a heartbeat is due at once, and when the agent must look at the instances again.
+    /// Checks whether a heartbeat is due at once, and when the agent must look at the instances
+    /// again.
     pub(super) fn look_for_news(&mut self, now: Moment, scope: Option<&ServiceName>) {
         for (service, instance) in within(&mut self.instances, scope) {
             self.due.set(service, instance.due());
@@ -82,7 +84,8 @@ impl Agent {
         let mut statuses = Vec::with_capacity(self.instances.len());
         for (service, instance) in &self.instances {
             let mut status = instance.status(service, now);
-            // The next leader may have an old log, and must find that out before its first directive.
+            // The next leader may have an old log, and must find that out before its first
+            // directive.
             if contact == crate::recovery::LeaderContact::Lost {
                 status
                     .membership_record
@@ -118,8 +121,8 @@ impl Agent {
         true
     }
 
-    /// Updates the state that must outlive this process. Returns whether that state changed since the
-    /// last save.
+    /// Updates the state that must outlive this process. Returns whether that state changed since
+    /// the last save.
     pub(super) fn has_to_keep(&mut self, scope: Option<&ServiceName>) -> bool {
         let rules = self.is_ruled.then_some(self.rules);
         let mut changed = std::mem::replace(&mut self.kept.rules, rules) != rules;
@@ -155,8 +158,8 @@ impl Agent {
     }
 }
 
-/// The part of a report whose change triggers a heartbeat at once. It omits the values that change with every
-/// observation.
+/// The part of a report whose change triggers a heartbeat at once. It omits the values that change
+/// with every observation.
 fn essence(status: &InstanceStatus) -> InstanceStatus {
     let mut essence = status.clone();
     essence.report.position = crate::Position::Unknown;

@@ -1,4 +1,5 @@
-//! Whether any leader answers this agent. A restored server takes over only from a leader that does not.
+//! Whether any leader answers this agent. A restored server takes over only from a leader that does
+//! not.
 
 use crate::recovery::LeaderContact;
 use crate::{Millis, Moment};

@@ -34,8 +34,9 @@ impl Agent {
             self.enter_era(now, grant.pledge_max, done);
         }
         self.high_water_mark = self.high_water_mark.further(grant.high_water_mark);
-        // A new leader trusts an "idle" report only after the member has heard of that leader. Only then does the
-        // member ignore the grants of earlier leaders. So the agent sends a heartbeat at once.
+        // A new leader trusts an "idle" report only after the member has heard of that leader. Only
+        // then does the member ignore the grants of earlier leaders. So the agent sends a heartbeat
+        // at once.
         if term > self.heard.0 {
             self.next_beat = Moment(0);
         }
@@ -47,7 +48,8 @@ impl Agent {
         if grant.lease > Millis(0) {
             self.contact.leased();
             self.rules.lease = grant.lease;
-            // A primary that lives on pledges has not heard of a shorter lease. It would stop if its requests were refused.
+            // A primary that lives on pledges has not heard of a shorter lease. It would stop if
+            // its requests were refused.
             let is_pledged = self
                 .instances
                 .values()
@@ -67,7 +69,8 @@ impl Agent {
             answers: grant.answers,
             lease: grant.lease,
         };
-        // A grant without a lease may only check that the agent is alive. Its list of directives may be empty.
+        // A grant without a lease may only check that the agent is alive. Its list of directives
+        // may be empty.
         if grant.lease > Millis(0) {
             self.forget_left_out(&grant.directives, done);
         }
@@ -94,16 +97,18 @@ impl Agent {
         }
     }
 
-    /// Forgets what the leaders of the earlier era have asked. A primary goes on by pledges until the roll call has ended.
+    /// Forgets what the leaders of the earlier era have asked. A primary goes on by pledges until
+    /// the roll call has ended.
     ///
-    /// The new leader does not know how long the leases of the earlier era were. So no lease or pledge may last longer
-    /// than `longest` from now on.
+    /// The new leader does not know how long the leases of the earlier era were. So no lease or
+    /// pledge may last longer than `longest` from now on.
     fn enter_era(&mut self, now: Moment, longest: Millis, done: &mut Vec<AgentOutput>) {
         let lease_end = now.after(longest);
         self.rules.lease = self.rules.lease.min(longest);
         self.heard = (0, 0);
         for instance in self.instances.values_mut() {
-            // An instance without a directive may keep its role. One that was told to stop has no lease left.
+            // An instance without a directive may keep its role. One that was told to stop has no
+            // lease left.
             instance.lease.until = instance.lease.until.min(lease_end);
             instance.lease.pledges.cut(lease_end);
             instance.answers.surveyed = None;
@@ -114,9 +119,9 @@ impl Agent {
 
     /// Forgets the directives of instances that the leader no longer knows.
     ///
-    /// Otherwise the agent would keep obeying them. A replica that lost its link would follow the old primary
-    /// again. It could then lose data that an operator has put there since. A holder would keep its orders, and
-    /// would later mistake equal orders for done.
+    /// Otherwise the agent would keep obeying them. A replica that lost its link would follow the
+    /// old primary again. It could then lose data that an operator has put there since. A holder
+    /// would keep its orders, and would later mistake equal orders for done.
     fn forget_left_out(&mut self, directives: &[Directive], done: &mut Vec<AgentOutput>) {
         let named: BTreeSet<_> = directives
             .iter()
@@ -180,11 +185,13 @@ impl Instance {
         self.set_directive(Some(directive));
     }
 
-    /// The members that could replace this primary, with the addresses of their agents for pledge requests.
+    /// The members that could replace this primary, with the addresses of their agents for pledge
+    /// requests.
     ///
-    /// A new leader cannot name the agents that it has not heard yet. If all servers died at that moment, the
-    /// primary could get no pledges, and would stop. So the primary keeps the last known address of each agent. A
-    /// new incarnation of a node may run elsewhere, so its earlier address is dropped.
+    /// A new leader cannot name the agents that it has not heard yet. If all servers died at that
+    /// moment, the primary could get no pledges, and would stop. So the primary keeps the last
+    /// known address of each agent. A new incarnation of a node may run elsewhere, so its earlier
+    /// address is dropped.
     fn whom_to_ask(
         &mut self,
         members: &BTreeMap<NodeId, Pledger>,
@@ -207,8 +214,8 @@ impl Instance {
     }
 
     /// Whether the instance is the first primary of its service and still waits for its promotion.
-    /// Without this check the agent would fence it, and its clients would notice. The leader counts it as
-    /// a lease holder meanwhile.
+    /// Without this check the agent would fence it, and its clients would notice. The leader counts
+    /// it as a lease holder meanwhile.
     pub(super) fn is_adopted(&self, now: Moment) -> bool {
         let wanted = self.directive.as_ref();
         let wanted =
@@ -218,8 +225,8 @@ impl Instance {
 
     /// Extends the lease, counted from the time when the heartbeat was sent.
     ///
-    /// A grant is void if it answers a heartbeat from before the instance became idle. The leader may
-    /// have heard of the idle instance already, and may have promoted another one.
+    /// A grant is void if it answers a heartbeat from before the instance became idle. The leader
+    /// may have heard of the idle instance already, and may have promoted another one.
     fn allow(&mut self, allowed: Allowed) {
         if allowed.answers < self.lease.idle_since || allowed.lease == Millis(0) {
             return;

@@ -26,12 +26,13 @@ pub(super) struct Instance {
     pub(super) report: StoreReport,
     /// What the reports have shown over time.
     pub(super) seen: Seen,
-    /// The membership record of the latest directive. It outlasts the directive, the agent and the boot.
+    /// The membership record of the latest directive. It outlasts the directive, the agent and the
+    /// boot.
     pub(super) membership_record: Option<MembershipRecord>,
     /// Whether the latest directive had an earlier epoch than `epoch`, and was therefore ignored.
     pub(super) is_ahead_of_leader: bool,
-    /// The epoch in which the instance may be taking writes. It is set before a promotion is sent, and only a proven fence
-    /// or the end of the process clears it.
+    /// The epoch in which the instance may be taking writes. It is set before a promotion is sent,
+    /// and only a proven fence or the end of the process clears it.
     pub(super) writes_in: Option<Epoch>,
     /// The latest epoch in which the instance took writes.
     wrote_in: Option<Epoch>,
@@ -79,7 +80,8 @@ impl Instance {
 
     pub(super) fn set_directive(&mut self, directive: Option<Directive>) {
         let goal = directive.as_ref().and_then(request::goal_of);
-        // A replica that has just failed to reach its dead primary would otherwise keep the failover waiting.
+        // A replica that has just failed to reach its dead primary would otherwise keep the
+        // failover waiting.
         if goal == Some(Goal::Idle) && goal != self.goal {
             self.work.not_before = Moment(0);
         }
@@ -124,15 +126,15 @@ impl Instance {
         self.lease.until.max(self.lease.pledges.until)
     }
 
-    /// The epoch in which the instance may take writes now. Promise 1: for each service, at most one agent may have
-    /// such an epoch at a time.
+    /// The epoch in which the instance may take writes now. Promise 1: for each service, at most
+    /// one agent may have such an epoch at a time.
     pub(super) fn primary_by(&self, now: Moment) -> Option<Epoch> {
         let epoch = self.writes_in?;
         (now < self.may_write_until() && self.is_wanted_primary()).then_some(epoch)
     }
 
-    /// Whether the leader wants a primary here. After a restart of the agent, a primary keeps its role until the
-    /// first directive arrives.
+    /// Whether the leader wants a primary here. After a restart of the agent, a primary keeps its
+    /// role until the first directive arrives.
     pub(super) fn is_wanted_primary(&self) -> bool {
         self.directive
             .as_ref()
@@ -163,15 +165,15 @@ impl Instance {
         }
     }
 
-    /// Whether the instance has no role left to hand over. It takes no writes now. In addition, it was
-    /// never primary, or its process exited, or a later epoch has begun.
+    /// Whether the instance has no role left to hand over. It takes no writes now. In addition, it
+    /// was never primary, or its process exited, or a later epoch has begun.
     pub(super) fn has_handed_over(&self) -> bool {
         let later = self.wrote_in.is_none_or(|wrote_in| wrote_in < self.epoch);
         self.writes_in.is_none() && (later || self.report.seen.presence == Presence::Exited)
     }
 
-    /// Notes that a heartbeat was sent. If it reported the instance as idle, earlier grants are void from
-    /// now on. The leader may promote another instance because of this report.
+    /// Notes that a heartbeat was sent. If it reported the instance as idle, earlier grants are
+    /// void from now on. The leader may promote another instance because of this report.
     pub(super) fn said(&mut self, sequence: u64) {
         if self.writes_in.is_none() {
             self.lease.idle_since = sequence;
@@ -181,8 +183,9 @@ impl Instance {
 
     /// The permitted members, as the leader hears of them. Empty if they are unknown.
     ///
-    /// Promise 3: the leader drops a detached member once this list lacks it. While the members are uncertain, that
-    /// member may have been let in again, so the list names it until they are proven.
+    /// Promise 3: the leader drops a detached member once this list lacks it. While the members are
+    /// uncertain, that member may have been let in again, so the list names it until they are
+    /// proven.
     ///
     /// The list is also empty until the primary waits for the replicas that its directive asks for.
     /// A member would otherwise count as in sync while the primary still acknowledges writes alone.
@@ -210,8 +213,9 @@ impl Instance {
         }
     }
 
-    /// Whether the primary of this epoch has restarted, and may have lost acknowledged writes. It needs a new epoch
-    /// even if the policy allows loss: the leader may never have heard that it served, and no receipt would name the loss.
+    /// Whether the primary of this epoch has restarted, and may have lost acknowledged writes. It
+    /// needs a new epoch even if the policy allows loss: the leader may never have heard that it
+    /// served, and no receipt would name the loss.
     pub(super) fn has_lost_acked_data(&self) -> bool {
         !self.seen.data_intact && self.wrote_in == Some(self.epoch)
     }

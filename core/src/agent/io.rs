@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 pub enum AgentInput {
     /// A server sent a grant.
     Granted(Grant),
-    /// The reconciler of an instance reports what the instance is. Pass the reports of one instance in their order.
+    /// The reconciler of an instance reports what the instance is. Pass the reports of one instance
+    /// in their order.
     Reported {
         /// The service of the instance.
         service: ServiceName,
@@ -34,8 +35,8 @@ pub enum AgentInput {
         /// The storage node's report on itself and on its orders.
         storage_node: StorageNodeStatus,
     },
-    /// A store was told that its lease has ended, just before the renewal reached it. The instance must be fenced, because
-    /// it takes no more writes under that lease.
+    /// A store was told that its lease has ended, just before the renewal reached it. The instance
+    /// must be fenced, because it takes no more writes under that lease.
     LeaseLapsed(ServiceName),
     /// Another agent asks for a pledge.
     PledgeAsked {
@@ -64,8 +65,8 @@ pub enum AgentInput {
 pub enum AgentOutput {
     /// Send a heartbeat to every server.
     Heartbeat(Heartbeat),
-    /// Give a request to the reconciler of an instance. It replaces a request that has not begun. A fence also
-    /// interrupts a running request, and any request interrupts a probe.
+    /// Give a request to the reconciler of an instance. It replaces a request that has not begun. A
+    /// fence also interrupts a running request, and any request interrupts a probe.
     Request {
         /// The service of the instance.
         service: ServiceName,
@@ -102,22 +103,22 @@ pub enum AgentOutput {
         /// Whether this agent pledges.
         pledged: bool,
     },
-    /// Save this state for the next agent process in the same boot of the machine. Finish the save before
-    /// you carry out any later output. Otherwise a restarted agent could break a pledge.
+    /// Save this state for the next agent process in the same boot of the machine. Finish the save
+    /// before you carry out any later output. Otherwise a restarted agent could break a pledge.
     Persist(PersistentState),
     /// The node holds no role any more. This follows [`AgentInput::Leave`].
     Left,
 }
 
-/// The state that survives a restart of the agent. Its moments come from the clock of one boot. So after a reboot
-/// only its epochs, its complete runs, its membership records, its high-water mark and the length of its longest pledge
-/// are valid.
+/// The state that survives a restart of the agent. Its moments come from the clock of one boot. So
+/// after a reboot only its epochs, its complete runs, its membership records, its high-water mark
+/// and the length of its longest pledge are valid.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PersistentState {
     /// The state of each service. Of a service that is no longer configured, only a pledge remains.
     pub services: BTreeMap<ServiceName, PersistentService>,
-    /// For each service whose primary is here: the members that could replace the primary, with their agents'
-    /// addresses. A service is missing if one of its members cannot be asked.
+    /// For each service whose primary is here: the members that could replace the primary, with
+    /// their agents' addresses. A service is missing if one of its members cannot be asked.
     pub pledgers: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
     /// The rules of the latest grant. None if there was no grant.
     pub rules: Option<PersistentRules>,
@@ -141,7 +142,8 @@ pub struct PersistentRules {
     /// The longest pledge that the agent may give.
     #[serde(default)]
     pub pledge_max: Millis,
-    /// The lifecycle of the node. Without it, a restart of the agent would end a drain at the load balancers.
+    /// The lifecycle of the node. Without it, a restart of the agent would end a drain at the load
+    /// balancers.
     #[serde(default)]
     pub lifecycle: Option<Lifecycle>,
 }
@@ -168,8 +170,8 @@ pub struct PersistentService {
     pub pledged_until: Moment,
     /// The instance pledges nothing for this epoch or an earlier one, because it answered a survey.
     pub surveyed: Epoch,
-    /// The primary that the latest directive named. Without it a restarted agent could not pledge to any
-    /// primary.
+    /// The primary that the latest directive named. Without it a restarted agent could not pledge
+    /// to any primary.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaseholder: Option<Member>,
     /// How the primary is proven to wait for its replicas. None while that is unknown.
@@ -182,16 +184,18 @@ pub struct PersistentService {
 pub struct Start {
     /// The node and the incarnation for which the agent acts.
     pub member: Member,
-    /// Larger than the session of every earlier agent of the member. The agent's start time is a suitable value.
+    /// Larger than the session of every earlier agent of the member. The agent's start time is a
+    /// suitable value.
     pub session: u64,
     /// Where other agents reach this one.
     pub agent: Option<Endpoint>,
     /// The services that have an instance on this node.
     pub services: Vec<ServiceName>,
-    /// The state that an earlier agent process saved since the machine booted. None if there is none.
+    /// The state that an earlier agent process saved since the machine booted. None if there is
+    /// none.
     pub kept: Option<PersistentState>,
-    /// The state that an agent of this node saved in an earlier boot. It counts only without `kept`. Without it, servers
-    /// that were set back could give an epoch out twice.
+    /// The state that an agent of this node saved in an earlier boot. It counts only without
+    /// `kept`. Without it, servers that were set back could give an epoch out twice.
     pub before_boot: PersistentState,
     /// The interval between heartbeats until a leader sets one.
     pub heartbeat: Millis,

@@ -1,10 +1,10 @@
-//! The node's half of the failover protocol, as a state machine without IO. It holds the node's leases
-//! and says what each instance should be. The leader makes all choices but one: the agent itself stops an
-//! instance in time.
+//! The node's half of the failover protocol, as a state machine without IO. It holds the node's
+//! leases and says what each instance should be. The leader makes all choices but one: the agent
+//! itself stops an instance in time.
 //!
-//! Feed it with [`Agent::handle`], and carry out the outputs in order. Call it with [`AgentInput::Tick`] when
-//! [`Agent::next_tick`] is due. After a stall, call it before you do anything else: a lease may have
-//! expired.
+//! Feed it with [`Agent::handle`], and carry out the outputs in order. Call it with
+//! [`AgentInput::Tick`] when [`Agent::next_tick`] is due. After a stall, call it before you do
+//! anything else: a lease may have expired.
 
 mod changes;
 mod contact;
@@ -38,7 +38,8 @@ pub struct Agent {
     /// When the latest heartbeats were sent.
     sent: VecDeque<(u64, Moment)>,
     next_beat: Moment,
-    /// The reports of the latest heartbeat, reduced to the parts whose change triggers a heartbeat at once.
+    /// The reports of the latest heartbeat, reduced to the parts whose change triggers a heartbeat
+    /// at once.
     reported: BTreeMap<ServiceName, InstanceStatus>,
     /// Whether a report changed, so that a heartbeat is due at once.
     has_news: bool,
@@ -67,8 +68,8 @@ enum Leaving {
 impl Agent {
     /// Starts with the state that an earlier agent process saved.
     ///
-    /// After a reboot there is no saved state, and earlier pledges are unknown. So the agent refuses
-    /// every promotion for as long as a pledge can last.
+    /// After a reboot there is no saved state, and earlier pledges are unknown. So the agent
+    /// refuses every promotion for as long as a pledge can last.
     #[must_use]
     pub fn new(start: Start, now: Moment) -> Self {
         let mut kept = start.kept.clone().unwrap_or_else(|| PersistentState {
@@ -102,8 +103,8 @@ impl Agent {
             };
             let known = kept.services.get(service).copied().unwrap_or_else(booted);
             let mut instance = Instance::new(known);
-            // The saved pledgers are complete. The leader counts a new member only after this agent has
-            // reported the grant that names it. The agent saves the grant before it reports it.
+            // The saved pledgers are complete. The leader counts a new member only after this agent
+            // has reported the grant that names it. The agent saves the grant before it reports it.
             instance.lease.pledgers = kept.pledgers.get(service).cloned();
             instance.membership_record = kept.membership_records.get(service).cloned();
             instance.pledge.until = instance.pledge.until.max(quarantine);
@@ -142,8 +143,8 @@ impl Agent {
         self.handle_all(now, [input], out);
     }
 
-    /// Handles several inputs of the same moment with one heartbeat. With thousands of instances, one
-    /// heartbeat for each input would use all of the machine's CPU time.
+    /// Handles several inputs of the same moment with one heartbeat. With thousands of instances,
+    /// one heartbeat for each input would use all of the machine's CPU time.
     pub fn handle_all(
         &mut self,
         now: Moment,
@@ -153,8 +154,8 @@ impl Agent {
         let (mut done, mut scopes) = (Vec::new(), Vec::new());
         let mut has_seen_all = false;
         for input in inputs {
-            // If a timer is due, other instances may have changed too. Then the agent looks at all of
-            // them, once.
+            // If a timer is due, other instances may have changed too. Then the agent looks at all
+            // of them, once.
             let is_enough = has_seen_all || now < self.next_tick();
             let scope = input.scope().filter(|_| is_enough).cloned();
             has_seen_all |= scope.is_none();
@@ -168,7 +169,8 @@ impl Agent {
             scopes.push(scope);
         }
         if self.beat(now, &mut done) {
-            // A heartbeat ends the lease of each instance that it reports as idle. So check all instances below.
+            // A heartbeat ends the lease of each instance that it reports as idle. So check all
+            // instances below.
             scopes = vec![None];
         }
         self.leave(&mut done);
@@ -177,8 +179,8 @@ impl Agent {
             keeps |= self.has_to_keep(scope.as_ref());
         }
         if keeps {
-            // The save comes first. Otherwise a restarted agent could forget a pledge or a role that it
-            // has reported.
+            // The save comes first. Otherwise a restarted agent could forget a pledge or a role
+            // that it has reported.
             out.push(AgentOutput::Persist(self.kept.clone()));
         }
         out.append(&mut done);
@@ -236,8 +238,8 @@ impl Agent {
             .map_or(self.next_beat, |due| due.min(self.next_beat))
     }
 
-    /// The epoch in which this node may act as primary of a service now. None if it may not. The health
-    /// checks for load balancers use this answer.
+    /// The epoch in which this node may act as primary of a service now. None if it may not. The
+    /// health checks for load balancers use this answer.
     #[must_use]
     pub fn primary_of(&self, service: &ServiceName, now: Moment) -> Option<Epoch> {
         self.instances.get(service)?.primary_by(now)
@@ -265,7 +267,8 @@ impl Agent {
         }
     }
 
-    /// What the instance of a service should be, by the latest grant. None for a peer, and while no leader directs it.
+    /// What the instance of a service should be, by the latest grant. None for a peer, and while no
+    /// leader directs it.
     #[must_use]
     pub fn goal_of(&self, service: &ServiceName) -> Option<&Goal> {
         self.instances.get(service)?.goal.as_ref()
@@ -277,7 +280,8 @@ impl Agent {
         self.instances.get(service).is_some_and(Instance::lags)
     }
 
-    /// One request that promises nothing for each agent whose pledges a primary of this node would need.
+    /// One request that promises nothing for each agent whose pledges a primary of this node would
+    /// need.
     #[must_use]
     pub fn test_pledges(&self) -> Vec<(crate::Endpoint, PledgeRequest)> {
         if self.rules.control_loss == ControlLoss::Fence {
@@ -299,7 +303,8 @@ impl Agent {
         by_node.into_values().collect()
     }
 
-    /// The reporter with which the reconciler of a service's instance must begin. None if the node has no such instance.
+    /// The reporter with which the reconciler of a service's instance must begin. None if the node
+    /// has no such instance.
     #[must_use]
     pub fn reporter(&self, service: &ServiceName) -> Option<Reporter> {
         let instance = self.instances.get(service)?;
@@ -308,9 +313,10 @@ impl Agent {
 
     /// Whether the instance pledges to refuse promotion.
     ///
-    /// A pledge to an anonymous client would block every failover. So the leader's latest directive must name the
-    /// holder and the epoch, and no pledge lasts longer than a lease. After a survey the instance pledges
-    /// nothing more for that epoch. So repeated requests delay a failover by `fast_lease` at most.
+    /// A pledge to an anonymous client would block every failover. So the leader's latest directive
+    /// must name the holder and the epoch, and no pledge lasts longer than a lease. After a survey
+    /// the instance pledges nothing more for that epoch. So repeated requests delay a failover by
+    /// `fast_lease` at most.
     fn pledge(&mut self, now: Moment, request: &PledgeRequest) -> bool {
         let drift = self.rules.drift_permille.max(10);
         let is_meant = request.of == self.start.member.node;
@@ -333,8 +339,8 @@ impl Agent {
         may
     }
 
-    /// Asks for pledges once no leader has granted anything for half a lease. Each primary asks all members that could
-    /// replace it.
+    /// Asks for pledges once no leader has granted anything for half a lease. Each primary asks all
+    /// members that could replace it.
     fn ask_pledges(
         &mut self,
         now: Moment,
@@ -427,8 +433,8 @@ impl Agent {
     }
 }
 
-/// The pledges that may still run for services which are no longer configured. Without them, an agent that is started
-/// with such a service again would tell a survey that it has pledged nothing.
+/// The pledges that may still run for services which are no longer configured. Without them, an
+/// agent that is started with such a service again would tell a survey that it has pledged nothing.
 fn pledges_of_removed_services(
     start: &Start,
     quarantine: Moment,

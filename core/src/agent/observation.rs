@@ -7,11 +7,13 @@ use crate::{
     Report, ServiceName, Surveyed, Writes,
 };
 
-/// A driver that hangs makes no new observation. So the test write of an older one counts as unknown.
+/// A driver that hangs makes no new observation. So the test write of an older one counts as
+/// unknown.
 const WRITES_FRESH: Millis = Millis(2_000);
 
 impl Instance {
-    /// Takes in a report. Without a conclusion, it has a new observation. `next` is the number of the next heartbeat.
+    /// Takes in a report. Without a conclusion, it has a new observation. `next` is the number of
+    /// the next heartbeat.
     pub(super) fn reported(
         &mut self,
         now: Moment,
@@ -52,7 +54,8 @@ impl Instance {
         let is_following = matches!(self.report.seen.role, Observed::Following { .. });
         let has_strayed = self.promoted_in().is_some() && is_following;
         self.seen.strayed_at = has_strayed.then(|| self.seen.strayed_at.unwrap_or(now));
-        // A linked replica that is still starting lacks writes that it has lost. A new leader would not know that.
+        // A linked replica that is still starting lacks writes that it has lost. A new leader would
+        // not know that.
         let has_caught_up = self.follows_in().is_some() && self.report.seen.facts.has_caught_up;
         if has_caught_up || (self.is_linked() && self.report.seen.health != Health::Starting) {
             self.seen.data_intact = true;
@@ -71,12 +74,14 @@ impl Instance {
         (primary.promotion != Promotion::Undone).then_some(primary.epoch)
     }
 
-    /// The epoch of the primary that the instance is proven to follow. A promotion ends that from its beginning.
+    /// The epoch of the primary that the instance is proven to follow. A promotion ends that from
+    /// its beginning.
     fn follows_in(&self) -> Option<Epoch> {
         self.proven().follows_in()
     }
 
-    /// Without a directive, as after a restart of the agent, the store's own estimate and the default limit decide.
+    /// Without a directive, as after a restart of the agent, the store's own estimate and the
+    /// default limit decide.
     pub(super) fn lags(&self) -> bool {
         let limit = crate::PrimaryPolicy::default().max_lag();
         let is_late = self.report.seen.facts.apply_lag >= Some(limit);
@@ -107,7 +112,8 @@ impl Instance {
         Report {
             health: self.report.seen.health,
             role: self.role(),
-            // A primary that somebody has made a replica has another's data. The leader would compare its replicas with those.
+            // A primary that somebody has made a replica has another's data. The leader would
+            // compare its replicas with those.
             position: match self.seen.strayed_at {
                 Some(_) => Position::Unknown,
                 None => self.report.seen.position.clone(),
@@ -145,7 +151,8 @@ impl Instance {
             permits: self.reported_permits(),
             has_uncovered_pledges: self.lease.pledges.are_uncovered(),
             linked: self.is_linked(),
-            // Such a primary may have lost its data, so the agent does not promote it again. The leader replaces it.
+            // Such a primary may have lost its data, so the agent does not promote it again. The
+            // leader replaces it.
             stalled: self
                 .seen
                 .strayed_at

@@ -3,12 +3,12 @@
 use crate::{Millis, Moment, NodeId, lease};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// How many rounds may be open at once. The oldest ones are dropped. With a heartbeat of a tenth of the
-/// lease, this covers six leases.
+/// How many rounds may be open at once. The oldest ones are dropped. With a heartbeat of a tenth of
+/// the lease, this covers six leases.
 const ROUNDS_MAX: usize = 64;
 
-/// The rounds of one service. They overlap, because an answer may take longer than a heartbeat. A pledge
-/// counts from the time when its own request was sent.
+/// The rounds of one service. They overlap, because an answer may take longer than a heartbeat. A
+/// pledge counts from the time when its own request was sent.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Pledges {
     /// Until when the pledges allow the primary to take writes.
@@ -31,7 +31,8 @@ struct Round {
 }
 
 impl Pledges {
-    /// The pledges of a restarted agent. Its saved time to write may have come from pledges, and it does not know whose.
+    /// The pledges of a restarted agent. Its saved time to write may have come from pledges, and it
+    /// does not know whose.
     pub(super) fn after_restart(leased_until: Moment) -> Self {
         Self {
             uncovered_until: leased_until,
@@ -39,8 +40,8 @@ impl Pledges {
         }
     }
 
-    /// Begins another round. If there is no node to ask, the round counts at once: no other node could be
-    /// promoted.
+    /// Begins another round. If there is no node to ask, the round counts at once: no other node
+    /// could be promoted.
     pub(super) fn ask(
         &mut self,
         request: u64,
@@ -85,11 +86,12 @@ impl Pledges {
         self.asked_at
     }
 
-    /// Begins anew if one of these members was not asked. Otherwise late answers would give the primary more time, during
-    /// which that member could be promoted.
+    /// Begins anew if one of these members was not asked. Otherwise late answers would give the
+    /// primary more time, during which that member could be promoted.
     ///
-    /// The time that is pledged already stays, because a program may rely on it. It is *uncovered* until a granted lease
-    /// lasts as long, and the leader counts no new member as in sync meanwhile.
+    /// The time that is pledged already stays, because a program may rely on it. It is *uncovered*
+    /// until a granted lease lasts as long, and the leader counts no new member as in sync
+    /// meanwhile.
     pub(super) fn on_members(&mut self, mut members: impl Iterator<Item = NodeId>) {
         if members.any(|node| !self.pledgers.contains(&node)) {
             *self = Self {
@@ -107,7 +109,8 @@ impl Pledges {
         }
     }
 
-    /// Whether the primary has time that a member may not have pledged, and that no granted lease covers.
+    /// Whether the primary has time that a member may not have pledged, and that no granted lease
+    /// covers.
     pub(super) fn are_uncovered(&self) -> bool {
         self.uncovered_until > Moment(0)
     }

@@ -1,8 +1,10 @@
-//! Finds out whether a restarted instance can still lack a write that the service needs from it (promise 12).
+//! Finds out whether a restarted instance can still lack a write that the service needs from it
+//! (promise 12).
 //!
-//! A restart makes an instance useless for a proof until it has caught up again, with two exceptions. Its driver may prove
-//! that the previous process has left all its data behind. Or the instance may have lost its membership since, so that
-//! nothing depends on what earlier processes have acknowledged.
+//! A restart makes an instance useless for a proof until it has caught up again, with two
+//! exceptions. Its driver may prove that the previous process has left all its data behind. Or the
+//! instance may have lost its membership since, so that nothing depends on what earlier processes
+//! have acknowledged.
 
 use crate::store::Observation;
 use crate::{Epoch, MembershipRecord, NodeId, Position};
@@ -10,7 +12,8 @@ use crate::{Epoch, MembershipRecord, NodeId, Position};
 /// What the agent knows about the processes before the present one.
 #[derive(Debug, Clone, Default)]
 pub(super) struct EarlierRuns {
-    /// The latest run that is known to have had every write which the instance has acknowledged; 0 if there is none.
+    /// The latest run that is known to have had every write which the instance has acknowledged; 0
+    /// if there is none.
     pub complete_run: u64,
     /// None before the first observation of a running process.
     present: Option<PresentRun>,
@@ -19,11 +22,13 @@ pub(super) struct EarlierRuns {
 #[derive(Debug, Clone)]
 struct PresentRun {
     run: u64,
-    /// The first heartbeat after the agent saw this run. A grant for an earlier one may describe an earlier process.
+    /// The first heartbeat after the agent saw this run. A grant for an earlier one may describe an
+    /// earlier process.
     since_heartbeat: u64,
     /// The position with which the run began, if it continues a complete one.
     began_at: Position,
-    /// The epoch of the first directive for this run. No earlier process can have followed a later primary.
+    /// The epoch of the first directive for this run. No earlier process can have followed a later
+    /// primary.
     first_epoch: Option<Epoch>,
     /// Whether no proof needs the acknowledgements of earlier processes any more.
     is_released: bool,
@@ -78,15 +83,16 @@ impl EarlierRuns {
             && (has_new_primary || !members.syncing.contains(&node));
     }
 
-    /// Forgets what the members of an earlier era have shown, because a restore may bring older ones back.
+    /// Forgets what the members of an earlier era have shown, because a restore may bring older
+    /// ones back.
     pub fn enter_era(&mut self) {
         if let Some(present) = &mut self.present {
             (present.first_epoch, present.is_released) = (None, false);
         }
     }
 
-    /// The value of [`InstanceStatus::before_restart`](crate::InstanceStatus::before_restart), for an instance that is at
-    /// `position` now.
+    /// The value of [`InstanceStatus::before_restart`](crate::InstanceStatus::before_restart), for
+    /// an instance that is at `position` now.
     pub fn covered_by(&self, position: &Position) -> Position {
         match &self.present {
             Some(it) if position.covers(&it.began_at) => it.began_at.clone(),

@@ -52,7 +52,8 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
                 .next
                 .is_none_or(|next| (next.key, next.ca) != (key.key, key.ca))
             {
-                // A late renewal would replace the key that the owner has already saved. So check the revision.
+                // A late renewal would replace the key that the owner has already saved. So check
+                // the revision.
                 unchanged(&subject, *expected, identity.modified)?;
                 identity.next = Some(*key);
             }
@@ -150,7 +151,8 @@ fn sponsor(
         .get(&identity.principal)
         .is_some_and(|identity| identity.revoked)
     {
-        // A node that has only lost its rights with its user comes back with it, but without its old key.
+        // A node that has only lost its rights with its user comes back with it, but without its
+        // old key.
         if !is_own {
             return Err(Reject::denied(name, Denied::Revoked));
         }
@@ -160,7 +162,8 @@ fn sponsor(
             .services
             .extend(change.state.services_on(id).cloned());
     } else if is_own {
-        // An earlier process of this name may be alive. It keeps its key until the new one has joined.
+        // An earlier process of this name may be alive. It keeps its key until the new one has
+        // joined.
         let (_, earlier) = changeable(change, &identity.principal)?;
         // Its rights stay too, or taking a service from the user would miss it.
         identity.rights.services.extend(earlier.rights.services);
@@ -212,7 +215,8 @@ fn readmit(
     )
 }
 
-/// The identity of a node or user. A server's identity never changes: an admin removes the server instead.
+/// The identity of a node or user. A server's identity never changes: an admin removes the server
+/// instead.
 fn changeable(change: &Change<'_>, of: &Principal) -> Result<(Subject, Identity), Reject> {
     let subject = change.state.subject(of);
     match change.state.access.identities.get(of) {
@@ -268,8 +272,9 @@ fn add_ca(change: &mut Change<'_>, succeeds: Option<Fingerprint>, new: &Ca) -> A
     Ok(None)
 }
 
-/// Retires all CAs but `keep`. Other agents would refuse the pledges of a node that has not renewed its
-/// certificate. So such a node blocks the command, unless `force` is set. A user never blocks it.
+/// Retires all CAs but `keep`. Other agents would refuse the pledges of a node that has not renewed
+/// its certificate. So such a node blocks the command, unless `force` is set. A user never blocks
+/// it.
 fn retire(change: &mut Change<'_>, now: Timestamp, keep: Fingerprint, force: bool) -> ApplyResult {
     let mut all = cas(change, Some(keep))?;
     let state = &*change.state;
@@ -367,7 +372,8 @@ fn redeem(
 ) -> ApplyResult {
     let refused = |why| Reject::denied(Subject::Invite, why);
     let mut invite = change.state.invite(id, now).map_err(refused)?.clone();
-    // A retry succeeds without another use of the join token. The answer to the first attempt may have been lost.
+    // A retry succeeds without another use of the join token. The answer to the first attempt may
+    // have been lost.
     if change.state.access.redeemed(id, &key.key).is_some() {
         return Ok(None);
     }
@@ -420,7 +426,8 @@ fn new_server(
             Subject::Server(there.id),
         ));
     }
-    // An id must never be reused. Removed servers stay in the state, so an id that is missing there is new.
+    // An id must never be reused. Removed servers stay in the state, so an id that is missing there
+    // is new.
     let mut id = change.state.era().first_server();
     while servers.contains_key(&id) {
         id = id.next();
@@ -442,7 +449,8 @@ fn invited_node(
     let name = asked.or(invited.as_ref()).ok_or_else(nameless)?;
     let state = &*change.state;
     let known = state.find_node(&NodeRef::from(name)).map(|node| node.id);
-    // A machine that chooses its own name must not take over another node, or get the data of other services.
+    // A machine that chooses its own name must not take over another node, or get the data of other
+    // services.
     let is_free = |id| {
         !state.access.identities.contains_key(&Principal::Node(id))
             && state

@@ -1,4 +1,5 @@
-//! Commands on assignments: which instance is primary, and which instances hold every acknowledged write.
+//! Commands on assignments: which instance is primary, and which instances hold every acknowledged
+//! write.
 
 use super::{ApplyResult, at_most, instance::instance, known_service, present_node, unchanged};
 use crate::{
@@ -31,11 +32,11 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
     }
 }
 
-/// Promise 1: two changes may be decided on the same epoch. The comparison with `succeeds` rejects the
-/// second one.
+/// Promise 1: two changes may be decided on the same epoch. The comparison with `succeeds` rejects
+/// the second one.
 ///
-/// Promise 3: an instance outside the in-sync set may lack acknowledged writes. It becomes primary only
-/// if the caller accepts the loss explicitly.
+/// Promise 3: an instance outside the in-sync set may lack acknowledged writes. It becomes primary
+/// only if the caller accepts the loss explicitly.
 fn set_primary(
     change: &mut Change<'_>,
     name: &ServiceName,
@@ -88,9 +89,9 @@ fn set_primary(
     Ok(Some(Created::Epoch(epoch)))
 }
 
-/// Rejects a manual change of a service that agents manage, because the change has no fence proof. Promises 1 and 3:
-/// the old primary would keep its lease, and the members would acknowledge its writes. That would last until their
-/// agents receive new directives.
+/// Rejects a manual change of a service that agents manage, because the change has no fence proof.
+/// Promises 1 and 3: the old primary would keep its lease, and the members would acknowledge its
+/// writes. That would last until their agents receive new directives.
 fn beside_agents(change: &Change<'_>, name: &ServiceName, what: Detail) -> Result<(), Reject> {
     if change.state.is_kept_by_agents(name) {
         return Err(Reject::new(RejectCode::KeptByAgents, name).detail(what));

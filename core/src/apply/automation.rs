@@ -54,7 +54,8 @@ fn set(change: &mut Change<'_>, expected: Revision, wanted: &Automation) -> Appl
     Ok(None)
 }
 
-/// Promise 1: a new leader must wait for a service's lease, even after the lease was lowered or the service was removed.
+/// Promise 1: a new leader must wait for a service's lease, even after the lease was lowered or the
+/// service was removed.
 pub(super) fn remember_lease(change: &mut Change<'_>, lease: Millis) {
     if lease > change.state.automation.longest_lease() {
         let next = Automation {
@@ -111,7 +112,8 @@ fn pause(
     Ok(None)
 }
 
-/// Promise 1: nothing can fence a primary that has been given back, so the order to leave ends only with its service.
+/// Promise 1: nothing can fence a primary that has been given back, so the order to leave ends only
+/// with its service.
 fn not_leaving(change: &Change<'_>, scope: &Scope) -> Result<(), Reject> {
     let Some(order) = change
         .state

@@ -1,4 +1,5 @@
-//! Registrations of clients. With them a retried request gets its old answer and is not applied again.
+//! Registrations of clients. With them a retried request gets its old answer and is not applied
+//! again.
 
 use super::ApplyResult;
 use crate::access::Principal;

@@ -1,5 +1,5 @@
-//! Commands on the copies of items. A batch is never rolled back. Each item is checked on its own, and an
-//! accepted item stays accepted.
+//! Commands on the copies of items. A batch is never rolled back. Each item is checked on its own,
+//! and an accepted item stays accepted.
 
 use super::{ApplyResult, at_most, known_service, present_node};
 use crate::copies::{
@@ -230,8 +230,8 @@ fn touch(change: &mut Change<'_>, name: &ServiceName, items: Vec<ItemName>) {
     change.touched.extend(items.into_iter().map(key));
 }
 
-/// Forgets all copies on a node. This loss is permanent, but a change of items alone would not reach watchers and
-/// the history. So the instance is marked as changed too.
+/// Forgets all copies on a node. This loss is permanent, but a change of items alone would not
+/// reach watchers and the history. So the instance is marked as changed too.
 fn empty(change: &mut Change<'_>, name: &ServiceName, node: NodeId, accept: bool) -> ApplyResult {
     let node = present_node(change.state, &NodeRef::Id(node))?;
     let now = instance(change, name, &node)?;
@@ -283,7 +283,8 @@ fn rebalance(change: &mut Change<'_>, name: &ServiceName, step: RebalanceStep) -
     Ok(None)
 }
 
-/// Promise 9: refuses a drain that would leave items with too few fresh copies, and names the items.
+/// Promise 9: refuses a drain that would leave items with too few fresh copies, and names the
+/// items.
 pub(super) fn check_drain(state: &State, node: &NodeRecord) -> Result<(), Reject> {
     for service in state.services_on(node.id) {
         if let Some(catalog) = state.catalog(service) {

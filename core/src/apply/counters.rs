@@ -19,7 +19,8 @@ pub(super) fn next_incarnation(
     within_era(change, Subject::from(&node.name), incarnation.0).map(|()| incarnation)
 }
 
-/// Promise 1: a restore continues at the floor of the next era. A counter that had passed that floor would then fall.
+/// Promise 1: a restore continues at the floor of the next era. A counter that had passed that
+/// floor would then fall.
 fn within_era(change: &Change<'_>, subject: Subject, number: u64) -> Result<(), Reject> {
     let ceiling = change.state.era().ceiling();
     if number < ceiling {

@@ -11,8 +11,8 @@ pub(super) fn note(change: &mut Change<'_>, hook: &HookName, upto: Revision) -> 
     let upto = upto.min(change.state.revision);
     let known = change.state.delivery(hook).cloned();
     if known.is_none() && change.state.deliveries.len() >= DELIVERIES_MAX {
-        // The state does not know which hooks are still configured. Evict the oldest cursor, because a removed hook
-        // falls behind all others.
+        // The state does not know which hooks are still configured. Evict the oldest cursor,
+        // because a removed hook falls behind all others.
         let all = change.state.deliveries.values();
         if let Some(last) = all.min_by_key(|delivery| delivery.upto).cloned() {
             change.delete(&Key::Delivery(last.hook.clone()));
@@ -26,10 +26,12 @@ pub(super) fn note(change: &mut Change<'_>, hook: &HookName, upto: Revision) -> 
     Ok(None)
 }
 
-/// Drops the oldest entries of the history over its limit. A mass failover can fill the history before a hook has sent
-/// anything. So the higher limit `HOOK_QUEUE_MAX` applies to entries that a hook still needs.
+/// Drops the oldest entries of the history over its limit. A mass failover can fill the history
+/// before a hook has sent anything. So the higher limit `HOOK_QUEUE_MAX` applies to entries that a
+/// hook still needs.
 ///
-/// Any node can fill the history with its own changes. So entries about access have a limit of their own.
+/// Any node can fill the history with its own changes. So entries about access have a limit of
+/// their own.
 pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
     let max = usize::try_from(state.settings.history_max).unwrap_or(usize::MAX);
     while let routine = &state.derived.routine_history
@@ -59,8 +61,8 @@ pub(super) fn trim_history(state: &mut State, hidden: &mut Vec<Key>) {
     }
 }
 
-/// The oldest entry of a topic that fills more than a quarter of the history, or else the oldest of all. Otherwise one
-/// program in a crash loop would erase the past of every other service.
+/// The oldest entry of a topic that fills more than a quarter of the history, or else the oldest of
+/// all. Otherwise one program in a crash loop would erase the past of every other service.
 fn next_to_forget(state: &State, max: usize) -> Option<Revision> {
     let largest = state
         .derived

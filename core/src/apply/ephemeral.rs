@@ -5,7 +5,8 @@ use crate::access::{AccessKey, Principal};
 use crate::{Key, Member, NodeId, NodeRef, Note, Reject, RejectCode, State, change::Change};
 use std::collections::BTreeSet;
 
-/// Removes an ephemeral node with its instances. A node that has joined again, or that is a primary, stays.
+/// Removes an ephemeral node with its instances. A node that has joined again, or that is a
+/// primary, stays.
 pub(super) fn dismiss(change: &mut Change<'_>, member: Member) -> ApplyResult {
     let wanted = NodeRef::Id(member.node);
     let found = present_node(change.state, &wanted)?;
@@ -28,7 +29,8 @@ pub(super) fn dismiss(change: &mut Change<'_>, member: Member) -> ApplyResult {
     node::remove(change, &wanted, found.modified, &reason)
 }
 
-/// The removed ephemeral nodes whose names no receipt needs. The highest id stays, because new ids are counted from it.
+/// The removed ephemeral nodes whose names no receipt needs. The highest id stays, because new ids
+/// are counted from it.
 fn forgettable(state: &State) -> BTreeSet<NodeId> {
     let earlier = state.nodes().values().rev().skip(1);
     let removed = earlier.filter(|node| !node.is_present() && state.is_ephemeral(node.id));

@@ -1,4 +1,5 @@
-//! Commands that recover from a lost log. The backup gives the intent, and the nodes give the facts.
+//! Commands that recover from a lost log. The backup gives the intent, and the nodes give the
+//! facts.
 
 use super::{ApplyResult, assignment::assignment, failover, unchanged, within_limit};
 use crate::access::{AccessKey, Principal};
@@ -73,7 +74,8 @@ fn put_recovery(change: &mut Change<'_>, recovery: Recovery) -> ApplyResult {
     Ok(None)
 }
 
-/// Moves to an era above the present one and `above`, and returns it. `confirmed` is the latest era that an admin knows of.
+/// Moves to an era above the present one and `above`, and returns it. `confirmed` is the latest era
+/// that an admin knows of.
 fn enter_era(change: &mut Change<'_>, above: Era, confirmed: Era) -> Result<Era, Reject> {
     let era = Era(change.state.era().max(above).0.saturating_add(1));
     let last = Era::LAST.min(Era(confirmed.0.saturating_add(ERAS_AHEAD_MAX)));
@@ -168,7 +170,8 @@ pub(super) fn adopt(
         next.primary = Some(primary);
         next.in_sync = record.in_sync.iter().copied().filter(is_placed).collect();
         next.syncing = record.syncing.iter().copied().filter(is_placed).collect();
-        // Promise 3: the sets prove nothing under another `write_acks`, or without a member that has acknowledged writes.
+        // Promise 3: the sets prove nothing under another `write_acks`, or without a member that
+        // has acknowledged writes.
         let write_acks = failover::primary_policy(change, name)?.acks_in_force();
         let has_all_members = record.members().all(|member| is_placed(&member));
         if write_acks != record.write_acks || !has_all_members {
@@ -188,8 +191,9 @@ pub(super) fn adopt(
 pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeName) -> ApplyResult {
     let era = change.state.era();
     let known = change.state.nodes.get(&member.node).cloned();
-    // An earlier restore of the same backup has used this era too, and a known node may have joined again in it. Half
-    // of the era's incarnations stay free, or a thief could claim the last one, and the node could never join again.
+    // An earlier restore of the same backup has used this era too, and a known node may have joined
+    // again in it. Half of the era's incarnations stay free, or a thief could claim the last one,
+    // and the node could never join again.
     let highest = era.floor().midpoint(era.ceiling());
     let may_be_lost = match known {
         Some(_) => era > Era(0) && member.incarnation.0 < highest,
@@ -218,7 +222,8 @@ pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeNa
     Ok(None)
 }
 
-/// Adds a node under its earlier id. A topology file may have declared it under another id, and that record goes.
+/// Adds a node under its earlier id. A topology file may have declared it under another id, and
+/// that record goes.
 fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<NodeRecord, Reject> {
     within_limit(Subject::Nodes, change.state.nodes.len(), NODES_MAX)?;
     let modified = change.revision;
@@ -279,7 +284,8 @@ fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<Node
     Ok(node)
 }
 
-/// Without the CA's key no agent can prove its era, so a restore skips more eras than ordinary restores use.
+/// Without the CA's key no agent can prove its era, so a restore skips more eras than ordinary
+/// restores use.
 const ERAS_SKIPPED: u64 = 50;
 const MILLIS_PER_INDEX: u64 = 4;
 /// With a wrong clock, the revisions would otherwise run into the next era.
@@ -335,7 +341,8 @@ impl Restore {
         raft: Endpoint,
         api: Endpoint,
     ) -> Result<(), Reject> {
-        // A restored table may run programs. A server may have been removed because it was stolen, so its tables may not.
+        // A restored table may run programs. A server may have been removed because it was stolen,
+        // so its tables may not.
         for (_, table) in Arc::make_mut(&mut state.settings)
             .shared
             .iter_mut()
@@ -382,8 +389,9 @@ impl Restore {
             confirmed: Era(above.0.saturating_add(1)),
             others_are_gone: false,
         });
-        // An earlier restore of this backup may have used the same era. Agents prove that, but a cluster without any agent
-        // cannot find out. For its watchers, an index that grows with time is the only chance to stay ahead of their cursors.
+        // An earlier restore of this backup may have used the same era. Agents prove that, but a
+        // cluster without any agent cannot find out. For its watchers, an index that grows with
+        // time is the only chance to stay ahead of their cursors.
         let index = LogIndex((self.stamp.0 / MILLIS_PER_INDEX).min(INDEX_MAX));
         state.resume_at(state.applied.max(index), state.revision);
         self.commit(state, Command::BeginEra { succeeds, above })

@@ -105,7 +105,8 @@ fn promote(
             .values(to.incarnation.0, node.incarnation.0));
     }
     let candidate = instance(change, name, node.id)?;
-    // A restarted primary goes on in a new epoch, whose receipt records the loss. A stateless one gets a new token.
+    // A restarted primary goes on in a new epoch, whose receipt records the loss. A stateless one
+    // gets a new token.
     let needs_epoch =
         !account.completeness.is_lossless() || account.completeness == Completeness::Stateless;
     let goes_on =
@@ -184,7 +185,8 @@ fn check_fence(now: &Assignment, account: &Account) -> Result<(), Reject> {
     Err(Reject::new(RejectCode::NotFenced, subject).detail(Detail::Fence(account.fence)))
 }
 
-/// Promise 3: rejects a new primary that is less complete than the policy demands, or than its receipt claims.
+/// Promise 3: rejects a new primary that is less complete than the policy demands, or than its
+/// receipt claims.
 fn check_complete(
     change: &Change<'_>,
     now: &Assignment,
@@ -308,7 +310,8 @@ fn set_members(
     Ok(None)
 }
 
-/// The assignment gets a new revision even for the same limit, so that no earlier proposal can take effect afterwards.
+/// The assignment gets a new revision even for the same limit, so that no earlier proposal can take
+/// effect afterwards.
 fn limit_lease(
     change: &mut Change<'_>,
     name: &ServiceName,
@@ -339,8 +342,8 @@ fn void_proposals(change: &mut Change<'_>, name: &ServiceName, expected: Revisio
     Ok(None)
 }
 
-/// Marks a receipt as acknowledged. The history would miss this, because it records only visible changes and receipts
-/// are hidden. So the assignment also gets a new revision.
+/// Marks a receipt as acknowledged. The history would miss this, because it records only visible
+/// changes and receipts are hidden. So the assignment also gets a new revision.
 fn acknowledge(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> ApplyResult {
     let is_new = change
         .state

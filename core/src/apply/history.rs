@@ -126,7 +126,8 @@ fn access_event(state: &State, what: &AccessCommand) -> Option<Event> {
         AccessCommand::Redeem { invite, key, .. } => {
             Event::Enrolled(state.subject(&state.access.redeemed(invite, &key.key)?.principal))
         }
-        // This happens at each start of a process, and must not push the acts of admins out of the history.
+        // This happens at each start of a process, and must not push the acts of admins out of the
+        // history.
         AccessCommand::Sponsor { name, .. } => Event::Added(name.into()),
         AccessCommand::Renew { .. } => return None,
         AccessCommand::Readmit { of, .. } => Event::Readmitted(state.subject(of)),

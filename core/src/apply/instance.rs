@@ -108,8 +108,9 @@ fn update(
     Ok(None)
 }
 
-/// Promise 11: an agent acts on the store at its endpoint. Two agents at one store would fence it, or make it follow
-/// itself. Two storage nodes at one endpoint would count one copy twice. Peers and stateless instances may share one.
+/// Promise 11: an agent acts on the store at its endpoint. Two agents at one store would fence it,
+/// or make it follow itself. Two storage nodes at one endpoint would count one copy twice. Peers
+/// and stateless instances may share one.
 fn check_endpoint(
     state: &State,
     name: &ServiceName,
@@ -201,8 +202,9 @@ fn take_report(
     Ok(None)
 }
 
-/// Removes an instance from the members. A write that it acknowledged may exist only there and on the primary. So where
-/// agents manage the service, only the primary stays in sync. The replicas are in sync again once they have caught up.
+/// Removes an instance from the members. A write that it acknowledged may exist only there and on
+/// the primary. So where agents manage the service, only the primary stays in sync. The replicas
+/// are in sync again once they have caught up.
 fn leave_members(change: &mut Change<'_>, now: &Assignment, node: NodeId) {
     let mut next = if change.state.is_kept_by_agents(&now.service)
         && !change.state.is_without_data(&now.service)

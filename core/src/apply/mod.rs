@@ -31,16 +31,16 @@ use crate::{
 use client::ANSWER_TEXT_BYTES_MAX;
 use std::sync::Arc;
 
-/// The result of a command: what it created, or why it was rejected. A reject rolls the change back. So a
-/// command may write before it has checked everything.
+/// The result of a command: what it created, or why it was rejected. A reject rolls the change
+/// back. So a command may write before it has checked everything.
 type ApplyResult = Result<Option<Created>, Reject>;
 
 impl State {
     /// Applies the entry at `index`.
     ///
     /// # Panics
-    /// If `index` is not higher than every index applied before. Then the log was read out of order, and
-    /// continuing would fork the state.
+    /// If `index` is not higher than every index applied before. Then the log was read out of
+    /// order, and continuing would fork the state.
     pub fn apply(&mut self, index: LogIndex, envelope: &Envelope) -> Applied {
         assert!(
             index > self.applied,
@@ -54,7 +54,8 @@ impl State {
             .as_ref()
             .and_then(|request| self.answer_known(request));
         let early = match self.permits(envelope) {
-            // Promise 6: if the first attempt took effect, a reject would wrongly say that nothing changed.
+            // Promise 6: if the first attempt took effect, a reject would wrongly say that nothing
+            // changed.
             Err(reject) => known
                 .filter(|outcome| matches!(outcome, Outcome::Done(_)))
                 .or(Some(Outcome::Rejected(reject))),
@@ -150,11 +151,11 @@ impl State {
         delivery::trim_history(self, hidden);
     }
 
-    /// The answer to a request that must not be executed: a retry that was answered before, or a request
-    /// that breaks a rule.
+    /// The answer to a request that must not be executed: a retry that was answered before, or a
+    /// request that breaks a rule.
     ///
-    /// Only an existing registration proves that a request was not applied before. So a request without
-    /// one is rejected.
+    /// Only an existing registration proves that a request was not applied before. So a request
+    /// without one is rejected.
     fn answer_known(&self, request: &RequestId) -> Option<Outcome> {
         let subject = || Subject::Client(request.client);
         let rejected = |code| Some(Outcome::Rejected(Reject::new(code, subject())));
@@ -175,8 +176,8 @@ impl State {
                 .detail(Detail::RequestTooOld);
             return Some(Outcome::Rejected(reject));
         }
-        // If later requests filled the window, the oldest request would be refused, and the window could never advance.
-        // So the last place in the window is reserved for the oldest request.
+        // If later requests filled the window, the oldest request would be refused, and the window
+        // could never advance. So the last place in the window is reserved for the oldest request.
         let oldest = request.sequence == request.first_incomplete;
         let places = if oldest { 1 } else { 2 };
         let under_way = client.answers.range(request.first_incomplete..).count();
@@ -190,8 +191,8 @@ impl State {
         None
     }
 
-    /// Keeps the answer for a retry, drops the answers that the client has received, and marks the client
-    /// as active.
+    /// Keeps the answer for a retry, drops the answers that the client has received, and marks the
+    /// client as active.
     fn keep_answer(&mut self, index: LogIndex, request: &RequestId, answer: &Outcome) {
         let Some(shared) = self.clients.get_mut(&request.client) else {
             return;

@@ -128,8 +128,9 @@ fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> ApplyRe
     Ok(None)
 }
 
-/// Gives a node's first agent the primaries that were assigned before it joined. Otherwise the leader would mistake
-/// the join for a reboot. The epoch stays, because no member has held a lease in it.
+/// Gives a node's first agent the primaries that were assigned before it joined. Otherwise the
+/// leader would mistake the join for a reboot. The epoch stays, because no member has held a lease
+/// in it.
 fn hand_primaries_to(change: &mut Change<'_>, first: Member) {
     let state = &*change.state;
     let placed = state

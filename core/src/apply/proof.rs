@@ -1,16 +1,18 @@
-//! Checks a receipt's claim about lost writes against the positions in the same receipt (promise 3).
+//! Checks a receipt's claim about lost writes against the positions in the same receipt (promise
+//! 3).
 //!
-//! The planner has made the claim. A mistake there must not be repeated here, so this file calls neither the planner nor
-//! [`Position::compare`], and it reasons in another way: it searches for a path between two histories.
+//! The planner has made the claim. A mistake there must not be repeated here, so this file calls
+//! neither the planner nor [`Position::compare`], and it reasons in another way: it searches for a
+//! path between two histories.
 
 use crate::{Account, Assignment, FenceProof, HistoryId, NodeId, Position};
 use std::collections::BTreeSet;
 
 /// Whether the answers of `heard` prove that `to` has every acknowledged write.
 ///
-/// A recent write is on `write_acks` replicas, so fewer than that many may be left out. An older write is on every
-/// replica that is in sync, so one of those must be included. `chosen_at` is the old primary's position at its own
-/// promotion.
+/// A recent write is on `write_acks` replicas, so fewer than that many may be left out. An older
+/// write is on every replica that is in sync, so one of those must be included. `chosen_at` is the
+/// old primary's position at its own promotion.
 pub(crate) fn has_every_acknowledged_write(
     now: &Assignment,
     write_acks: u32,
@@ -89,7 +91,8 @@ fn histories(position: &Position) -> BTreeSet<&HistoryId> {
     ancestors.chain(position.history()).collect()
 }
 
-/// The offset at which a primary's data leave `history`. There is no such limit if the history is not an ancestor.
+/// The offset at which a primary's data leave `history`. There is no such limit if the history is
+/// not an ancestor.
 fn left_at(primary: &Position, history: &HistoryId) -> u64 {
     let mut least = u64::MAX;
     for ancestor in primary.ancestry() {
@@ -101,8 +104,8 @@ fn left_at(primary: &Position, history: &HistoryId) -> u64 {
     u64::MAX
 }
 
-/// Whether the data at `chosen` include `history` up to `offset`. The ancestries of `chosen` and `witnesses` say which
-/// histories are the same that far.
+/// Whether the data at `chosen` include `history` up to `offset`. The ancestries of `chosen` and
+/// `witnesses` say which histories are the same that far.
 fn has<const N: usize>(
     chosen: &Position,
     history: &HistoryId,

@@ -34,7 +34,8 @@ fn add(change: &mut Change<'_>, name: &ServiceName, policy: Policy) -> ApplyResu
     let vacant =
         policy.kind() == ServiceKind::Primary && !change.state.assignments.contains_key(name);
     if vacant {
-        // The assignments of removed services stay in the state, and could pile up. So they need their own limit.
+        // The assignments of removed services stay in the state, and could pile up. So they need
+        // their own limit.
         let known = change.state.assignments.len();
         within_limit(Subject::Assignments, known, SERVICES_MAX)?;
     }
@@ -94,8 +95,8 @@ fn update(
     Ok(None)
 }
 
-/// Promises 1 and 3: a primary that is cut off would not hear of such a change. The leader would then replace it while it
-/// lives on pledges, or without regard to its data.
+/// Promises 1 and 3: a primary that is cut off would not hear of such a change. The leader would
+/// then replace it while it lives on pledges, or without regard to its data.
 fn changed_though_fixed(now: &Policy, next: &Policy) -> Option<&'static str> {
     let (Policy::Primary(now), Policy::Primary(next)) = (now, next) else {
         return None;
@@ -104,7 +105,8 @@ fn changed_though_fixed(now: &Policy, next: &Policy) -> Option<&'static str> {
     stateless.or((now.needs_quorum != next.needs_quorum).then_some("needs_quorum"))
 }
 
-/// Rejects a policy whose writes need more replicas than before, and more than follow a primary that serves.
+/// Rejects a policy whose writes need more replicas than before, and more than follow a primary
+/// that serves.
 fn check_acks(
     change: &Change<'_>,
     name: &ServiceName,
@@ -150,8 +152,9 @@ fn restate_members(change: &mut Change<'_>, name: &ServiceName) {
 
 /// Removes a service, together with its primary as the last instance.
 ///
-/// A later service of the same name must not accept this service's fencing tokens. So the assignment stays, with its
-/// epoch but without a primary. The later service continues from that epoch.
+/// A later service of the same name must not accept this service's fencing tokens. So the
+/// assignment stays, with its epoch but without a primary. The later service continues from that
+/// epoch.
 fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> ApplyResult {
     let now = known_service(change.state, name)?;
     unchanged(&Subject::Service(name.clone()), expected, now.modified)?;
@@ -198,7 +201,8 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ap
     Ok(None)
 }
 
-/// Promise 1: a later stateless service of this name begins by itself, and knows of no primary to fence.
+/// Promise 1: a later stateless service of this name begins by itself, and knows of no primary to
+/// fence.
 fn check_stopped(state: &State, service: &Service) -> Result<(), Reject> {
     let is_stateless = matches!(service.policy, Policy::Primary(it) if it.stateless);
     let primary = state

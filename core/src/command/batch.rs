@@ -1,5 +1,6 @@
-//! The stored form of a batch. Deeply nested batches would overflow the stack of the encoder and the decoder.
-//! So a batch inside a batch is stored without its content. `apply` rejects it whatever it holds.
+//! The stored form of a batch. Deeply nested batches would overflow the stack of the encoder and
+//! the decoder. So a batch inside a batch is stored without its content. `apply` rejects it
+//! whatever it holds.
 
 use super::Command;
 use minicbor::decode::{self, Decoder};

@@ -7,7 +7,8 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// The minimum of the short heartbeat interval grows by 1 ms for every this many services with a primary.
+/// The minimum of the short heartbeat interval grows by 1 ms for every this many services with a
+/// primary.
 const SERVICES_PER_MS: u64 = 8;
 /// The minimum of the long heartbeat interval grows by 1 ms for every this many nodes.
 const NODES_PER_MS: u64 = 3;
@@ -71,7 +72,8 @@ impl<'a> Context<'a> {
         lease::granter_until(at, automation.longest_lease(), automation.drift_permille)
     }
 
-    /// The lease and the heartbeat interval of a node. Both are short if the node can hold a primary.
+    /// The lease and the heartbeat interval of a node. Both are short if the node can hold a
+    /// primary.
     pub fn intervals(&self, node: NodeId) -> (Millis, Millis) {
         let (lease, heartbeat) = self.tempo(self.is_fast(node));
         (lease.max(self.service_lease(node)), heartbeat)
@@ -85,8 +87,9 @@ impl<'a> Context<'a> {
         leases.max().unwrap_or(Millis(0))
     }
 
-    /// What the loss of a node can add to an outage, because the leader may be lost with it. A new leader must assume that
-    /// its predecessor has granted leases for this long after its last message. 0 if no voter has the node's host.
+    /// What the loss of a node can add to an outage, because the leader may be lost with it. A new
+    /// leader must assume that its predecessor has granted leases for this long after its last
+    /// message. 0 if no voter has the node's host.
     pub fn leader_loss_with(&self, node: NodeId) -> Millis {
         let is_beside_voter = |instance: &Endpoint| {
             let voters = self
@@ -111,15 +114,18 @@ impl<'a> Context<'a> {
         services.any(|service| service.kind() == ServiceKind::Primary)
     }
 
-    /// The configured lease and the heartbeat interval. `is_fast` selects the short pair, otherwise the long pair.
+    /// The configured lease and the heartbeat interval. `is_fast` selects the short pair, otherwise
+    /// the long pair.
     ///
-    /// Heartbeats would saturate the leader of a large deployment. So their interval grows with the server, up to a part of
-    /// the lease. No failover gets slower: an agent sends news at once, and the lease stays the same.
+    /// Heartbeats would saturate the leader of a large deployment. So their interval grows with the
+    /// server, up to a part of the lease. No failover gets slower: an agent sends news at once, and
+    /// the lease stays the same.
     pub fn tempo(&self, is_fast: bool) -> (Millis, Millis) {
         let automation = self.automation();
         let (lease, configured, stretched) = if is_fast {
             let by_size = self.state.assignments.len() as u64 / SERVICES_PER_MS;
-            // A primary asks for pledges after half its lease. So heartbeats must come well before that.
+            // A primary asks for pledges after half its lease. So heartbeats must come well before
+            // that.
             let longest = automation.fast_lease.0 / 4;
             (
                 automation.fast_lease,
@@ -152,8 +158,8 @@ impl<'a> Context<'a> {
         self.state.nodes().get(&node)?.zone.clone()
     }
 
-    /// The operator's reason, if automation is paused for a scope. The wall clock may jump, so a pause lasts until the
-    /// log removes it. So does a pin.
+    /// The operator's reason, if automation is paused for a scope. The wall clock may jump, so a
+    /// pause lasts until the log removes it. So does a pin.
     pub fn paused(&self, scope: &Scope) -> Option<&'a Note> {
         Some(&self.state.pauses().get(scope)?.reason)
     }

@@ -1,4 +1,5 @@
-//! The leader's only way to act. Every grant, proposal, answer and log line passes through [`Effects`].
+//! The leader's only way to act. Every grant, proposal, answer and log line passes through
+//! [`Effects`].
 
 use super::io::{ControllerOutput, Moved};
 use crate::decision::{Blocker, Notice};
@@ -7,7 +8,8 @@ use std::collections::BTreeMap;
 
 /// An upper bound on the grant, proposal and survey numbers that a leader uses in one term.
 const NUMBERS_PER_TERM: u64 = 1 << 32;
-/// How many terms have numbers of their own. The terms of a later era are far greater, so they wrap around.
+/// How many terms have numbers of their own. The terms of a later era are far greater, so they wrap
+/// around.
 const TERMS: u64 = u64::MAX / NUMBERS_PER_TERM;
 
 /// The purpose of a proposal. It decides which state machine gets the outcome.
@@ -52,8 +54,8 @@ pub(super) struct OrderKey {
 pub(super) struct Effects {
     outputs: Vec<ControllerOutput>,
     proposals: BTreeMap<u64, Proposal>,
-    /// Last number given to a grant, a proposal or a survey. Numbers are unique across terms, so a reply to
-    /// an earlier leader is never mistaken for one to this leader.
+    /// Last number given to a grant, a proposal or a survey. Numbers are unique across terms, so a
+    /// reply to an earlier leader is never mistaken for one to this leader.
     counter: u64,
 }
 

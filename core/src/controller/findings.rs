@@ -32,7 +32,8 @@ impl<'a> Heard<'a> {
         let service = ctx.state.services().get(name)?;
         let status = |node| {
             let known = cluster.members.member(ctx.member(node)?)?;
-            // A peer or a slow service has a long lease, so that a pause moves nothing. The health must not wait for it.
+            // A peer or a slow service has a long lease, so that a pause moves nothing. The health
+            // must not wait for it.
             let (lease, heartbeat) = ctx.tempo(known.is_fast);
             let fresh = if known.is_fast {
                 lease.0
@@ -148,7 +149,8 @@ impl<'a> Heard<'a> {
     fn of_items(&self) -> Option<Finding> {
         let catalog = self.ctx.state.catalog(&self.service.name)?;
         let items = catalog.summary();
-        // The catalog still counts the copies of a storage node that fails, or has only just fallen silent.
+        // The catalog still counts the copies of a storage node that fails, or has only just fallen
+        // silent.
         let counts = |node| {
             catalog
                 .storage_node(node)
@@ -257,7 +259,8 @@ pub(super) fn proxy_facts(ctx: Context<'_>, cluster: &Cluster, service: &Service
         .collect()
 }
 
-/// The proxies that serve nobody. The service is down for its applications if no proxy to its primary is left.
+/// The proxies that serve nobody. The service is down for its applications if no proxy to its
+/// primary is left.
 pub(super) fn of_proxies(
     ctx: Context<'_>,
     cluster: &Cluster,

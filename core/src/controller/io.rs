@@ -15,17 +15,19 @@ pub enum ControllerInput {
         /// The term in which it leads.
         term: u64,
     },
-    /// None of the servers that elected this leader has led, or has heard a leader, since this moment. It must follow
-    /// [`Self::Lead`] directly. Without it, the leases of earlier leaders count from the election.
+    /// None of the servers that elected this leader has led, or has heard a leader, since this
+    /// moment. It must follow [`Self::Lead`] directly. Without it, the leases of earlier leaders
+    /// count from the election.
     LeaderlessSince(Moment),
     /// This server does not lead, or no longer leads.
     Follow,
     /// The servers that vote.
     Voters(BTreeSet<ServerId>),
-    /// A quorum has acknowledged what this leader sent at this moment. No other leader can be elected until
-    /// one Raft lease later.
+    /// A quorum has acknowledged what this leader sent at this moment. No other leader can be
+    /// elected until one Raft lease later.
     Quorum(Moment),
-    /// A server's relay to this leader is up: the leader gets every heartbeat that this server hears.
+    /// A server's relay to this leader is up: the leader gets every heartbeat that this server
+    /// hears.
     RelayAlive(ServerId),
     /// A member's heartbeat, relayed by the server that heard it.
     Heartbeat {
@@ -101,7 +103,8 @@ pub enum OperatorRequest {
         /// The operator's reason.
         reason: Note,
     },
-    /// Replace the data of one replica by a copy of the primary's. The primary keeps its role and its epoch.
+    /// Replace the data of one replica by a copy of the primary's. The primary keeps its role and
+    /// its epoch.
     Rebuild {
         /// The service of the replica.
         service: ServiceName,
@@ -184,8 +187,8 @@ pub struct Forecast {
     pub decision: Result<NodeId, Blocker>,
     /// The facts behind the decision.
     pub facts: Vec<Fact>,
-    /// How long the service would take no writes, in milliseconds: at best, and at worst. None when no
-    /// instance would take over by itself.
+    /// How long the service would take no writes, in milliseconds: at best, and at worst. None when
+    /// no instance would take over by itself.
     pub outage_ms: Option<(u64, u64)>,
 }
 

@@ -1,4 +1,5 @@
-//! Routes each input to the state machines that it concerns, and assembles their directives into grants.
+//! Routes each input to the state machines that it concerns, and assembles their directives into
+//! grants.
 
 use super::{
     Context, ControllerInput, ControllerOutput, OperatorRequest, TICK,
@@ -14,8 +15,8 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A sweep over all nodes and services at each tick would keep a large deployment's leader busy. So the interval between
-/// sweeps grows by one tick for every this many nodes and services.
+/// A sweep over all nodes and services at each tick would keep a large deployment's leader busy. So
+/// the interval between sweeps grows by one tick for every this many nodes and services.
 const SWEPT_PER_TICK: usize = 200;
 /// The most ticks between two sweeps.
 const TICKS_UNSWEPT_MAX: usize = 10;
@@ -53,7 +54,8 @@ impl LeaderState {
         }
     }
 
-    /// A leader of the same term with an empty memory. Its numbers go on, because proposals may be under way.
+    /// A leader of the same term with an empty memory. Its numbers go on, because proposals may be
+    /// under way.
     pub fn in_new_era(&self, now: Moment, revision: Revision) -> Self {
         Self {
             effects: self.effects.clone(),
@@ -91,8 +93,8 @@ impl LeaderState {
         self.effects.flush(out);
     }
 
-    /// Sends one grant to each member whose directives have changed. Otherwise the member would learn of the
-    /// change only after its next heartbeat.
+    /// Sends one grant to each member whose directives have changed. Otherwise the member would
+    /// learn of the change only after its next heartbeat.
     pub fn grant_changes(&mut self, ctx: Context<'_>, out: &mut Vec<ControllerOutput>) {
         while let Some(node) = self.outdated.pop_first() {
             self.grant(ctx, node, &[]);
@@ -100,7 +102,8 @@ impl LeaderState {
         self.effects.flush(out);
     }
 
-    /// Runs the state machines. Other commands may have changed a service, and some conditions change only with time.
+    /// Runs the state machines. Other commands may have changed a service, and some conditions
+    /// change only with time.
     fn on_tick(&mut self, ctx: Context<'_>) {
         self.cluster.lease.relay_alive(ctx.server.server, ctx.now);
         if ctx.now.since(self.ticked_at) < TICK && self.ticked_at <= ctx.now {
@@ -167,7 +170,8 @@ impl LeaderState {
         }
     }
 
-    /// Steps the services that cannot wait for a sweep: the busy ones, and those with a silent primary.
+    /// Steps the services that cannot wait for a sweep: the busy ones, and those with a silent
+    /// primary.
     fn step_urgent(&mut self, ctx: Context<'_>) {
         if self.cluster.suspects(ctx).any(|known| !known.lost) {
             self.cluster.on_tick(ctx);
@@ -189,7 +193,8 @@ impl LeaderState {
         }
     }
 
-    /// Steps the services that wait for the log. Otherwise they would continue only at the next tick.
+    /// Steps the services that wait for the log. Otherwise they would continue only at the next
+    /// tick.
     fn on_applied(&mut self, ctx: Context<'_>) {
         let busy = self.services.iter().filter(|(_, state)| state.is_busy());
         let busy: Vec<ServiceName> = busy.map(|(name, _)| name.clone()).collect();
@@ -215,7 +220,8 @@ impl LeaderState {
         };
         let witnesses = &mut self.cluster.witnesses;
         witnesses.hear(ctx, member.node, &beat, own);
-        // The agent either lies or ignores this leader. In both cases it is no better than a silent one.
+        // The agent either lies or ignores this leader. In both cases it is no better than a silent
+        // one.
         if let Some(AgentEvidence::Unproven(_)) = witnesses.of(member.node) {
             return;
         }
@@ -223,7 +229,8 @@ impl LeaderState {
         if beat.high_water_mark.ballot() != own.ballot() {
             // The terms of another era say nothing about this leader's grants.
             beat.heard = (0, 0);
-            // The restored log may lack the agent's incarnation, but needs its promise all the same.
+            // The restored log may lack the agent's incarnation, but needs its promise all the
+            // same.
             if may_answer && ctx.state.awaits_agents() && ctx.state.believes(member.node) {
                 let grant = self.empty_grant(ctx, member, session, sequence);
                 self.effects.grant(via, grant);
@@ -241,7 +248,8 @@ impl LeaderState {
             }
             Taken::Late => return,
             Taken::Double => return self.cluster.members.double(ctx.now, member),
-            // A heartbeat that confirms this grant was sent after the grant. That proves that the sender is alive.
+            // A heartbeat that confirms this grant was sent after the grant. That proves that the
+            // sender is alive.
             Taken::Unproven if !may_answer => return,
             Taken::Unproven => {
                 let grant = self.empty_grant(ctx, member, session, sequence);
@@ -308,8 +316,8 @@ impl LeaderState {
         Some(result)
     }
 
-    /// Answers a node's latest heartbeat with one grant that covers all its instances. `stepped` is the
-    /// sorted list of the services that have just computed their directives.
+    /// Answers a node's latest heartbeat with one grant that covers all its instances. `stepped` is
+    /// the sorted list of the services that have just computed their directives.
     fn grant(&mut self, ctx: Context<'_>, node: NodeId, stepped: &[ServiceName]) {
         let known = self.cluster.members.get(node);
         let Some(known) =
@@ -324,8 +332,8 @@ impl LeaderState {
             != ctx.high_water_mark(self.cluster.term).ballot()
             || known.of_lost_services(ctx).next().is_some()
         {
-            // The primary of a lost service lives on pledges, and at the slow pace these would run out. An agent names
-            // such services only once it has heard of this era.
+            // The primary of a lost service lives on pledges, and at the slow pace these would run
+            // out. An agent names such services only once it has heard of this era.
             ctx.tempo(true)
         } else {
             ctx.tempo(false)

@@ -1,10 +1,10 @@
-//! The leader's half of the failover protocol, as a state machine without IO. It decides which members are
-//! alive, which of them may be taking writes, and which one should be primary. The driver feeds it with
-//! inputs, and carries out its outputs in order.
+//! The leader's half of the failover protocol, as a state machine without IO. It decides which
+//! members are alive, which of them may be taking writes, and which one should be primary. The
+//! driver feeds it with inputs, and carries out its outputs in order.
 //!
-//! A controller that does not lead keeps no state, and a new leader starts with an empty memory. It assumes that
-//! every lease of an earlier leader still runs, until the longest of them must have expired. Until then the leader
-//! declares no silent member dead.
+//! A controller that does not lead keeps no state, and a new leader starts with an empty memory. It
+//! assumes that every lease of an earlier leader still runs, until the longest of them must have
+//! expired. Until then the leader declares no silent member dead.
 //!
 //! | part | owns | reads |
 //! |---|---|---|
@@ -70,7 +70,8 @@ impl Controller {
 
     /// Handles one input, and appends to `out` what the driver must do about it, in order.
     ///
-    /// `now` is the server's own clock. `wall` is the wall clock, by which the anti-flap window ends.
+    /// `now` is the server's own clock. `wall` is the wall clock, by which the anti-flap window
+    /// ends.
     pub fn handle(
         &mut self,
         now: Moment,
@@ -82,8 +83,9 @@ impl Controller {
         self.handle_all(now, wall, state, [input], out);
     }
 
-    /// Handles several inputs that all arrived before `now`. A member gets one grant for all changes of its
-    /// directives. One grant for each change would stall the leader when hundreds of primaries move at once.
+    /// Handles several inputs that all arrived before `now`. A member gets one grant for all
+    /// changes of its directives. One grant for each change would stall the leader when hundreds of
+    /// primaries move at once.
     pub fn handle_all(
         &mut self,
         now: Moment,
@@ -182,8 +184,8 @@ impl Controller {
         now.after(TICK)
     }
 
-    /// Explains what the leader does about a service, or why it does nothing. None when this server does
-    /// not lead.
+    /// Explains what the leader does about a service, or why it does nothing. None when this server
+    /// does not lead.
     #[must_use]
     pub fn explain(
         &self,
@@ -202,8 +204,8 @@ impl Controller {
         }))
     }
 
-    /// The health of a service of any kind: whether it serves now, and whether it would survive the next fault.
-    /// None when this server does not lead, or when the service does not exist.
+    /// The health of a service of any kind: whether it serves now, and whether it would survive the
+    /// next fault. None when this server does not lead, or when the service does not exist.
     #[must_use]
     pub fn health(
         &self,
@@ -224,8 +226,8 @@ impl Controller {
         Some(health)
     }
 
-    /// What is wrong with the nodes and their agents. `answering` has the API addresses of the servers that are up. None
-    /// when this server does not lead.
+    /// What is wrong with the nodes and their agents. `answering` has the API addresses of the
+    /// servers that are up. None when this server does not lead.
     #[must_use]
     pub fn node_findings(
         &self,
@@ -249,8 +251,9 @@ impl Controller {
         )
     }
 
-    /// Forecasts the decision for each service that would lose its primary with a node, or a replica that its writes
-    /// need. The function that decides on real failovers also makes the forecast. None when this server does not lead.
+    /// Forecasts the decision for each service that would lose its primary with a node, or a
+    /// replica that its writes need. The function that decides on real failovers also makes the
+    /// forecast. None when this server does not lead.
     #[must_use]
     pub fn what_if_lost(
         &self,
@@ -269,8 +272,8 @@ impl Controller {
         Some(state.services_on(node).filter_map(forecast).collect())
     }
 
-    /// What monitoring needs to know about one service. The cost does not grow with the other services.
-    /// None when this server does not lead, or when the service's kind has no primary.
+    /// What monitoring needs to know about one service. The cost does not grow with the other
+    /// services. None when this server does not lead, or when the service's kind has no primary.
     #[must_use]
     pub fn service_forecast(
         &self,
@@ -288,7 +291,8 @@ impl Controller {
         )
     }
 
-    /// How many orders of a kind the storage nodes of a service's copies have. 0 when this server does not lead.
+    /// How many orders of a kind the storage nodes of a service's copies have. 0 when this server
+    /// does not lead.
     #[must_use]
     pub fn copy_orders(&self, service: &ServiceName, kind: crate::OrderKind) -> usize {
         let copies = self
@@ -298,15 +302,16 @@ impl Controller {
         copies.map_or(0, |copies| copies.orders_of(kind))
     }
 
-    /// How recently the leader heard each node that ever had an agent. None when this server does not lead.
+    /// How recently the leader heard each node that ever had an agent. None when this server does
+    /// not lead.
     #[must_use]
     pub fn hearing(&self, now: Moment, wall: Timestamp, state: &State) -> Option<Vec<Hearing>> {
         let ctx = self.context(now, wall, state);
         Some(self.leader.as_ref()?.cluster.hearing(ctx))
     }
 
-    /// Checks whether a command may be proposed. A second agent must not take over a node whose agent is
-    /// still heard: such a command is rejected. None when this server does not lead.
+    /// Checks whether a command may be proposed. A second agent must not take over a node whose
+    /// agent is still heard: such a command is rejected. None when this server does not lead.
     pub fn admit(
         &mut self,
         now: Moment,
@@ -325,8 +330,8 @@ impl Controller {
         Some(self.leader.as_mut()?.cluster.check_join(ctx, command))
     }
 
-    /// Progress of repair, rebalance and verification of a service's copies. None when this server does not
-    /// lead, or when the service stores no copies.
+    /// Progress of repair, rebalance and verification of a service's copies. None when this server
+    /// does not lead, or when the service stores no copies.
     #[must_use]
     pub fn copies_progress(
         &self,
@@ -345,8 +350,8 @@ impl Controller {
     /// Starts a verification: nodes read their copies of these items, and the leader compares the
     /// checksums. An empty list means all items. A verification that runs already starts again.
     ///
-    /// Returns about how many copies there are to read. None when this server does not lead, or when the
-    /// service stores no copies.
+    /// Returns about how many copies there are to read. None when this server does not lead, or
+    /// when the service stores no copies.
     pub fn verify_copies(
         &mut self,
         state: &State,

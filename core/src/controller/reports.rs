@@ -54,10 +54,11 @@ impl Reports {
             let differs = is_transition(now, member, &report)
                 || (has_other_details(&now.report, &report)
                     && self.proposed_at.get(&key).is_none_or(rested));
-            // The log would reject an oversized batch at every retry. So the remaining reports wait for the next
-            // heartbeat.
+            // The log would reject an oversized batch at every retry. So the remaining reports wait
+            // for the next heartbeat.
             let fits = due.len() < BATCH_COMMANDS_MAX;
-            // The history names only the first event of a batch. So a second destructive act waits too.
+            // The history names only the first event of a batch. So a second destructive act waits
+            // too.
             let [before, act] =
                 [&now.report, &status.report].map(|report| report.facts.destroyed.as_ref());
             let is_new_act = act.is_some() && act != before;
@@ -79,12 +80,14 @@ impl Reports {
 
     /// Marks the instances of silent members as unknown.
     ///
-    /// All members that were lost together go into one log entry. Their last heartbeats may be one heartbeat
-    /// interval apart. So the leader waits one interval before it proposes the first report.
+    /// All members that were lost together go into one log entry. Their last heartbeats may be one
+    /// heartbeat interval apart. So the leader waits one interval before it proposes the first
+    /// report.
     pub fn on_tick(&mut self, ctx: Context<'_>, cluster: &Cluster, effects: &mut Effects) {
         self.proposed_at
             .retain(|_, at| ctx.now.since(*at) < LOAD_EVERY);
-        // `intervals` walks all services of a node. One call for each instance would stall a leader of 2,000 services.
+        // `intervals` walks all services of a node. One call for each instance would stall a leader
+        // of 2,000 services.
         let is_quiet = |node: &&NodeId| {
             cluster
                 .members
@@ -171,8 +174,9 @@ fn key_of(instance: &Instance) -> InstanceKey {
     (instance.service.clone(), instance.node)
 }
 
-/// Whether an instance still has a known health although its node has been silent for its lease. With `overdue`, the
-/// silence must last one heartbeat longer. Always false for a node without an agent.
+/// Whether an instance still has a known health although its node has been silent for its lease.
+/// With `overdue`, the silence must last one heartbeat longer. Always false for a node without an
+/// agent.
 fn is_silent(
     ctx: Context<'_>,
     cluster: &Cluster,
@@ -184,8 +188,8 @@ fn is_silent(
         return false;
     }
     let known = cluster.members.get(instance.node);
-    // This leader may never have heard the node, if the earlier leader was lost with it. A role in the
-    // report shows that the node has an agent, since operators report none.
+    // This leader may never have heard the node, if the earlier leader was lost with it. A role in
+    // the report shows that the node has an agent, since operators report none.
     if known.is_none() && instance.report.role.is_none() {
         return false;
     }
@@ -199,15 +203,16 @@ fn is_silent(
     over(lease) && (!answers_replicas(ctx, cluster, instance) || over(automation.agent_grace))
 }
 
-/// Whether this instance is the primary and still answers its replicas. Then only its agent is silent. So the leader
-/// keeps sending clients to the instance during the agent's grace.
+/// Whether this instance is the primary and still answers its replicas. Then only its agent is
+/// silent. So the leader keeps sending clients to the instance during the agent's grace.
 fn answers_replicas(ctx: Context<'_>, cluster: &Cluster, instance: &Instance) -> bool {
     View::of(ctx, cluster, &instance.service).is_some_and(|view| {
         view.primary_node() == Some(instance.node) && !view.reaching_primary().is_empty()
     })
 }
 
-/// A restarted agent knows nothing at first. Only a working instance can take back that it wrote alone.
+/// A restarted agent knows nothing at first. Only a working instance can take back that it wrote
+/// alone.
 fn to_be_logged<'a>(logged: &Report, report: &'a Report) -> Cow<'a, Report> {
     let mut report = Cow::Borrowed(report);
     if logged.facts.wrote_alone && !report.health.serves() {
@@ -216,7 +221,8 @@ fn to_be_logged<'a>(logged: &Report, report: &'a Report) -> Cow<'a, Report> {
     report
 }
 
-/// Whether a report must go into the log at once. A new leader and the proxies decide on these values.
+/// Whether a report must go into the log at once. A new leader and the proxies decide on these
+/// values.
 fn is_transition(now: &Instance, member: Member, report: &Report) -> bool {
     let (logged, facts) = (&now.report, &report.facts);
     now.reported_in != member.incarnation
@@ -228,11 +234,13 @@ fn is_transition(now: &Instance, member: Member, report: &Report) -> bool {
         || logged.facts.ended != facts.ended
         || logged.facts.wrote_alone != facts.wrote_alone
         || logged.facts.lags != facts.lags
-        // Otherwise an upgrade could be finalized just after this agent was rolled back, which would lock it out.
+        // Otherwise an upgrade could be finalized just after this agent was rolled back, which
+        // would lock it out.
         || logged.facts.feature_level() != facts.feature_level()
 }
 
-/// Whether a report differs in something that may wait. The test write changes all the time, and only the leader reads it.
+/// Whether a report differs in something that may wait. The test write changes all the time, and
+/// only the leader reads it.
 fn has_other_details(logged: &Report, report: &Report) -> bool {
     let facts = InstanceFacts {
         test_write: logged.facts.test_write,

@@ -17,8 +17,8 @@ pub(super) struct Attempt {
     pub(super) not_before: Moment,
 }
 
-/// The running and failed transfers that the leader remembers. A new leader starts with none and sends
-/// the orders again. A node that is already fetching continues.
+/// The running and failed transfers that the leader remembers. A new leader starts with none and
+/// sends the orders again. A node that is already fetching continues.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Attempts(pub(super) BTreeMap<(ItemId, NodeId), Attempt>);
 
@@ -70,7 +70,8 @@ impl Attempts {
             .retain(|(item, to), attempt| attempt.from.is_some() || keep(*item, *to));
     }
 
-    /// Forgets running transfers that have no order any more. Each would keep its copy from being repaired for good.
+    /// Forgets running transfers that have no order any more. Each would keep its copy from being
+    /// repaired for good.
     pub(crate) fn keep_ordered(&mut self, ordered: &BTreeSet<(ItemId, NodeId)>) {
         self.0
             .retain(|key, attempt| attempt.from.is_none() || ordered.contains(key));
@@ -99,8 +100,8 @@ impl Attempts {
 
 /// The progress of the search for lost data. One round tries every item that has no fresh copy.
 ///
-/// Without a pause, storage nodes would read the data of a lost item again at every plan. The pause after a round
-/// doubles, until the number of such items changes.
+/// Without a pause, storage nodes would read the data of a lost item again at every plan. The pause
+/// after a round doubles, until the number of such items changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Search {
     /// Where the round continues.

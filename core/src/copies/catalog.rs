@@ -1,5 +1,5 @@
-//! The items of one service, and the state of each copy. Counters answer the queries, so none needs a
-//! search.
+//! The items of one service, and the state of each copy. Counters answer the queries, so none needs
+//! a search.
 
 use super::counts::{Counts, Danger, Tally};
 use super::item::COPIES_MAX;
@@ -18,7 +18,8 @@ pub struct Catalog {
     pub(super) names: Names,
     pub(super) storage_nodes: StorageNodes,
     pub(super) counts: Counts,
-    /// The version of a new item. A late request about a removed item must not fit a new one of the same name.
+    /// The version of a new item. A late request about a removed item must not fit a new one of the
+    /// same name.
     pub floor: u64,
 }
 
@@ -32,10 +33,12 @@ pub struct Summary {
     pub unwritten: u64,
     /// Bytes of all written items, each counted once.
     pub bytes: u64,
-    /// The number of written items for each count of fresh copies. Copies on lost nodes do not count.
+    /// The number of written items for each count of fresh copies. Copies on lost nodes do not
+    /// count.
     #[serde(rename = "by_fresh_copies")]
     pub by_usable: BTreeMap<u8, u64>,
-    /// The number of items that have fewer fresh copies than wanted. Copies on lost or draining nodes do not count.
+    /// The number of items that have fewer fresh copies than wanted. Copies on lost or draining
+    /// nodes do not count.
     pub under_replicated: u64,
     /// The total size of the missing copies, in bytes.
     pub missing_bytes: u64,
@@ -101,7 +104,8 @@ impl Catalog {
         &self.policy
     }
 
-    /// Sets the policy. If the number of copies changes, this updates every item that follows the policy.
+    /// Sets the policy. If the number of copies changes, this updates every item that follows the
+    /// policy.
     pub fn set_policy(&mut self, policy: CopiesPolicy) {
         let moved = policy.copies != self.policy.copies;
         self.policy = policy;
@@ -118,7 +122,8 @@ impl Catalog {
     /// Adds a node as a storage node.
     ///
     /// # Errors
-    /// [`CopiesRefusal::NodeKnown`]; [`CopiesRefusal::TooMany`] if the service has 16,384 storage nodes.
+    /// [`CopiesRefusal::NodeKnown`]; [`CopiesRefusal::TooMany`] if the service has 16,384 storage
+    /// nodes.
     pub fn add_node(
         &mut self,
         node: NodeId,
@@ -180,8 +185,8 @@ impl Catalog {
         summary
     }
 
-    /// The number of written items for each degree of danger, the most endangered first. Items that lack
-    /// nothing are included.
+    /// The number of written items for each degree of danger, the most endangered first. Items that
+    /// lack nothing are included.
     pub fn census(&self) -> impl Iterator<Item = (Danger, u64)> {
         self.counts
             .census
@@ -306,7 +311,8 @@ impl Catalog {
         Tally::of(row, &self.storage_nodes)
     }
 
-    /// Marks a node as lost. Its copies no longer count and are not read, but the catalog keeps them.
+    /// Marks a node as lost. Its copies no longer count and are not read, but the catalog keeps
+    /// them.
     ///
     /// # Errors
     /// [`CopiesRefusal::NoSuchNode`].
@@ -326,8 +332,8 @@ impl Catalog {
     /// exists before the old copy goes.
     ///
     /// # Errors
-    /// [`CopiesRefusal::NoSuchNode`]; [`CopiesRefusal::WouldLeaveTooFew`] if an item wants more copies than the other
-    /// nodes can take.
+    /// [`CopiesRefusal::NoSuchNode`]; [`CopiesRefusal::WouldLeaveTooFew`] if an item wants more
+    /// copies than the other nodes can take.
     pub fn drain(&mut self, node: NodeId, too_few: TooFew) -> Result<(), CopiesRefusal> {
         if let TooFew::Refuse { name } = too_few {
             self.refuse(node, self.drain_obstacles(node, name)?)?;
@@ -356,8 +362,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Handles the id that a node reports for its data. A new id means that all its old data are gone.
-    /// Then its copies must be made again.
+    /// Handles the id that a node reports for its data. A new id means that all its old data are
+    /// gone. Then its copies must be made again.
     ///
     /// # Errors
     /// [`CopiesRefusal::NoSuchNode`].
@@ -406,8 +412,8 @@ impl Catalog {
     /// Removes a node for good, with its copies.
     ///
     /// # Errors
-    /// [`CopiesRefusal::NoSuchNode`]; [`CopiesRefusal::WouldLeaveTooFew`] if one of its copies is needed: repair
-    /// first, or accept the loss.
+    /// [`CopiesRefusal::NoSuchNode`]; [`CopiesRefusal::WouldLeaveTooFew`] if one of its copies is
+    /// needed: repair first, or accept the loss.
     pub fn remove_node(&mut self, node: NodeId, too_few: TooFew) -> Result<(), CopiesRefusal> {
         if let TooFew::Refuse { name } = too_few {
             self.refuse(node, self.removal_obstacles(node, name)?)?;
@@ -417,7 +423,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Forgets all copies on a node. The caller has checked that none is needed, or accepted the loss.
+    /// Forgets all copies on a node. The caller has checked that none is needed, or accepted the
+    /// loss.
     pub(crate) fn empty(&mut self, node: NodeId) -> Result<(), CopiesRefusal> {
         let number = self.storage_nodes.number(node)?;
         for slot in self.slots_of(number) {
@@ -427,8 +434,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// The items that block a drain: no present node could take their copies. Too few other nodes are
-    /// left, or too few zones where there were enough before.
+    /// The items that block a drain: no present node could take their copies. Too few other nodes
+    /// are left, or too few zones where there were enough before.
     ///
     /// # Errors
     /// [`CopiesRefusal::NoSuchNode`].
@@ -507,8 +514,8 @@ impl Catalog {
         storage_node.map_or_else(Vec::new, |storage_node| storage_node.items.iter().collect())
     }
 
-    /// Changes the status of a node, and the counters of every item with a copy there. This writes no
-    /// item. It reads each item once, in memory order.
+    /// Changes the status of a node, and the counters of every item with a copy there. This writes
+    /// no item. It reads each item once, in memory order.
     fn turn(
         &mut self,
         node: NodeId,

@@ -112,8 +112,8 @@ fn counts(catalog: &Catalog, found: &mut Found) {
     }
 }
 
-/// Checks C6 and C7 for the step from `before` to `after`, which one decision made. `lossy` says that the
-/// decision may lose copies, or reports lost ones.
+/// Checks C6 and C7 for the step from `before` to `after`, which one decision made. `lossy` says
+/// that the decision may lose copies, or reports lost ones.
 #[must_use]
 pub fn check_step(before: &Catalog, after: &Catalog, lossy: bool) -> Vec<Violation> {
     let mut found = Found(Vec::new());

@@ -1,5 +1,5 @@
-//! Commands on the copies of one service. A batch gets an answer for each item, in order. A refused item
-//! does not stop the others.
+//! Commands on the copies of one service. A batch gets an answer for each item, in order. A refused
+//! item does not stop the others.
 //!
 //! Every command is conditional, so a retry is safe. None carries a request id.
 
@@ -13,8 +13,8 @@ use minicbor::{Decode, Encode};
 pub struct Placing {
     /// The name of the new item.
     #[n(0)] pub item: ItemName,
-    /// How many copies are wanted, 1 to 16. With 0 the number follows the policy, also when the policy
-    /// changes.
+    /// How many copies are wanted, 1 to 16. With 0 the number follows the policy, also when the
+    /// policy changes.
     #[n(1)] pub wanted: u8,
     /// The nodes for the copies.
     #[n(2)] pub nodes: Vec<NodeId>,
@@ -63,8 +63,8 @@ pub enum CopiesCommand {
     #[n(0)] Place(#[n(0)] Vec<Placing>),
     /// [`Catalog::report`](super::Catalog::report).
     #[n(1)] Report(#[n(0)] Vec<Reported>),
-    /// [`Catalog::verify`](super::Catalog::verify). A copy with the same checksum is accepted, any other is
-    /// refused.
+    /// [`Catalog::verify`](super::Catalog::verify). A copy with the same checksum is accepted, any
+    /// other is refused.
     #[n(2)] Verify(#[n(0)] Vec<Checked>),
     /// [`Catalog::assign`](super::Catalog::assign) for each copy.
     #[n(3)] Assign(#[n(0)] Vec<OneCopy>),
@@ -105,8 +105,8 @@ pub enum CopiesCommand {
 }
 
 impl CopiesCommand {
-    /// Whether the command changes items. Such a command cannot be rolled back, so a [`Command::Batch`]
-    /// cannot contain it.
+    /// Whether the command changes items. Such a command cannot be rolled back, so a
+    /// [`Command::Batch`] cannot contain it.
     #[must_use]
     pub fn changes_items(&self) -> bool {
         match self {
@@ -153,8 +153,8 @@ impl Command {
         }
     }
 
-    /// Whether the command may leave items with fewer fresh copies. Such a command reports missed or lost
-    /// copies, or the operator accepted the loss. C7 holds for every other command.
+    /// Whether the command may leave items with fewer fresh copies. Such a command reports missed
+    /// or lost copies, or the operator accepted the loss. C7 holds for every other command.
     #[must_use]
     pub fn may_lose_copies(&self) -> bool {
         if let Self::Batch(commands) = self {

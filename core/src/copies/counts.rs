@@ -5,8 +5,8 @@ use super::slots::SlotSet;
 use super::storage_nodes::{StorageNodeState, StorageNodes};
 use std::{cmp::Reverse, collections::BTreeMap};
 
-/// How endangered an item is. Items with the fewest fresh copies to read from come first, then those that
-/// lack the most copies.
+/// How endangered an item is. Items with the fewest fresh copies to read from come first, then
+/// those that lack the most copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Danger {
     /// Fresh copies on nodes that are not lost.

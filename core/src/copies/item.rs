@@ -10,16 +10,16 @@ use std::fmt;
 pub const ITEM_NAME_BYTES_MAX: usize = 255;
 /// Longest checksum, in bytes: SHA-256 fits.
 pub const CHECKSUM_BYTES_MAX: usize = 32;
-/// Most copies of one item, including those that are being dropped. This is twice what a policy may ask
-/// for.
+/// Most copies of one item, including those that are being dropped. This is twice what a policy may
+/// ask for.
 pub const COPIES_MAX: usize = 32;
 /// Most copies that may be wanted of one item.
 pub const WANTED_MAX: u8 = 16;
 /// Most items in one request that reports, verifies or locates items.
 pub const ITEMS_PER_REQUEST_MAX: usize = 4_096;
 
-/// Name of an item, unique in its service: 1 to [`ITEM_NAME_BYTES_MAX`] bytes of UTF-8 without control
-/// characters.
+/// Name of an item, unique in its service: 1 to [`ITEM_NAME_BYTES_MAX`] bytes of UTF-8 without
+/// control characters.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ItemName(Box<str>);
@@ -80,8 +80,8 @@ impl fmt::Display for ItemName {
     }
 }
 
-/// A checksum that the service computes over an item's data. Equal checksums at equal versions mean equal
-/// data. The service chooses the length, which is the same for all versions of an item.
+/// A checksum that the service computes over an item's data. Equal checksums at equal versions mean
+/// equal data. The service chooses the length, which is the same for all versions of an item.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Checksum {
     length: u8,
@@ -143,10 +143,11 @@ pub enum CopyState {
     #[n(1)] Syncing,
     /// The copy has an earlier version because it missed a write, or its checksum differs.
     #[n(2)] Stale,
-    /// The copy's node drains. The copy has the current version and is still read, but no longer counts.
+    /// The copy's node drains. The copy has the current version and is still read, but no longer
+    /// counts.
     #[n(3)] Leaving,
-    /// The copy is being dropped, and is neither read nor written. The catalog forgets the copy when its node reports
-    /// the deletion.
+    /// The copy is being dropped, and is neither read nor written. The catalog forgets the copy
+    /// when its node reports the deletion.
     #[n(4)] Dropping,
 }
 
@@ -178,7 +179,7 @@ pub enum Stage {
     #[n(2)] Removed,
 }
 
-/// A short handle of an item, for plans and running transfers. It is valid in this process, for this
-/// catalog, until the item is removed. It is never stored or sent.
+/// A short handle of an item, for plans and running transfers. It is valid in this process, for
+/// this catalog, until the item is removed. It is never stored or sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ItemId(pub(crate) u32);

@@ -1,12 +1,13 @@
-//! The copies of the items of one service: where they are, how fresh they are, and where they should be.
-//! Plans say which copies to make, to move and to drop.
+//! The copies of the items of one service: where they are, how fresh they are, and where they
+//! should be. Plans say which copies to make, to move and to drop.
 //!
-//! [`Catalog`] is the agreed state. Its methods that take `&mut self` are the transitions; each succeeds
-//! or returns a [`CopiesRefusal`]. [`placement`] computes where the copies of an item belong. [`repair`] and
-//! [`rebalance`](rebalance::rebalance) compare the two and return what to do. Neither changes anything.
+//! [`Catalog`] is the agreed state. Its methods that take `&mut self` are the transitions; each
+//! succeeds or returns a [`CopiesRefusal`]. [`placement`] computes where the copies of an item
+//! belong. [`repair`] and [`rebalance`](rebalance::rebalance) compare the two and return what to
+//! do. Neither changes anything.
 //!
-//! The catalog notes once for each node whether it is lost or draining. So the loss of a node writes no
-//! item.
+//! The catalog notes once for each node whether it is lost or draining. So the loss of a node
+//! writes no item.
 //!
 //! [`check`] tests the rules C1 to C5, and [`check_step`] tests the others:
 //!
@@ -20,9 +21,9 @@
 //! | C6 | the version of a name never falls, also not when the name is used again | 6 |
 //! | C7 | no decision leaves an item with fewer fresh copies than before and than wanted | 9 |
 //!
-//! C7 has two exceptions. Reports may reduce the fresh copies: of writes that missed a copy, of copies
-//! that differ, and of lost nodes. So may the removal of a node or an item, if the operator accepted the
-//! loss.
+//! C7 has two exceptions. Reports may reduce the fresh copies: of writes that missed a copy, of
+//! copies that differ, and of lost nodes. So may the removal of a node or an item, if the operator
+//! accepted the loss.
 
 mod attempts;
 mod catalog;

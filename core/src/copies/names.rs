@@ -1,8 +1,8 @@
-//! An index of items by name, in order. It is a tree of two levels that contains only slots, because the
-//! names are in the items.
+//! An index of items by name, in order. It is a tree of two levels that contains only slots,
+//! because the names are in the items.
 //!
-//! Reading an item's name costs a cache miss. So a block also has one byte of each name's hash. A search for an exact
-//! name reads only the names whose byte matches.
+//! Reading an item's name costs a cache miss. So a block also has one byte of each name's hash. A
+//! search for an exact name reads only the names whose byte matches.
 
 use super::placement::key_of;
 use super::row::Slab;
@@ -12,8 +12,8 @@ const BLOCK: usize = 512;
 
 #[derive(Debug, Clone, Default)]
 struct Block {
-    /// The lower bound of the block's names. Only the first block may hold smaller names. All names in the previous
-    /// block are smaller.
+    /// The lower bound of the block's names. Only the first block may hold smaller names. All names
+    /// in the previous block are smaller.
     least: Box<[u8]>,
     /// The slots of the block's items, sorted by name.
     slots: Vec<u32>,
@@ -111,8 +111,8 @@ impl Names {
             block.insert(at, slot, print);
             return;
         }
-        // If names arrive in order, a split in the middle would leave half-empty blocks. So split at the
-        // end.
+        // If names arrive in order, a split in the middle would leave half-empty blocks. So split
+        // at the end.
         let middle = if at == BLOCK { BLOCK } else { BLOCK / 2 };
         let mut right = block.split(slab, middle);
         if at < middle {

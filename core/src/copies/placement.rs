@@ -1,19 +1,19 @@
-//! Computes where the copies of an item belong. This is a pure function of its name, the nodes, their
-//! zones and their weights.
+//! Computes where the copies of an item belong. This is a pure function of its name, the nodes,
+//! their zones and their weights.
 //!
-//! The method is rendezvous hashing (Thaler and Ravishankar, 1998). Every node draws a number for every
-//! item, and the smallest draws win. A new node takes its share from all others, and no other copy moves.
-//! A node that leaves gives its share to all others.
+//! The method is rendezvous hashing (Thaler and Ravishankar, 1998). Every node draws a number for
+//! every item, and the smallest draws win. A new node takes its share from all others, and no other
+//! copy moves. A node that leaves gives its share to all others.
 //!
-//! Weights use the logarithmic method (Schindelhauer and Schomaker, "Weighted distributed hash tables",
-//! SPAA 2005; `straw2` of Ceph's CRUSH). With `u` uniform in (0, 1], `-log2(u) / weight` is exponentially
-//! distributed, with a rate in proportion to the weight. So the chance of a node to have the smallest
-//! draw is in proportion to its weight. The logarithm is a table of fixed-point numbers, so every server
-//! computes the same.
+//! Weights use the logarithmic method (Schindelhauer and Schomaker, "Weighted distributed hash
+//! tables", SPAA 2005; `straw2` of Ceph's CRUSH). With `u` uniform in (0, 1], `-log2(u) / weight`
+//! is exponentially distributed, with a rate in proportion to the weight. So the chance of a node
+//! to have the smallest draw is in proportion to its weight. The logarithm is a table of
+//! fixed-point numbers, so every server computes the same.
 //!
 //! Each copy goes to a zone that has the fewest of the item's copies so far. So the copies are in
-//! distinct zones while there are enough of them. Then a node that joins or leaves changes at most one
-//! copy of an item: the choice is the greedy basis of a partition matroid.
+//! distinct zones while there are enough of them. Then a node that joins or leaves changes at most
+//! one copy of an item: the choice is the greedy basis of a partition matroid.
 
 use crate::{NodeId, Zone};
 use std::collections::BTreeMap;
@@ -48,8 +48,8 @@ const LOG2: [u64; STEPS + 1] = {
 /// `-log2(u)` for `u = x / 2^64`, with 40 fractional bits. Between the steps of the table it is
 /// linear.
 ///
-/// The result never grows with `x`. So nodes of equal weight get equal shares, whatever the error is. The
-/// error is below 0.2 % for the draws that decide.
+/// The result never grows with `x`. So nodes of equal weight get equal shares, whatever the error
+/// is. The error is below 0.2 % for the draws that decide.
 fn minus_log2(x: u64) -> u64 {
     let x = x.max(1);
     let zeros = x.leading_zeros();
@@ -70,8 +70,8 @@ fn mix(x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// The hash of an item's name for the draws: FNV-1a over its bytes, then mixed. Servers of different
-/// versions must compute the same hash.
+/// The hash of an item's name for the draws: FNV-1a over its bytes, then mixed. Servers of
+/// different versions must compute the same hash.
 #[must_use]
 pub fn key_of(name: &[u8]) -> u64 {
     let byte = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
@@ -87,8 +87,8 @@ fn draw_salted(key: u64, salt: u64, weight: u32) -> u64 {
     drawn.checked_div(weight.into()).unwrap_or(u64::MAX)
 }
 
-/// The number that a node draws for an item. The nodes with the smallest draws get the copies. A node of
-/// weight 0 draws the largest number.
+/// The number that a node draws for an item. The nodes with the smallest draws get the copies. A
+/// node of weight 0 draws the largest number.
 #[must_use]
 pub fn draw(key: u64, node: NodeId, weight: u32) -> u64 {
     draw_salted(key, salt_of(node), weight)
@@ -112,8 +112,8 @@ pub struct Chooser {
 }
 
 impl Chooser {
-    /// Prepares the nodes, each with its zone and weight. Nodes without a zone share one. With `spread`,
-    /// copies go to distinct zones.
+    /// Prepares the nodes, each with its zone and weight. Nodes without a zone share one. With
+    /// `spread`, copies go to distinct zones.
     #[must_use]
     pub fn new<'a>(
         nodes: impl Iterator<Item = (NodeId, Option<&'a Zone>, u32)>,
@@ -143,9 +143,9 @@ impl Chooser {
         }
     }
 
-    /// Chooses up to `count` nodes for an item, the best first. `may` says which nodes can take a copy.
-    /// The nodes in `stored` keep their copies: they are not chosen, and their zones are avoided. The
-    /// result is shorter if too few nodes can take a copy.
+    /// Chooses up to `count` nodes for an item, the best first. `may` says which nodes can take a
+    /// copy. The nodes in `stored` keep their copies: they are not chosen, and their zones are
+    /// avoided. The result is shorter if too few nodes can take a copy.
     pub fn choose(
         &mut self,
         key: u64,
@@ -231,6 +231,7 @@ mod tests {
         assert_eq!(places, PLACES);
     }
 
-    /// The expected nodes of the test's items. If a change alters them, it moves copies in every existing cluster.
+    /// The expected nodes of the test's items. If a change alters them, it moves copies in every
+    /// existing cluster.
     const PLACES: [[u64; 3]; 4] = [[5, 4, 6], [2, 1, 6], [2, 4, 6], [3, 2, 1]];
 }

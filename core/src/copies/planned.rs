@@ -46,8 +46,8 @@ impl Limits {
 }
 
 impl Default for Limits {
-    /// Four transfers per node in each direction, and 64 in all. The grace is 10 minutes. Retries wait from 1 s to 5
-    /// minutes.
+    /// Four transfers per node in each direction, and 64 in all. The grace is 10 minutes. Retries
+    /// wait from 1 s to 5 minutes.
     fn default() -> Self {
         Self {
             per_node: 4,
@@ -74,8 +74,9 @@ pub struct Assign {
 
 /// An order for a node to fetch an item from another node.
 ///
-/// The node keeps the data if they have this version and this checksum, and its own data are not newer.
-/// Then it reports the copy. Otherwise it discards the data, and the next plan orders the transfer again.
+/// The node keeps the data if they have this version and this checksum, and its own data are not
+/// newer. Then it reports the copy. Otherwise it discards the data, and the next plan orders the
+/// transfer again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transfer {
     /// The item to fetch.
@@ -120,8 +121,8 @@ pub struct RepairPlan {
     pub salvage: Vec<Transfer>,
     /// Copies to drop, with [`Catalog::drop_copy`](super::Catalog::drop_copy).
     pub drop: Vec<Assign>,
-    /// Dropped copies that their nodes must delete. [`Catalog::dropped`](super::Catalog::dropped) comes
-    /// afterwards.
+    /// Dropped copies that their nodes must delete. [`Catalog::dropped`](super::Catalog::dropped)
+    /// comes afterwards.
     pub delete: Vec<Assign>,
     /// The items that wait, by reason.
     pub waiting: Waiting,
@@ -129,6 +130,7 @@ pub struct RepairPlan {
     pub items: u64,
     /// The total size of the missing copies, in bytes.
     pub bytes: u64,
-    /// The estimated time to make the missing copies, in seconds. None if the transfer rate is unknown.
+    /// The estimated time to make the missing copies, in seconds. None if the transfer rate is
+    /// unknown.
     pub seconds: Option<u64>,
 }

@@ -65,9 +65,9 @@ pub struct Located {
     pub checksum: Option<Checksum>,
     /// The item's size in bytes, if the service reports sizes.
     pub size: u64,
-    /// Nodes to read the item from, the best first. Nodes in the reader's zone come first, then nodes
-    /// that do not drain, then less busy ones. Among equal nodes the order differs from item to item,
-    /// which spreads the readers.
+    /// Nodes to read the item from, the best first. Nodes in the reader's zone come first, then
+    /// nodes that do not drain, then less busy ones. Among equal nodes the order differs from item
+    /// to item, which spreads the readers.
     pub fresh: Vec<NodeId>,
     /// Nodes that the next write should reach.
     pub writable: Vec<NodeId>,
@@ -174,9 +174,10 @@ impl Catalog {
     /// Restores an item from its stored form, such as from a snapshot.
     ///
     /// # Errors
-    /// [`CopiesRefusal::NoSuchNode`] if a copy's node was not added first; [`CopiesRefusal::BadWanted`];
-    /// [`CopiesRefusal::TooMany`] copies; [`CopiesRefusal::AlreadyACopy`] if a node is named twice;
-    /// [`CopiesRefusal::Changed`] if the item exists already.
+    /// [`CopiesRefusal::NoSuchNode`] if a copy's node was not added first;
+    /// [`CopiesRefusal::BadWanted`]; [`CopiesRefusal::TooMany`] copies;
+    /// [`CopiesRefusal::AlreadyACopy`] if a node is named twice; [`CopiesRefusal::Changed`] if the
+    /// item exists already.
     pub fn restore(&mut self, item: &Item) -> Result<ItemId, CopiesRefusal> {
         let wanted = self.wanted(if item.follows { 0 } else { item.wanted })?;
         check_copies(item.copies.len())?;
@@ -214,7 +215,8 @@ impl Catalog {
     /// Says where items are. Each item gets its own answer.
     ///
     /// # Errors
-    /// [`CopiesRefusal::TooMany`] for more than 4,096 items. For each item: [`CopiesRefusal::NoSuchItem`].
+    /// [`CopiesRefusal::TooMany`] for more than 4,096 items. For each item:
+    /// [`CopiesRefusal::NoSuchItem`].
     pub fn locate(
         &self,
         items: &[ItemName],

@@ -1,8 +1,8 @@
 //! Finds the copies that are not where they belong.
 //!
-//! A move first assigns a copy to the right node. When that copy is in sync, the item has one too many.
-//! Then [`repair`](super::repair) drops the copy that is placed worst. So a move never reduces the
-//! redundancy, and it can stop at any time.
+//! A move first assigns a copy to the right node. When that copy is in sync, the item has one too
+//! many. Then [`repair`](super::repair) drops the copy that is placed worst. So a move never
+//! reduces the redundancy, and it can stop at any time.
 
 use super::repair::{Assign, NodeCondition, Planner};
 use super::{Catalog, ItemId, placement};
@@ -24,8 +24,9 @@ pub struct Moves {
     pub next: Option<ItemId>,
 }
 
-/// Checks up to `look` items and finds up to `most` moves. It begins at `from`, or at the first item if
-/// that is None. Items that lack copies or have surplus ones are skipped: they are repaired first.
+/// Checks up to `look` items and finds up to `most` moves. It begins at `from`, or at the first
+/// item if that is None. Items that lack copies or have surplus ones are skipped: they are repaired
+/// first.
 #[must_use]
 pub fn rebalance(
     catalog: &Catalog,

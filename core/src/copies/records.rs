@@ -1,5 +1,5 @@
-//! The stored records of a service's copies. Each item has a record. A storage node has one only for facts that its node's
-//! record lacks.
+//! The stored records of a service's copies. Each item has a record. A storage node has one only
+//! for facts that its node's record lacks.
 
 use super::Item;
 use crate::{NodeId, Revision, ServiceName};

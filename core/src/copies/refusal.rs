@@ -13,8 +13,8 @@ pub struct Obstacles {
     pub first: Vec<ItemName>,
 }
 
-/// Why a request was refused. Nothing was changed. Unless a variant says otherwise, a retry fails until
-/// the state changes.
+/// Why a request was refused. Nothing was changed. Unless a variant says otherwise, a retry fails
+/// until the state changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 pub enum CopiesRefusal {
@@ -62,7 +62,8 @@ pub enum CopiesRefusal {
         /// The item's current version.
         actual: u64,
     },
-    /// The checksum is not the one of the first report of this version. So the data are not the same.
+    /// The checksum is not the one of the first report of this version. So the data are not the
+    /// same.
     ChecksumDiffers {
         /// The item whose checksum differs.
         item: ItemName,

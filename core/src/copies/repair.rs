@@ -1,5 +1,6 @@
-//! Plans the repair of items: which nodes get copies, which node fetches from which, and which copies to
-//! drop. A plan is a pure function of the catalog, the leader's knowledge of the nodes, and the time.
+//! Plans the repair of items: which nodes get copies, which node fetches from which, and which
+//! copies to drop. A plan is a pure function of the catalog, the leader's knowledge of the nodes,
+//! and the time.
 
 use super::attempts::{Attempts, Search};
 use super::counts::Danger;
@@ -30,9 +31,9 @@ pub fn plan(
     )
 }
 
-/// Like [`plan`], for a catalog that is too large for one plan. If every plan began with the same items,
-/// those that wait would keep all others from being checked. So half of the plan checks the most
-/// endangered items. The other half continues where the last plan stopped.
+/// Like [`plan`], for a catalog that is too large for one plan. If every plan began with the same
+/// items, those that wait would keep all others from being checked. So half of the plan checks the
+/// most endangered items. The other half continues where the last plan stopped.
 #[must_use]
 pub fn plan_on(
     catalog: &Catalog,
@@ -156,9 +157,9 @@ impl<'a> Planner<'a> {
         self.left = self.left.saturating_sub(1);
     }
 
-    /// Repairs items, the most endangered first, until `looked` reaches `most`. It begins at `from`.
-    /// Returns where it stopped; None at the end. Items without a readable copy are skipped, because
-    /// nothing can repair them now.
+    /// Repairs items, the most endangered first, until `looked` reaches `most`. It begins at
+    /// `from`. Returns where it stopped; None at the end. Items without a readable copy are
+    /// skipped, because nothing can repair them now.
     fn restore_from(
         &mut self,
         from: Option<(Danger, u32)>,
@@ -244,7 +245,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The number of copies on lost nodes that may still return within the grace. A stale one then only has to catch up.
+    /// The number of copies on lost nodes that may still return within the grace. A stale one then
+    /// only has to catch up.
     fn returning(&self, row: &Row) -> usize {
         let waited_for = |cell: &&Cell| {
             let storage_node = self.catalog.storage_nodes.get(cell.storage_node());
@@ -287,8 +289,8 @@ impl<'a> Planner<'a> {
         lacking
     }
 
-    /// Orders a node to fetch its copy, unless it is fetching already. The plan skips a node that failed too often,
-    /// unless `insist` is set because no other node is left.
+    /// Orders a node to fetch its copy, unless it is fetching already. The plan skips a node that
+    /// failed too often, unless `insist` is set because no other node is left.
     pub(super) fn bring_up(&mut self, item: ItemId, row: &Row, to: NodeId, insist: bool) -> Step {
         let attempt = self.attempts.0.get(&(item, to));
         match attempt {
@@ -321,8 +323,9 @@ impl<'a> Planner<'a> {
         Step::UnderWay
     }
 
-    /// The node to fetch from: the one that sends to the fewest nodes, then the least busy one. A source that has
-    /// just failed is taken only if it is the only one. Otherwise a bad source that is always idle would always win.
+    /// The node to fetch from: the one that sends to the fewest nodes, then the least busy one. A
+    /// source that has just failed is taken only if it is the only one. Otherwise a bad source that
+    /// is always idle would always win.
     fn source(&self, row: &Row, failed: Option<NodeId>) -> Option<NodeId> {
         let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
         let storage_nodes =

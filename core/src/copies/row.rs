@@ -4,11 +4,13 @@ use super::item::COPIES_MAX;
 use super::{Checksum, CopyState, Stage};
 use std::sync::Arc;
 
-/// How many copies fit into the item's own memory. An item with more copies needs a separate allocation.
+/// How many copies fit into the item's own memory. An item with more copies needs a separate
+/// allocation.
 const INLINE: usize = 6;
 /// Items in one block of the slab.
 const BLOCK: usize = 1_024;
-/// Most stores of one service: a copy has 14 bits for the store's number, beside 2 bits for its state.
+/// Most stores of one service: a copy has 14 bits for the store's number, beside 2 bits for its
+/// state.
 pub(crate) const STORAGE_NODES_MAX: usize = 1 << 14;
 
 /// A copy: the store's number and a state, in two bytes.
@@ -24,7 +26,8 @@ impl Cell {
         self.0 >> 2
     }
 
-    /// The stored state of the copy. Never [`CopyState::Leaving`], which is derived from the node's status.
+    /// The stored state of the copy. Never [`CopyState::Leaving`], which is derived from the node's
+    /// status.
     pub(super) fn state(self) -> CopyState {
         match self.0 & 3 {
             0 => CopyState::InSync,
@@ -180,8 +183,9 @@ impl Row {
     }
 }
 
-/// All items of a service by slot. They are in blocks, because a single vector would copy all items when
-/// it grows. A backup shares the blocks, so a write during the backup copies only the block that it changes.
+/// All items of a service by slot. They are in blocks, because a single vector would copy all items
+/// when it grows. A backup shares the blocks, so a write during the backup copies only the block
+/// that it changes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Slab {
     blocks: Vec<Arc<Vec<Option<Row>>>>,

@@ -1,8 +1,9 @@
 //! Looks for the data of items that have no fresh copy to repair from.
 //!
-//! After a disk is replaced, the catalog gives up every copy of that storage node. But a writer may have reached the new
-//! disk before the leader heard of it. And a copy becomes stale if its data are away during one verification. Without
-//! this search, an item that has only such copies would stay unreadable.
+//! After a disk is replaced, the catalog gives up every copy of that storage node. But a writer may
+//! have reached the new disk before the leader heard of it. And a copy becomes stale if its data
+//! are away during one verification. Without this search, an item that has only such copies would
+//! stay unreadable.
 
 use super::counts::Danger;
 use super::planned::Transfer;
@@ -32,8 +33,8 @@ impl Planner<'_> {
 
     fn salvage(&mut self, item: ItemId) {
         let catalog = self.catalog;
-        // A storage node may have other data under this version, from a write that was never reported. Only a checksum
-        // tells them apart.
+        // A storage node may have other data under this version, from a write that was never
+        // reported. Only a checksum tells them apart.
         let row = catalog.slab.get(item.0);
         let Some(row) = row.filter(|row| row.checksum().is_some()) else {
             return;

@@ -1,6 +1,6 @@
-//! A compact set of small numbers. It needs about two bytes for each number if they are close together,
-//! and one bit if they are dense. The design is that of the array and bitmap containers of Roaring
-//! bitmaps (Chambi, Lemire, Kaser, Godin; 2016).
+//! A compact set of small numbers. It needs about two bytes for each number if they are close
+//! together, and one bit if they are dense. The design is that of the array and bitmap containers
+//! of Roaring bitmaps (Chambi, Lemire, Kaser, Godin; 2016).
 
 /// Numbers in one block.
 const BLOCK: u32 = 4_096;

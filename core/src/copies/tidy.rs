@@ -1,5 +1,5 @@
-//! Finds the copies that an item does not need: copies on draining nodes, and surplus copies. The worst placed surplus
-//! copies are dropped first.
+//! Finds the copies that an item does not need: copies on draining nodes, and surplus copies. The
+//! worst placed surplus copies are dropped first.
 
 use super::repair::{Assign, Planner, Step};
 use super::{ItemId, placement};
@@ -12,8 +12,8 @@ impl Planner<'_> {
             return;
         };
         let key = placement::key_of(row.name());
-        // An item that lacks copies keeps all that it has. Only copies that were dropped before may be
-        // deleted.
+        // An item that lacks copies keeps all that it has. Only copies that were dropped before may
+        // be deleted.
         let lacks = catalog.tally(row).missing > 0;
         let (mut counted, mut unfinished) = (Vec::new(), Vec::new());
         for cell in row.cells() {

@@ -1,4 +1,5 @@
-//! Reports of writers and nodes about items, and decisions on single copies. Each is accepted or refused.
+//! Reports of writers and nodes about items, and decisions on single copies. Each is accepted or
+//! refused.
 
 use super::catalog::check_copies;
 use super::item::ITEMS_PER_REQUEST_MAX;
@@ -17,17 +18,19 @@ pub struct Reported {
     #[n(0)] pub item: ItemName,
     /// The version that the write replaced. Ignored if `version` is the current one.
     #[n(1)] pub replaces: u64,
-    /// The version that the storage nodes have. If it is higher than the current one, the report is of a new
-    /// write. If it is the current one, the storage nodes caught up.
+    /// The version that the storage nodes have. If it is higher than the current one, the report is
+    /// of a new write. If it is the current one, the storage nodes caught up.
     #[n(2)] pub version: u64,
-    /// The checksum of that version's data. A write must have one: it tells a repeated report from that of a second writer.
+    /// The checksum of that version's data. A write must have one: it tells a repeated report from
+    /// that of a second writer.
     #[n(3)] pub checksum: Option<Checksum>,
     /// Bytes of that version's data. 0 if unknown.
     #[n(4)] pub size: u64,
     /// The nodes that have stored this version completely and durably.
     #[n(5)] pub storage_nodes: Vec<NodeId>,
-    /// For each of `storage_nodes`, the id of its data directory when the write began. A node that has another directory by now
-    /// does not count. With 0 or without an entry, the node counts whatever its directory.
+    /// For each of `storage_nodes`, the id of its data directory when the write began. A node that
+    /// has another directory by now does not count. With 0 or without an entry, the node counts
+    /// whatever its directory.
     #[cbor(default, skip_if = "Vec::is_empty")]
     #[n(6)] pub directories: Vec<u64>,
 }
@@ -56,12 +59,14 @@ pub struct Checked {
 }
 
 impl Catalog {
-    /// Creates an item without data, with copies assigned to `nodes`. An item with data stays as it is, so a retry is
-    /// safe. One without data gets some of `nodes` in place of those that are lost or drain.
+    /// Creates an item without data, with copies assigned to `nodes`. An item with data stays as it
+    /// is, so a retry is safe. One without data gets some of `nodes` in place of those that are
+    /// lost or drain.
     ///
     /// # Errors
-    /// [`CopiesRefusal::BadWanted`]; [`CopiesRefusal::TooMany`] nodes; [`CopiesRefusal::TooFewCopies`] if `nodes` are fewer
-    /// than a write must reach; [`CopiesRefusal::NoSuchNode`]; [`CopiesRefusal::NodeTakesNone`];
+    /// [`CopiesRefusal::BadWanted`]; [`CopiesRefusal::TooMany`] nodes;
+    /// [`CopiesRefusal::TooFewCopies`] if `nodes` are fewer than a write must reach;
+    /// [`CopiesRefusal::NoSuchNode`]; [`CopiesRefusal::NodeTakesNone`];
     /// [`CopiesRefusal::AlreadyACopy`] if a node is named twice.
     pub fn place(
         &mut self,
@@ -99,8 +104,8 @@ impl Catalog {
                 row.set(number, CopyState::Syncing);
             }
         };
-        // A removed item of this name may still exist while its copies are being deleted. Then the new item reuses its
-        // slot.
+        // A removed item of this name may still exist while its copies are being deleted. Then the
+        // new item reuses its slot.
         if let Some(slot) = self.names.find(&self.slab, item.as_str().as_bytes()) {
             self.change(slot, begin);
             return Ok(ItemId(slot));
@@ -131,8 +136,9 @@ impl Catalog {
         }
     }
 
-    /// Removes an item that is at `version`. The catalog forgets the item once its nodes have deleted
-    /// their copies. Later items begin above its version, so a repeated request removes none of them.
+    /// Removes an item that is at `version`. The catalog forgets the item once its nodes have
+    /// deleted their copies. Later items begin above its version, so a repeated request removes
+    /// none of them.
     ///
     /// # Errors
     /// [`CopiesRefusal::NoSuchItem`]; [`CopiesRefusal::Changed`] if the item is at another version.
@@ -166,13 +172,14 @@ impl Catalog {
         }
     }
 
-    /// Handles a batch of reports. A refused report does not stop the others. A retry is safe: it counts
-    /// as a report of nodes that caught up.
+    /// Handles a batch of reports. A refused report does not stop the others. A retry is safe: it
+    /// counts as a report of nodes that caught up.
     ///
     /// # Errors
-    /// [`CopiesRefusal::TooMany`] if the batch has more than 4,096 reports. Then none was handled. For each
-    /// report: [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::OldVersion`], [`CopiesRefusal::Changed`],
-    /// [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::ChecksumDiffers`], [`CopiesRefusal::TooMany`] storage nodes,
+    /// [`CopiesRefusal::TooMany`] if the batch has more than 4,096 reports. Then none was handled.
+    /// For each report: [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::OldVersion`],
+    /// [`CopiesRefusal::Changed`], [`CopiesRefusal::ChecksumLength`],
+    /// [`CopiesRefusal::ChecksumDiffers`], [`CopiesRefusal::TooMany`] storage nodes,
     /// [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`], [`CopiesRefusal::TooFewCopies`].
     pub fn report(
         &mut self,
@@ -225,13 +232,15 @@ impl Catalog {
         })
     }
 
-    /// Takes what an operator has found on the disks. Afterwards the item has this version, and exactly these storage nodes
-    /// are fresh. The item need not be known, and the storage nodes need not be assigned. `replaces` is ignored.
+    /// Takes what an operator has found on the disks. Afterwards the item has this version, and
+    /// exactly these storage nodes are fresh. The item need not be known, and the storage nodes
+    /// need not be assigned. `replaces` is ignored.
     ///
     /// # Errors
-    /// [`CopiesRefusal::OldVersion`] if the catalog has, or has removed, a later version. [`CopiesRefusal::ChecksumDiffers`] if it has
-    /// other data under this version. [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::TooMany`] copies,
-    /// [`CopiesRefusal::TooFewCopies`] without a storage node.
+    /// [`CopiesRefusal::OldVersion`] if the catalog has, or has removed, a later version.
+    /// [`CopiesRefusal::ChecksumDiffers`] if it has other data under this version.
+    /// [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::TooMany`]
+    /// copies, [`CopiesRefusal::TooFewCopies`] without a storage node.
     pub fn accept(&mut self, found: &Reported) -> Result<(), CopiesRefusal> {
         let (item, given) = (found.item.clone(), found.version);
         let slot = self.names.find(&self.slab, item.as_str().as_bytes());
@@ -356,14 +365,15 @@ impl Catalog {
         Ok(())
     }
 
-    /// Compares the checksums that nodes read from their copies with the reported ones. A fresh copy that
-    /// differs becomes stale. The answer says whether the copy matches.
+    /// Compares the checksums that nodes read from their copies with the reported ones. A fresh
+    /// copy that differs becomes stale. The answer says whether the copy matches.
     ///
     /// # Errors
     /// [`CopiesRefusal::TooMany`] if there are more than 4,096. Then none was compared. For each:
     /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`],
-    /// [`CopiesRefusal::NothingToCompare`], [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::OldVersion`] if the node
-    /// did not read the current version: read the copy again.
+    /// [`CopiesRefusal::NothingToCompare`], [`CopiesRefusal::ChecksumLength`],
+    /// [`CopiesRefusal::OldVersion`] if the node did not read the current version: read the copy
+    /// again.
     pub fn verify(
         &mut self,
         batch: &[Checked],
@@ -403,8 +413,9 @@ impl Catalog {
     /// Assigns a copy of an item to a node, which then has to fetch the data.
     ///
     /// # Errors
-    /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NodeTakesNone`],
-    /// [`CopiesRefusal::AlreadyACopy`], [`CopiesRefusal::TooMany`] copies.
+    /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`],
+    /// [`CopiesRefusal::NodeTakesNone`], [`CopiesRefusal::AlreadyACopy`],
+    /// [`CopiesRefusal::TooMany`] copies.
     pub fn assign(&mut self, item: &ItemName, node: NodeId) -> Result<(), CopiesRefusal> {
         let (slot, row) = self.row(item)?;
         let number = self.taker(node)?;
@@ -421,9 +432,10 @@ impl Catalog {
     /// [`Catalog::dropped`] then notes the deletion.
     ///
     /// # Errors
-    /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`]. [`CopiesRefusal::CopyNeeded`]
-    /// for a fresh copy, if fewer fresh ones than wanted would count without it. [`CopiesRefusal::CopyNeeded`]
-    /// for any other copy, if the item has no fresh copy to read from.
+    /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`].
+    /// [`CopiesRefusal::CopyNeeded`] for a fresh copy, if fewer fresh ones than wanted would count
+    /// without it. [`CopiesRefusal::CopyNeeded`] for any other copy, if the item has no fresh copy
+    /// to read from.
     pub fn drop_copy(&mut self, item: &ItemName, node: NodeId) -> Result<(), CopiesRefusal> {
         let (slot, row) = self.row(item)?;
         let number = self.storage_node_number(item, row, node)?;
@@ -438,8 +450,9 @@ impl Catalog {
     /// Notes that a node has deleted a dropped copy. The item may have been removed meanwhile.
     ///
     /// # Errors
-    /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`]; [`CopiesRefusal::CopyNeeded`]
-    /// if the copy was not dropped, or was assigned to the node again since.
+    /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`];
+    /// [`CopiesRefusal::CopyNeeded`] if the copy was not dropped, or was assigned to the node again
+    /// since.
     pub fn dropped(&mut self, item: &ItemName, node: NodeId) -> Result<(), CopiesRefusal> {
         let slot = self.names.find(&self.slab, item.as_str().as_bytes());
         let number = self.storage_nodes.number(node)?;
@@ -500,8 +513,8 @@ impl Catalog {
         Err(CopiesRefusal::NotACopy { item, node })
     }
 
-    /// A chooser with the nodes that may get copies now. Nodes of weight 0 keep their copies and get no
-    /// new ones.
+    /// A chooser with the nodes that may get copies now. Nodes of weight 0 keep their copies and
+    /// get no new ones.
     #[must_use]
     pub fn chooser(&self) -> Chooser {
         let storage_nodes = self
@@ -540,8 +553,8 @@ impl Catalog {
         items.iter().map(places).collect()
     }
 
-    /// Proposes nodes for the copies of a new item, without those that are `full`. Pass the result to
-    /// [`Catalog::place`].
+    /// Proposes nodes for the copies of a new item, without those that are `full`. Pass the result
+    /// to [`Catalog::place`].
     #[must_use]
     pub fn propose(&self, item: &ItemName, wanted: u8, full: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let key = key_of(item.as_str().as_bytes());
@@ -550,8 +563,8 @@ impl Catalog {
     }
 }
 
-/// Takes over the new version. Every fresh copy becomes stale at first; the caller then marks those that
-/// the write reached. A copy that never had data stays as it is.
+/// Takes over the new version. Every fresh copy becomes stale at first; the caller then marks those
+/// that the write reached. A copy that never had data stays as it is.
 fn overwrite(row: &mut Row, report: &Reported) {
     (row.version, row.size) = (report.version, report.size);
     row.stage = Stage::Written;

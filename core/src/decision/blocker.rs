@@ -28,7 +28,8 @@ pub enum Blocker {
     FirstNotNamed { service: ServiceName },
     /// The primary has not started to serve yet.
     RoleNotTaken,
-    /// The primary has its role, but takes no writes. Another primary would not help, or not yet. `why` quotes its agent.
+    /// The primary has its role, but takes no writes. Another primary would not help, or not yet.
+    /// `why` quotes its agent.
     WritesFail { node: NodeName, why: Note },
     /// The primary has its role, but no recent test write is confirmed. `why` quotes its agent.
     WritesUnknown { node: NodeName, why: Note },
@@ -36,9 +37,11 @@ pub enum Blocker {
     SuccessorFails { node: NodeName, why: Note },
     /// Clients that the primary lets in may be refused by `node`.
     LoginsDiffer { node: NodeName, primary: NodeName },
-    /// The memory of `node` is full, and it has a lower limit than the primary. It would evict keys when it takes over.
+    /// The memory of `node` is full, and it has a lower limit than the primary. It would evict keys
+    /// when it takes over.
     LessMemory { node: NodeName, primary: NodeName },
-    /// Without `node`, only `left` replicas would follow the primary. It needs `need` to confirm a write.
+    /// Without `node`, only `left` replicas would follow the primary. It needs `need` to confirm a
+    /// write.
     TooFewLeft { node: NodeName, left: u32, need: u32 },
     /// No grant reaches `primary`, so it would lose its role without the pledges of `node`.
     PledgeNeeded { node: NodeName, primary: NodeName },
@@ -48,10 +51,11 @@ pub enum Blocker {
     SetBack { node: NodeName },
     /// The agent of `node` follows servers that were restored later than these.
     Superseded { node: NodeName },
-    /// The agent of `node` claims to know of later decisions, but has no leader's signature for them.
+    /// The agent of `node` claims to know of later decisions, but has no leader's signature for
+    /// them.
     ClaimUnproven { node: NodeName },
-    /// The service recovers from a lost log, and these nodes have not answered. If none is missing, no instance knows
-    /// the latest primary, or the result is on its way into the log.
+    /// The service recovers from a lost log, and these nodes have not answered. If none is missing,
+    /// no instance knows the latest primary, or the result is on its way into the log.
     RollCall { service: ServiceName, missing: Vec<NodeName> },
     /// The agent's heartbeats leave this service out.
     NotReported { service: ServiceName, node: NodeName },
@@ -71,14 +75,17 @@ pub enum Blocker {
     AgentSilent { node: NodeName, silent: Millis, replicas: Vec<NodeName>, grace: Millis },
     /// The lease has expired, but the primary may still have pledges from all members.
     MayLiveOnPledges { service: ServiceName, node: NodeName },
-    /// Only the primary's agent can stop it, and has not confirmed that. It answers these replicas, or none could tell.
+    /// Only the primary's agent can stop it, and has not confirmed that. It answers these replicas,
+    /// or none could tell.
     NotStopped { service: ServiceName, node: NodeName, replicas: Vec<NodeName> },
-    /// No candidate is proven to hold every acknowledged write. A `storm` demands that proof under every
-    /// policy.
+    /// No candidate is proven to hold every acknowledged write. A `storm` demands that proof under
+    /// every policy.
     NotProven { service: ServiceName, gap: ProofGap, loss: LossPolicy, storm: bool },
-    /// An operator has asked for a failover without a loss, but the policy lets no write wait for a replica.
+    /// An operator has asked for a failover without a loss, but the policy lets no write wait for a
+    /// replica.
     LossNotAccepted { service: ServiceName, loss: LossPolicy },
-    /// Loss is allowed, but the `awaited` instances were in sync, and may be about to return with more data than `best`.
+    /// Loss is allowed, but the `awaited` instances were in sync, and may be about to return with
+    /// more data than `best`.
     MayHaveMore { service: ServiceName, best: NodeName, awaited: Vec<NodeName> },
     /// No instance may take over. The list is empty if there is no other instance.
     NoCandidate { excluded: Vec<Excluded> },
@@ -96,7 +103,8 @@ pub enum Blocker {
     NoSource { service: ServiceName, node: NodeName },
     /// Without this replica, too few would be left to acknowledge writes during its rebuild.
     NotSpare { node: NodeName },
-    /// The replica's agent has not accepted the order to rebuild it. `why` quotes the agent, and is empty without an answer.
+    /// The replica's agent has not accepted the order to rebuild it. `why` quotes the agent, and is
+    /// empty without an answer.
     NotRebuilt { node: NodeName, why: Note },
     /// The node named as first primary is silent, or its instance does not run.
     NotRunning { node: NodeName },
@@ -106,13 +114,16 @@ pub enum Blocker {
     FirstIsEmpty { node: NodeName, other: NodeName },
     /// The instance named as first primary still follows another, which may take writes.
     FirstFollows { node: NodeName },
-    /// The data of the first primary, or of a replica, record epochs up to `epoch` from an earlier cluster or service.
+    /// The data of the first primary, or of a replica, record epochs up to `epoch` from an earlier
+    /// cluster or service.
     FirstHasEpochs { node: NodeName, epoch: Epoch },
-    /// The instance named as first primary has `attached` replicas, and agents report only `heard` of them.
+    /// The instance named as first primary has `attached` replicas, and agents report only `heard`
+    /// of them.
     FirstHasNonMembers { node: NodeName, attached: u32, heard: u32 },
     /// A switchover needs a primary that serves.
     NotServing { service: ServiceName, node: NodeName },
-    /// No operator has acknowledged the failover to `epoch`. `left` is the rest of the anti-flap window.
+    /// No operator has acknowledged the failover to `epoch`. `left` is the rest of the anti-flap
+    /// window.
     AntiFlap { service: ServiceName, epoch: Epoch, left: Millis },
     /// A program keeps failing. Its next start comes `pause` after its last one.
     CrashLoop { service: ServiceName, crashes: u32, pause: Millis },
@@ -304,7 +315,8 @@ pub enum BlockerKind {
     NoQuorum = 13,
     /// Another change is under way.
     Busy = 14,
-    /// The leader cancelled the switchover. The candidate did not catch up in time, or another step failed.
+    /// The leader cancelled the switchover. The candidate did not catch up in time, or another step
+    /// failed.
     Aborted = 15,
     /// This server does not lead.
     NotLeading = 16,

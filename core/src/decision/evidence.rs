@@ -41,16 +41,18 @@ pub enum Evidence {
     #[n(11)] DoesNotAnswer { #[n(0)] replicas: Vec<NodeName> },
     /// The primary still answers these replicas.
     #[n(12)] Answers { #[n(0)] replicas: Vec<NodeName> },
-    /// The new primary has every write that the old one took, except perhaps those of its last `within`.
+    /// The new primary has every write that the old one took, except perhaps those of its last
+    /// `within`.
     #[n(13)] Covered { #[n(0)] node: NodeName, #[n(1)] within: Millis },
     /// The program has ended its role on purpose.
     #[n(14)] Resigned { #[n(0)] node: NodeName },
-    /// Too few replicas have received the primary's writes for `lasted`, and enough would reach its successor.
+    /// Too few replicas have received the primary's writes for `lasted`, and enough would reach its
+    /// successor.
     #[n(15)] CutOff { #[n(0)] node: NodeName, #[n(1)] lasted: Millis },
     /// An operator has chosen the new primary's data, whatever the policy says about loss.
     #[n(16)] Reseeded,
-    /// Only an instance that must not be primary has every acknowledged write. It takes no writes, and hands over as soon
-    /// as another instance has caught up from it.
+    /// Only an instance that must not be primary has every acknowledged write. It takes no writes,
+    /// and hands over as soon as another instance has caught up from it.
     #[n(17)] Interim,
     /// The program has crashed, or has failed its check. `note` quotes its node.
     #[n(18)] ProgramFailed { #[n(0)] node: NodeName, #[n(1)] note: Note },
@@ -101,9 +103,11 @@ pub enum PassedOver {
     #[n(15)] Behind { #[n(0)] by: u64 },
     /// The instance's position is ahead, but the operator named another node.
     #[n(16)] AheadButNotNamed { #[n(0)] by: u64 },
-    /// The instance has as much data as the chosen one, but ranks lower by zone, preference, load or name.
+    /// The instance has as much data as the chosen one, but ranks lower by zone, preference, load
+    /// or name.
     #[n(17)] LessPreferred,
-    /// The instance's history has diverged from that of the chosen instance, or the two cannot be compared.
+    /// The instance's history has diverged from that of the chosen instance, or the two cannot be
+    /// compared.
     #[n(18)] OtherHistory,
     /// The instance cannot tell its position.
     #[n(19)] NoPosition,

@@ -35,8 +35,8 @@ impl From<Unknown> for Activity {
     }
 }
 
-/// A pledge that still runs: `node` has promised the old primary `to` to refuse promotion. `left` is the remaining
-/// time.
+/// A pledge that still runs: `node` has promised the old primary `to` to refuse promotion. `left`
+/// is the remaining time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pledge {
     pub node: NodeName,
@@ -102,17 +102,19 @@ pub enum Fact {
         sees_primary: Option<bool>,
         note: Note,
     },
-    /// Whether the leader has a quorum, and whether a majority of the servers relays heartbeats to it.
+    /// Whether the leader has a quorum, and whether a majority of the servers relays heartbeats to
+    /// it.
     Leader { has_quorum: bool, hears_majority: bool },
     /// The primary's zone has lost too many nodes at once.
     Storm,
-    /// The outage objective, whether the loss of the primary's node would meet it, and the predicted outage
-    /// for each cause.
+    /// The outage objective, whether the loss of the primary's node would meet it, and the
+    /// predicted outage for each cause.
     Objective {
         objective: Millis,
         met: bool,
         node_lost: Millis,
-        /// If the leader is lost at the same moment. This counts for `met` if a server has the primary's host.
+        /// If the leader is lost at the same moment. This counts for `met` if a server has the
+        /// primary's host.
         with_leader: Millis,
         exited: Millis,
         stuck: Millis,
@@ -145,8 +147,8 @@ impl From<Unknown> for Fact {
 }
 
 impl Fact {
-    /// Whether the primary still has a longer lease than its objective gives it. The predicted outage shrinks as that
-    /// lease runs out.
+    /// Whether the primary still has a longer lease than its objective gives it. The predicted
+    /// outage shrinks as that lease runs out.
     #[must_use]
     pub fn lease_is_shrinking(facts: &[Self]) -> bool {
         let (mut primary, mut left) = (None, Millis(0));

@@ -1,4 +1,5 @@
-//! The evaluated state of a replica. The health, the forecasts and the metrics all count replicas by it.
+//! The evaluated state of a replica. The health, the forecasts and the metrics all count replicas
+//! by it.
 
 use crate::{Millis, NodeName};
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,8 @@ pub struct Replica {
     pub lag: Lag,
 }
 
-/// How long a write of the primary takes to reach a replica. A part is None until the leader has measured it.
+/// How long a write of the primary takes to reach a replica. A part is None until the leader has
+/// measured it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Lag {
     /// Until the replica has received the write, and can acknowledge it.

@@ -16,8 +16,8 @@ pub(super) fn state(state: &State, found: &mut Found) {
     }
 }
 
-/// Checks I22: the step that one entry made in the copies of every service. `lossy` says that the entry
-/// may lose copies, or reports lost ones.
+/// Checks I22: the step that one entry made in the copies of every service. `lossy` says that the
+/// entry may lose copies, or reports lost ones.
 #[must_use]
 pub fn check_copies_step(before: &State, after: &State, lossy: bool) -> Vec<Violation> {
     let mut found = Found::default();

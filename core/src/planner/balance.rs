@@ -1,7 +1,7 @@
 //! Plans the switchovers that spread primaries over the nodes, in proportion to their weights.
 //!
-//! The plan is greedy. Each move lowers the sum of `primaries² / weight` over all nodes, and no service moves twice.
-//! So a plan ends, and no later plan undoes it.
+//! The plan is greedy. Each move lowers the sum of `primaries² / weight` over all nodes, and no
+//! service moves twice. So a plan ends, and no later plan undoes it.
 
 use crate::{Assignment, NodeId, PinKind, Scope, ServiceName, State};
 use std::collections::BTreeMap;
@@ -17,7 +17,8 @@ pub struct Move {
     pub to: NodeId,
 }
 
-/// The switchovers that spread the primaries, the most useful first. Only services that `may_move` are moved.
+/// The switchovers that spread the primaries, the most useful first. Only services that `may_move`
+/// are moved.
 ///
 /// No move goes against a pin, a pause, a drain or a preference.
 pub fn balance(state: &State, may_move: impl Fn(&ServiceName) -> bool) -> Vec<Move> {

@@ -1,5 +1,5 @@
-//! Chooses the new primary. Failovers, dry runs and `what-if` all use this one function. It knows nothing
-//! about time or messages.
+//! Chooses the new primary. Failovers, dry runs and `what-if` all use this one function. It knows
+//! nothing about time or messages.
 //!
 //! [`answers`] orders the candidates by their data, and [`gap`] says why no proof was found.
 
@@ -32,8 +32,8 @@ pub(crate) struct Candidate {
     /// Its position, by its survey answer or its latest heartbeat.
     pub(crate) position: Position,
     pub(crate) test_write: Option<TestWrite>,
-    /// Whether the instance has answered the survey, after the old primary was fenced. Without a survey, this says
-    /// whether the leader hears its agent.
+    /// Whether the instance has answered the survey, after the old primary was fenced. Without a
+    /// survey, this says whether the leader hears its agent.
     pub(crate) answered: bool,
     /// Whether it still has every write that it ever acknowledged.
     pub(crate) data_intact: bool,
@@ -53,7 +53,8 @@ impl Candidate {
     }
 }
 
-/// The order among candidates that are equally complete. The fields are compared in this order, and the least rank wins.
+/// The order among candidates that are equally complete. The fields are compared in this order, and
+/// the least rank wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     /// It would have to hand the role on at once.
@@ -73,9 +74,11 @@ pub(crate) struct FailoverInput<'a> {
     pub(crate) policy: PrimaryPolicy,
     /// The latest position that the old primary is known to have reported as primary.
     pub(crate) primary: Position,
-    /// Whether `primary` was reported just before the old primary stopped. Only then does it bound a loss.
+    /// Whether `primary` was reported just before the old primary stopped. Only then does it bound
+    /// a loss.
     pub(crate) bounds_loss: bool,
-    /// Whether the old primary may have confirmed writes that neither a replica nor its own position includes.
+    /// Whether the old primary may have confirmed writes that neither a replica nor its own
+    /// position includes.
     pub(crate) primary_wrote_alone: bool,
     /// The position that the old primary had when it was chosen.
     pub(crate) chosen_at: Position,
@@ -100,8 +103,8 @@ pub(crate) struct FailoverDecision {
     pub(crate) equals: BTreeSet<NodeId>,
 }
 
-/// Chooses the new primary, or says why no instance may take over. Data come first, then pins and policy,
-/// then zone, [`Rank`] and name.
+/// Chooses the new primary, or says why no instance may take over. Data come first, then pins and
+/// policy, then zone, [`Rank`] and name.
 pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
     let answers = answers::ranked(input);
     let may_take_over = |answer: &&Answer<'_>| {
@@ -135,7 +138,8 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Bloc
             storm: false,
         });
     };
-    // An instance that has writes beyond the primary's history must discard its data to follow, so it is not in sync.
+    // An instance that has writes beyond the primary's history must discard its data to follow, so
+    // it is not in sync.
     let is_equal = |answer: &&Answer<'_>| {
         answer.position.compare(&chosen.position) == Comparison::Equal
             && answer.position.offset() == answer.candidate.position.offset()
@@ -150,8 +154,8 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Bloc
     })
 }
 
-/// Whether a candidate that may take over is expected to have more data than the old primary on `node`, which is among
-/// the candidates.
+/// Whether a candidate that may take over is expected to have more data than the old primary on
+/// `node`, which is among the candidates.
 pub(crate) fn another_has_more(input: &FailoverInput<'_>, node: NodeId) -> bool {
     let answers = answers::ranked(input);
     let own = answers.iter().find(|answer| answer.candidate.node == node);
@@ -163,10 +167,11 @@ pub(crate) fn another_has_more(input: &FailoverInput<'_>, node: NodeId) -> bool 
     })
 }
 
-/// Whether `replica` probably lacks writes that the restarted `primary` has, although their positions do not compare.
+/// Whether `replica` probably lacks writes that the restarted `primary` has, although their
+/// positions do not compare.
 ///
-/// A primary that has the same test write as a replica has lost next to nothing in its restart. It then has more than
-/// a replica that is known to be behind a position which the primary had.
+/// A primary that has the same test write as a replica has lost next to nothing in its restart. It
+/// then has more than a replica that is known to be behind a position which the primary had.
 fn likely_lags(input: &FailoverInput<'_>, replica: &Answer<'_>, primary: &Answer<'_>) -> bool {
     let test_write = primary.candidate.test_write;
     let is_behind = |position| replica.position.compare(position) == Comparison::Behind;
@@ -178,8 +183,8 @@ fn likely_lags(input: &FailoverInput<'_>, replica: &Answer<'_>, primary: &Answer
 
 /// The answers which prove that `chosen` has every acknowledged write. None if there are too few.
 ///
-/// An answer is part of the proof only if `chosen` is known to have all of its writes. So an answer that is unknown or
-/// not comparable can never stand in for the writes that it may have.
+/// An answer is part of the proof only if `chosen` is known to have all of its writes. So an answer
+/// that is unknown or not comparable can never stand in for the writes that it may have.
 fn proof(
     input: &FailoverInput<'_>,
     answers: &[Answer<'_>],
@@ -232,8 +237,8 @@ fn no_candidate(input: &FailoverInput<'_>) -> Blocker {
     }
 }
 
-/// The rows of the receipt: the answers in their order, then the candidates that gave none. The chosen one is always
-/// among them.
+/// The rows of the receipt: the answers in their order, then the candidates that gave none. The
+/// chosen one is always among them.
 fn considered(
     input: &FailoverInput<'_>,
     answers: &[Answer<'_>],

@@ -1,7 +1,8 @@
 //! Topology: a wanted set of nodes, services and instances, and the commands that create it.
 //!
-//! The plan only adds and changes, unless the caller asks for removal. It may name the first primary of a
-//! service, but never moves a primary. Moving one is a decision about data, not about layout.
+//! The plan only adds and changes, unless the caller asks for removal. It may name the first
+//! primary of a service, but never moves a primary. Moving one is a decision about data, not about
+//! layout.
 
 mod surplus;
 
@@ -93,8 +94,8 @@ impl TopologyPlan {
     }
 }
 
-/// Plans the commands that lead to `topology`. With `remove`, the plan also removes what the topology does
-/// not name.
+/// Plans the commands that lead to `topology`. With `remove`, the plan also removes what the
+/// topology does not name.
 pub fn plan(state: &State, topology: &Topology, remove: bool) -> TopologyPlan {
     let mut plan = TopologyPlan::default();
     for (name, wanted) in &topology.nodes {
@@ -248,7 +249,8 @@ fn plan_first_primary(
     if known.is_some_and(|now| now.primary.is_some()) {
         return;
     }
-    // The primary may have moved since the file was written. Its replicas would copy an outdated instance.
+    // The primary may have moved since the file was written. Its replicas would copy an outdated
+    // instance.
     let had_one = known
         .filter(|now| now.epoch > Epoch(0) || now.recovering.is_some())
         .map(|_| Obstacle::HadPrimary);

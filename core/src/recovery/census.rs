@@ -1,4 +1,5 @@
-//! Counts which log the agents follow, and decides from that whether a server may take over, go on, or must stop.
+//! Counts which log the agents follow, and decides from that whether a server may take over, go on,
+//! or must stop.
 
 use super::{LeaderContact, LeaderKey, Lineage, RecoveryStage};
 use crate::access::Principal;
@@ -8,7 +9,8 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// An agent still reports its leader for a moment after that leader has died. A report that lasts this long proves life.
+/// An agent still reports its leader for a moment after that leader has died. A report that lasts
+/// this long proves life.
 const LED_FOR: Millis = Millis(1_500);
 
 /// The latest word of each agent that a server hears.
@@ -28,14 +30,16 @@ struct Heard {
     since: Moment,
 }
 
-/// How many agents say what. Only the nodes that run an instance count, so keys without rights decide nothing.
+/// How many agents say what. Only the nodes that run an instance count, so keys without rights
+/// decide nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AgentCounts {
     /// All agents that count, whether they are heard or not.
     pub all: usize,
     /// Those that run an instance. If there are none, the others count in their place.
     pub with_instances: usize,
-    /// Whether `all` has only the nodes that happen to be heard. One thief could be a majority of those, so they stop nobody.
+    /// Whether `all` has only the nodes that happen to be heard. One thief could be a majority of
+    /// those, so they stop nobody.
     pub is_partial: bool,
     /// Those that follow this lineage.
     pub following: usize,
@@ -53,7 +57,8 @@ pub struct AgentCounts {
     pub led_ahead: usize,
     /// Those that get leases from a leader of another lineage.
     pub led_elsewhere: usize,
-    /// Those that have promised themselves to another lineage in this era or a later one, and so ignore this log.
+    /// Those that have promised themselves to another lineage in this era or a later one, and so
+    /// ignore this log.
     pub promised_elsewhere: usize,
 }
 
@@ -62,7 +67,8 @@ pub struct AgentCounts {
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
 pub struct Neighbour {
-    /// Whether most of its agents follow it. The fields are compared in this order, and the greater log stays.
+    /// Whether most of its agents follow it. The fields are compared in this order, and the greater
+    /// log stays.
     pub is_followed: bool,
     /// Its present era.
     pub era: Era,
@@ -108,7 +114,8 @@ impl Census {
         self.heard.insert(node, heard);
     }
 
-    /// Forgets the agents that have fallen silent, and those whose word no longer counts. Call this before [`Self::count`].
+    /// Forgets the agents that have fallen silent, and those whose word no longer counts. Call this
+    /// before [`Self::count`].
     pub fn expire(&mut self, now: Moment, state: &State) {
         let lease = state.automation().slow_lease;
         self.heard
@@ -173,7 +180,8 @@ impl Census {
         let mut instances = state
             .services_on(node)
             .filter_map(|service| state.instance(service, node));
-        // One shared credentials file can make any number of nodes, and must not outvote the others.
+        // One shared credentials file can make any number of nodes, and must not outvote the
+        // others.
         if self.heard.contains_key(&node) {
             return instances.next().is_some() && state.sponsor_of(node).is_none();
         }
@@ -182,7 +190,8 @@ impl Census {
         }
         let is_expected = match state.recovery().stage {
             RecoveryStage::AwaitsAgents if state.recovery().others_are_gone => false,
-            // A restore must not wait for the nodes that were already lost at the time of its backup.
+            // A restore must not wait for the nodes that were already lost at the time of its
+            // backup.
             RecoveryStage::AwaitsAgents => instances.any(|instance| {
                 instance.report.facts.from_agent && instance.report.health != Health::Unknown
             }),
@@ -219,9 +228,11 @@ impl AgentCounts {
     /// Why a server with this state must stop, if the agents have chosen another log.
     #[must_use]
     pub fn supersession(&self, state: &State) -> Option<Supersession> {
-        // A restored log may still outbid a promise, and a log that has taken over wins back the agents of earlier eras.
+        // A restored log may still outbid a promise, and a log that has taken over wins back the
+        // agents of earlier eras.
         let (agents, why) = match state.awaits_agents() {
-            // No signature proves that a leader is still alive, so one stolen key could end every restore.
+            // No signature proves that a leader is still alive, so one stolen key could end every
+            // restore.
             true if self.led_elsewhere == 1 => return None,
             true => (self.led_elsewhere, Supersession::LedElsewhere),
             false => (self.promised_elsewhere, Supersession::PromisedElsewhere),
@@ -229,7 +240,8 @@ impl AgentCounts {
         (self.is_majority(agents) && !self.is_partial).then_some(why)
     }
 
-    /// What a server with this state tells the servers of other logs. None before it has taken over.
+    /// What a server with this state tells the servers of other logs. None before it has taken
+    /// over.
     #[must_use]
     pub fn as_neighbour(&self, state: &State) -> Option<Neighbour> {
         (!state.awaits_agents()).then(|| Neighbour {
@@ -240,9 +252,11 @@ impl AgentCounts {
         })
     }
 
-    /// Whether a server with this state must give way to `other`. It never does while most agents follow it.
+    /// Whether a server with this state must give way to `other`. It never does while most agents
+    /// follow it.
     ///
-    /// Without agents, nothing tells a restore from a copy. Then only a restored server that is still alone gives way.
+    /// Without agents, nothing tells a restore from a copy. Then only a restored server that is
+    /// still alone gives way.
     #[must_use]
     pub fn yields_to(&self, state: &State, other: Neighbour) -> bool {
         let mut admitted = state
@@ -250,7 +264,8 @@ impl AgentCounts {
             .values()
             .filter(|server| server.status == crate::ServerStatus::Admitted);
         let is_restored_and_alone = state.era() > Era(0) && admitted.nth(1).is_none();
-        // This log does not know which keys a later one has revoked, so a minority must not keep it alive.
+        // This log does not know which keys a later one has revoked, so a minority must not keep it
+        // alive.
         let is_outvoted =
             other.is_followed && other.era > state.era() && !self.is_majority(self.following);
         (self.following == 0 || is_outvoted)
@@ -259,8 +274,8 @@ impl AgentCounts {
             && self.as_neighbour(state) < Some(other)
     }
 
-    /// Whether a server without a quorum may still name primaries. It may while the agents confirm that no leader is moving
-    /// them, and that none has done so (promise 7).
+    /// Whether a server without a quorum may still name primaries. It may while the agents confirm
+    /// that no leader is moving them, and that none has done so (promise 7).
     #[must_use]
     pub fn confirms_stale_state(&self) -> bool {
         let is_leaderless = self.leaderless_here > 0 && !self.is_majority(self.led_here);
@@ -269,7 +284,8 @@ impl AgentCounts {
 }
 
 impl State {
-    /// Whether a node's word counts. Removing or revoking a node ends the effect of all that it has said.
+    /// Whether a node's word counts. Removing or revoking a node ends the effect of all that it has
+    /// said.
     pub(crate) fn believes(&self, node: NodeId) -> bool {
         let identity = self.access.identities.get(&Principal::Node(node));
         self.nodes.get(&node).is_some_and(|node| node.is_present())

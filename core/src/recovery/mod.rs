@@ -1,11 +1,14 @@
 //! How a cluster recovers from a lost log, and how one log is chosen among several.
 //!
-//! A restore creates a new *lineage* of the log, while the old servers or other restores may still run. No clock orders
-//! them. The agents do, as the acceptors in the first phase of Paxos (Lamport, 1998):
+//! A restore creates a new *lineage* of the log, while the old servers or other restores may still
+//! run. No clock orders them. The agents do, as the acceptors in the first phase of Paxos (Lamport,
+//! 1998):
 //!
-//! 1. A restored leader waits until most agents have lost their own leader. So a copy cannot displace a living cluster.
+//! 1. A restored leader waits until most agents have lost their own leader. So a copy cannot
+//!    displace a living cluster.
 //! 2. It moves to an era above every era that an agent can prove with a [`Signature`].
-//! 3. It asks the agents to follow it. An agent follows at most one lineage in each era, and never returns to an earlier era.
+//! 3. It asks the agents to follow it. An agent follows at most one lineage in each era, and never
+//!    returns to an earlier era.
 //! 4. Once most agents follow, the leader takes over, and begins the roll call of each service.
 //!
 //! Every server counts the agents in a [`Census`], and stops if they have chosen another lineage.
@@ -20,11 +23,12 @@ use crate::{Era, State};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// How many eras a cluster may advance for one decision of an admin. Without this limit, a thief of the CA's key could use
-/// up all eras, and no restore would be possible afterwards.
+/// How many eras a cluster may advance for one decision of an admin. Without this limit, a thief of
+/// the CA's key could use up all eras, and no restore would be possible afterwards.
 pub const ERAS_AHEAD_MAX: u64 = 500;
 
-/// The random number that tells one restore's log from another's. It is 0 for a cluster that was never restored.
+/// The random number that tells one restore's log from another's. It is 0 for a cluster that was
+/// never restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 #[derive(Serialize, Deserialize, Encode, Decode)]
 #[cbor(transparent)]
@@ -41,7 +45,8 @@ pub struct Recovery {
     #[n(1)] pub stage: RecoveryStage,
     /// The latest era that an admin has begun or confirmed.
     #[n(2)] pub confirmed: Era,
-    /// Whether an operator has said that the old servers and the silent agents are gone, so that this log is no copy.
+    /// Whether an operator has said that the old servers and the silent agents are gone, so that
+    /// this log is no copy.
     #[n(3)] pub others_are_gone: bool,
 }
 
@@ -55,7 +60,8 @@ pub enum RecoveryStage {
     #[n(0)] Complete,
     /// The log was restored, and needs a majority of the agents before it takes over.
     #[n(1)] AwaitsAgents,
-    /// The leader has begun an era by itself. The cluster works, but an admin must learn that changes may be lost.
+    /// The leader has begun an era by itself. The cluster works, but an admin must learn that
+    /// changes may be lost.
     #[n(2)] Unconfirmed,
 }
 
@@ -78,8 +84,9 @@ impl State {
         self.settings.recovery.unwrap_or_default()
     }
 
-    /// Whether this log was restored, and the agents have not accepted it yet. Until then it may be a mere copy of a living
-    /// cluster, so it grants no lease, and its servers tell no client where to go.
+    /// Whether this log was restored, and the agents have not accepted it yet. Until then it may be
+    /// a mere copy of a living cluster, so it grants no lease, and its servers tell no client where
+    /// to go.
     #[must_use]
     pub fn awaits_agents(&self) -> bool {
         self.recovery().stage == RecoveryStage::AwaitsAgents

@@ -1,15 +1,19 @@
-//! A leader signs what agents remember for it, so that a later leader can tell their memory from a lie.
+//! A leader signs what agents remember for it, so that a later leader can tell their memory from a
+//! lie.
 
 use crate::{HighWaterMark, MembershipRecord, NodeId, ServiceName, State};
 use serde::{Deserialize, Serialize};
 
-/// A leader's signature. Agents cannot check it, and only hand it back. The default is valid for nothing.
+/// A leader's signature. Agents cannot check it, and only hand it back. The default is valid for
+/// nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Signature(pub [u8; 16]);
 
-/// The secret that the servers of a cluster share, and that a backup preserves. The core itself does no cryptography.
+/// The secret that the servers of a cluster share, and that a backup preserves. The core itself
+/// does no cryptography.
 ///
-/// Both functions must be pure and fast. `state` says which certificate authorities the cluster trusts.
+/// Both functions must be pure and fast. `state` says which certificate authorities the cluster
+/// trusts.
 pub trait LeaderKey: std::fmt::Debug + Send + Sync {
     /// Signs a statement.
     fn sign(&self, state: &State, statement: &[u8]) -> Signature;
@@ -19,7 +23,8 @@ pub trait LeaderKey: std::fmt::Debug + Send + Sync {
 }
 
 impl HighWaterMark {
-    /// The bytes that a leader signs. They name the node, so that one grant cannot make two witnesses.
+    /// The bytes that a leader signs. They name the node, so that one grant cannot make two
+    /// witnesses.
     #[must_use]
     pub fn statement(&self, node: NodeId) -> Vec<u8> {
         let numbers = [

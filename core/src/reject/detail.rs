@@ -8,7 +8,8 @@ use crate::{
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// What blocks a command. The answers to clients are kept, so no detail is much longer than a [`Note`].
+/// What blocks a command. The answers to clients are kept, so no detail is much longer than a
+/// [`Note`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the comment of a variant explains its values")]
@@ -86,7 +87,8 @@ pub enum Detail {
     #[n(34)] Fixed(#[n(0)] String),
     /// The primary of a stateless service has not reported that it has stopped.
     #[n(35)] MayRun,
-    /// The positions in the receipt do not show that the new primary lacks as little as the receipt claims.
+    /// The positions in the receipt do not show that the new primary lacks as little as the receipt
+    /// claims.
     #[n(36)] LacksMore,
     /// The counter has used all numbers of this era.
     #[n(37)] EraFull,

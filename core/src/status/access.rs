@@ -6,7 +6,8 @@ use crate::{Millis, Subject, Timestamp};
 
 /// A key of this age has missed its renewal by a month.
 const OLD_KEY_DAYS: u64 = 60;
-/// A user gets a warning in the last quarter of its lifetime, but at most this long before it expires.
+/// A user gets a warning in the last quarter of its lifetime, but at most this long before it
+/// expires.
 const ENDS_SOON: Millis = Millis(14 * DAY.0);
 
 impl AccessProblem {

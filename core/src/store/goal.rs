@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 pub enum Goal {
     /// It takes writes.
     ///
-    /// The configuration on disk must stay fenced, so that a restarted process takes no writes. A process that has
-    /// restarted since its last observation must not become primary, because it may have lost the writes for which the
-    /// leader chose it.
+    /// The configuration on disk must stay fenced, so that a restarted process takes no writes. A
+    /// process that has restarted since its last observation must not become primary, because it
+    /// may have lost the writes for which the leader chose it.
     Primary(PrimaryGoal),
-    /// It takes no writes, and replicates from this primary and no other. The link need not be up yet. A former primary
-    /// first compares the histories, and saves the writes that only it has.
+    /// It takes no writes, and replicates from this primary and no other. The link need not be up
+    /// yet. A former primary first compares the histories, and saves the writes that only it has.
     Replica {
         /// The epoch of the primary.
         epoch: Epoch,
@@ -28,8 +28,9 @@ pub enum Goal {
 }
 
 impl Goal {
-    /// Whether the leader has chosen this part of the goal by the instance's data, or will rely on the position in its proof.
-    /// It must then not be pursued for a process that has restarted since its last observation (promise 3).
+    /// Whether the leader has chosen this part of the goal by the instance's data, or will rely on
+    /// the position in its proof. It must then not be pursued for a process that has restarted
+    /// since its last observation (promise 3).
     #[must_use]
     pub fn relies_on_data(&self, aspect: Aspect) -> bool {
         match self {
@@ -46,9 +47,11 @@ pub struct PrimaryGoal {
     pub epoch: Epoch,
     /// How it waits for its replicas.
     pub acks: AckSettings,
-    /// The only replicas that may be attached and acknowledge writes, with the addresses of their instances.
+    /// The only replicas that may be attached and acknowledge writes, with the addresses of their
+    /// instances.
     pub members: BTreeMap<NodeId, Endpoint>,
-    /// During a switchover: it holds new writes back for at most this long. Acknowledged writes stay.
+    /// During a switchover: it holds new writes back for at most this long. Acknowledged writes
+    /// stay.
     pub pause: Option<Millis>,
 }
 
@@ -57,7 +60,8 @@ pub struct PrimaryGoal {
 pub struct AckSettings {
     /// How many replicas must have a write before it is acknowledged.
     pub write_acks: u32,
-    /// Whether the instance must refuse to acknowledge a write that fewer than `write_acks` replicas have.
+    /// Whether the instance must refuse to acknowledge a write that fewer than `write_acks`
+    /// replicas have.
     pub strict: bool,
 }
 
@@ -71,14 +75,16 @@ impl AckSettings {
 
 /// The part of its [`Goal`] that an instance is not proven to have.
 ///
-/// The parts are proven one at a time, so that a new primary serves even while an unwanted replica cannot be detached. A
-/// store may apply the whole goal for any of them, but it must not touch its role for another part.
+/// The parts are proven one at a time, so that a new primary serves even while an unwanted replica
+/// cannot be detached. A store may apply the whole goal for any of them, but it must not touch its
+/// role for another part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Aspect {
-    /// The role with its epoch, and a primary's [`acks`](PrimaryGoal::acks). A promotion ends a fence and any earlier pause.
+    /// The role with its epoch, and a primary's [`acks`](PrimaryGoal::acks). A promotion ends a
+    /// fence and any earlier pause.
     ///
-    /// It must not let in a replica that was detached before. That replica could acknowledge writes before the members are
-    /// set again, and no failover would look for them there.
+    /// It must not let in a replica that was detached before. That replica could acknowledge writes
+    /// before the members are set again, and no failover would look for them there.
     Role,
     /// A primary's [`pause`](PrimaryGoal::pause).
     Pause,
@@ -88,22 +94,24 @@ pub enum Aspect {
     Position,
 }
 
-/// What a fence does to the replicas and the clients of a primary. Both kinds make it refuse every write.
+/// What a fence does to the replicas and the clients of a primary. Both kinds make it refuse every
+/// write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FenceKind {
-    /// All replicas are disconnected, and new ones are refused. Otherwise a replica that attaches later could acknowledge
-    /// an earlier write, and a waiting client would count that write as done. Clients that wait for an acknowledgement are
-    /// disconnected too.
+    /// All replicas are disconnected, and new ones are refused. Otherwise a replica that attaches
+    /// later could acknowledge an earlier write, and a waiting client would count that write as
+    /// done. Clients that wait for an acknowledgement are disconnected too.
     Full,
-    /// The replicas stay attached, because the successor may still lack the last bytes. Clients whose writes are paused
-    /// stay connected, and their writes are never done.
+    /// The replicas stay attached, because the successor may still lack the last bytes. Clients
+    /// whose writes are paused stay connected, and their writes are never done.
     Switchover,
 }
 
-/// What the agent's state machine asks of the reconciler of an instance. Every request is safe to repeat.
+/// What the agent's state machine asks of the reconciler of an instance. Every request is safe to
+/// repeat.
 ///
-/// A step with an unknown outcome may take effect at any later time. So a store must end its abandoned commands before
-/// it reads the facts that prove a goal.
+/// A step with an unknown outcome may take effect at any later time. So a store must end its
+/// abandoned commands before it reads the facts that prove a goal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreRequest {
     /// Make the instance what it should be.
@@ -113,13 +121,14 @@ pub enum StoreRequest {
         /// The part in which the latest report differs from the goal.
         aspect: Aspect,
     },
-    /// Make the instance refuse writes at once. This must work in every state of the instance, and interrupts any other
-    /// request.
+    /// Make the instance refuse writes at once. This must work in every state of the instance, and
+    /// interrupts any other request.
     Fence(FenceKind),
-    /// Check whether the instance at this endpoint answers. It is the primary, or the replica that would replace it.
+    /// Check whether the instance at this endpoint answers. It is the primary, or the replica that
+    /// would replace it.
     Probe(Endpoint),
-    /// Note that an operator has given up the instance's data. When it is next told to follow the primary of this epoch,
-    /// it copies all data from there.
+    /// Note that an operator has given up the instance's data. When it is next told to follow the
+    /// primary of this epoch, it copies all data from there.
     Rebuild(Epoch),
 }
 
@@ -151,8 +160,8 @@ impl StoreRequest {
 
     /// Whether the request is only for the process that the agent knew when it made the request.
     ///
-    /// Promise 3: a restarted primary may have lost writes. It must not be promoted, and must not admit its replicas, which
-    /// would then replace their data with its own.
+    /// Promise 3: a restarted primary may have lost writes. It must not be promoted, and must not
+    /// admit its replicas, which would then replace their data with its own.
     pub(crate) fn is_void_after_restart(&self) -> bool {
         self.of_primary().is_some()
     }

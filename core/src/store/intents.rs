@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// How many earlier acts the journal keeps.
 const KEPT: usize = 32;
-/// How long the agent reports an act, in milliseconds. A server that has forgotten an old act would take it for new.
+/// How long the agent reports an act, in milliseconds. A server that has forgotten an old act would
+/// take it for new.
 const REPORTED_FOR: u64 = 600_000;
 
 /// What operators read about a lost journal.
@@ -19,7 +20,8 @@ pub const LOST_JOURNAL: &str = "the agent could not read its journal, so this in
 pub struct Intent {
     /// The act, such as "copying all data".
     pub what: String,
-    /// Why. It names the epoch, so that the same problem under a later primary counts as another reason.
+    /// Why. It names the epoch, so that the same problem under a later primary counts as another
+    /// reason.
     pub why: String,
     /// What a restarted agent needs to finish or undo the act.
     pub detail: String,
@@ -36,8 +38,9 @@ impl Intent {
 
 /// The destructive acts on one instance.
 ///
-/// A journal that cannot be read may have said that the instance lacks writes, or that the agent was replacing its data.
-/// So the instance's position is unknown from then on, and the agent destroys nothing until an operator has looked at it.
+/// A journal that cannot be read may have said that the instance lacks writes, or that the agent
+/// was replacing its data. So the instance's position is unknown from then on, and the agent
+/// destroys nothing until an operator has looked at it.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Intents {
     /// The act that has begun, and is not known to have ended.
@@ -46,7 +49,8 @@ pub struct Intents {
     begun: Vec<Intent>,
     /// When the latest of them began.
     begun_at: Option<Timestamp>,
-    /// Whether an earlier journal could not be read, and no operator has looked at the instance since.
+    /// Whether an earlier journal could not be read, and no operator has looked at the instance
+    /// since.
     is_lost: bool,
 }
 
@@ -92,7 +96,8 @@ impl Intents {
         self.begun_at = None;
     }
 
-    /// Forgets how often each act was done, and a lost journal, because an operator has looked at the instance.
+    /// Forgets how often each act was done, and a lost journal, because an operator has looked at
+    /// the instance.
     pub fn reset(&mut self) {
         self.forget_attempts();
         self.accept_loss();

@@ -1,10 +1,13 @@
-//! What passes between an agent and a store: desired state in, typed evidence out. It is the same for every kind of
-//! store.
+//! What passes between an agent and a store: desired state in, typed evidence out. It is the same
+//! for every kind of store.
 //!
-//! 1. The agent's state machine derives a [`Goal`] from the leader's directive, and compares it with the latest
-//!    [`StoreReport`]. If they differ in some [`Aspect`], it sends a [`StoreRequest`].
-//! 2. The reconciler of the instance reads the store's facts, and asks the store's plan what comes [`Next`].
-//! 3. If that is a step, [`Planned::admit`] decides whether it may be taken now. The reconciler takes it, and reads again.
+//! 1. The agent's state machine derives a [`Goal`] from the leader's directive, and compares it
+//!    with the latest [`StoreReport`]. If they differ in some [`Aspect`], it sends a
+//!    [`StoreRequest`].
+//! 2. The reconciler of the instance reads the store's facts, and asks the store's plan what comes
+//!    [`Next`].
+//! 3. If that is a step, [`Planned::admit`] decides whether it may be taken now. The reconciler
+//!    takes it, and reads again.
 //! 4. Once the facts prove the goal, the [`Reporter`] puts that into the next report.
 //!
 //! All of this is pure, so the simulation runs the same code as the agent.

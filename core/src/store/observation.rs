@@ -28,14 +28,16 @@ pub enum Observed {
 pub struct Observation {
     /// Whether the process exists.
     pub presence: Presence,
-    /// Identifies the process; 0 while unknown. If acknowledged writes survive a restart, it identifies
-    /// the stored data instead. It must change whenever the instance may have lost acknowledged writes.
+    /// Identifies the process; 0 while unknown. If acknowledged writes survive a restart, it
+    /// identifies the stored data instead. It must change whenever the instance may have lost
+    /// acknowledged writes.
     pub run: u64,
-    /// The `run` of an earlier process, if the instance is proven to have every write that this run had when it ended, as
-    /// after an orderly stop. A driver reports it only until the instance is attached or promoted, and only with a position.
+    /// The `run` of an earlier process, if the instance is proven to have every write that this run
+    /// had when it ended, as after an orderly stop. A driver reports it only until the instance is
+    /// attached or promoted, and only with a position.
     pub continues: Option<u64>,
-    /// The health of the instance. After a change of `run`, a linked replica must be [`Health::Starting`] until it has
-    /// received again what it lost.
+    /// The health of the instance. After a change of `run`, a linked replica must be
+    /// [`Health::Starting`] until it has received again what it lost.
     pub health: Health,
     /// The role that the instance's own state shows.
     pub role: Observed,
@@ -43,7 +45,8 @@ pub struct Observation {
     pub position: Position,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
-    /// As primary: the result of the latest test write. Without one, the health of the service is unknown.
+    /// As primary: the result of the latest test write. Without one, the health of the service is
+    /// unknown.
     pub writes: Writes,
     /// A remark, such as the error that makes the instance fail.
     pub note: Note,
@@ -53,8 +56,8 @@ pub struct Observation {
     pub facts: InstanceFacts,
 }
 
-/// The kind of an [`Observation`]. The agent logs each change of it. Tests compare the shapes that real stores produce
-/// with those of the simulation's model.
+/// The kind of an [`Observation`]. The agent logs each change of it. Tests compare the shapes that
+/// real stores produce with those of the simulation's model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shape {
     presence: Presence,
@@ -115,12 +118,12 @@ impl Observation {
         }
     }
 
-    /// The instance runs, but its agent cannot reach it. For example, the instance refuses the agent's
-    /// login or has no free connection, or the agent lacks a resource.
+    /// The instance runs, but its agent cannot reach it. For example, the instance refuses the
+    /// agent's login or has no free connection, or the agent lacks a resource.
     ///
-    /// The instance keeps the role and the position that were seen last. No stall is counted, because
-    /// clients may be served well. The link of a replica counts as down: the agent cannot see it, and the
-    /// replica could not take over.
+    /// The instance keeps the role and the position that were seen last. No stall is counted,
+    /// because clients may be served well. The link of a replica counts as down: the agent cannot
+    /// see it, and the replica could not take over.
     #[must_use]
     pub fn unseen(run: u64, role: Observed, position: Position, why: Note) -> Self {
         let role = match role {
@@ -142,8 +145,8 @@ impl Observation {
         }
     }
 
-    /// Whether the instance runs but the agent cannot observe it. An instance that does not answer is failing
-    /// instead.
+    /// Whether the instance runs but the agent cannot observe it. An instance that does not answer
+    /// is failing instead.
     #[must_use]
     pub fn is_unseen(&self) -> bool {
         self.presence == Presence::Unknown && self.health.serves()

@@ -1,7 +1,7 @@
 //! What the plan of a store returns, and the rules by which a step may be taken.
 //!
-//! A plan says what kind of step it wants and what the step needs. It postpones nothing for maintenance,
-//! and it cannot write to the journal. [`Planned::admit`] alone applies both.
+//! A plan says what kind of step it wants and what the step needs. It postpones nothing for
+//! maintenance, and it cannot write to the journal. [`Planned::admit`] alone applies both.
 
 use super::{Aspect, Goal, Intent, Intents, Observed, Precondition};
 use crate::{Note, Position, Rejoin, Timestamp};
@@ -12,13 +12,15 @@ use std::{fmt, time::Duration};
 pub enum StepKind {
     /// The step keeps writes or acknowledgements out. It is always taken.
     Fence,
-    /// The step belongs to a change of role that the leader has decided. It is taken in maintenance too, because
-    /// otherwise a replica would stay with a dead primary, and a primary without a successor would stay fenced. A repair
-    /// never counts as this kind.
+    /// The step belongs to a change of role that the leader has decided. It is taken in maintenance
+    /// too, because otherwise a replica would stay with a dead primary, and a primary without a
+    /// successor would stay fenced. A repair never counts as this kind.
     Role,
-    /// Any other step that destroys nothing, such as a start or the repair of a setting. It waits during maintenance.
+    /// Any other step that destroys nothing, such as a start or the repair of a setting. It waits
+    /// during maintenance.
     Routine,
-    /// The step destroys data or logs. It waits during maintenance, and the journal records it before it begins.
+    /// The step destroys data or logs. It waits during maintenance, and the journal records it
+    /// before it begins.
     Destructive(Intent),
 }
 
@@ -31,7 +33,8 @@ pub struct Planned<Step> {
     pub kind: StepKind,
     /// What must be true for the step to succeed. If one of these is not, the step is not tried.
     pub needs: Vec<Precondition>,
-    /// What operators read after the step has succeeded. Empty unless the step affects somebody else.
+    /// What operators read after the step has succeeded. Empty unless the step affects somebody
+    /// else.
     pub notices: Vec<String>,
 }
 
@@ -43,8 +46,8 @@ pub enum Maintenance {
     Off,
     /// The node is in maintenance.
     On,
-    /// No leader has said it since the machine booted. An operator may have rebooted it during a maintenance, so this
-    /// allows no more than [`Self::On`].
+    /// No leader has said it since the machine booted. An operator may have rebooted it during a
+    /// maintenance, so this allows no more than [`Self::On`].
     Unknown,
 }
 
@@ -112,7 +115,8 @@ impl<Step> Planned<Step> {
 }
 
 impl<Step: fmt::Display> Planned<Step> {
-    /// Decides whether this step towards a goal may be taken now, and records a destructive one in `intents`.
+    /// Decides whether this step towards a goal may be taken now, and records a destructive one in
+    /// `intents`.
     ///
     /// # Errors
     /// Why the step must not be taken. `intents` is unchanged then.
@@ -161,11 +165,11 @@ impl<Step: fmt::Display> Planned<Step> {
 /// What the facts show once a request is fulfilled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
-    /// The position of the instance. The leader relies on it after a fence, a pause or a change of the members, when the
-    /// instance is idle, and when it has asked for the position.
+    /// The position of the instance. The leader relies on it after a fence, a pause or a change of
+    /// the members, when the instance is idle, and when it has asked for the position.
     pub position: Position,
-    /// For a former primary that follows now: how its history compares with its successor's, and what became of the
-    /// writes that only it had.
+    /// For a former primary that follows now: how its history compares with its successor's, and
+    /// what became of the writes that only it had.
     pub rejoin: Option<(Rejoin, Note)>,
     /// After a probe: whether the primary answers. None if the store cannot tell.
     pub sees_primary: Option<bool>,
@@ -199,7 +203,8 @@ pub enum Next<Step> {
     Take(Planned<Step>),
     /// The facts prove the goal.
     Reached(Proof),
-    /// The facts show that the [open act](Attempt::open_intent) has ended. Close it in the journal, and read again.
+    /// The facts show that the [open act](Attempt::open_intent) has ended. Close it in the journal,
+    /// and read again.
     CloseIntent,
     /// Read again after this time. The plan must limit its waits by [`Attempt::waited`].
     Wait(Duration),
@@ -227,7 +232,8 @@ pub struct Attempt<Step> {
     pub since_step: Duration,
     /// The steps that were sent, the latest last.
     pub taken: Vec<Step>,
-    /// The destructive act that has begun and is not known to have ended, also under an earlier process of the agent.
+    /// The destructive act that has begun and is not known to have ended, also under an earlier
+    /// process of the agent.
     pub open_intent: Option<Intent>,
 }
 
@@ -256,11 +262,13 @@ impl<Step> Attempt<Step> {
 /// What a plan knows between requests, beside the facts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Upkeep<'a> {
-    /// What the instance should be. It has a goal even while its process is stopped. None if no leader has named one.
+    /// What the instance should be. It has a goal even while its process is stopped. None if no
+    /// leader has named one.
     pub goal: Option<&'a Goal>,
     /// As [`Attempt::open_intent`].
     pub open_intent: Option<&'a Intent>,
-    /// Tells an operator's work from an accident. A plan need not leave any step out for it, because [`Repair::admit`] does.
+    /// Tells an operator's work from an accident. A plan need not leave any step out for it,
+    /// because [`Repair::admit`] does.
     pub maintenance: Maintenance,
 }
 
@@ -319,7 +327,8 @@ impl<Step: fmt::Display> Repair<Step> {
     }
 }
 
-/// The plan of a store that takes a whole goal as one step. `role` and `proof` are what the store shows now.
+/// The plan of a store that takes a whole goal as one step. `role` and `proof` are what the store
+/// shows now.
 #[must_use]
 pub fn in_one_step(
     goal: &Goal,
@@ -330,7 +339,8 @@ pub fn in_one_step(
     if attempt.aspect == Aspect::Position {
         return Next::Reached(proof);
     }
-    // The step applies the whole goal, so for any other part it would promote an instance that is no longer primary.
+    // The step applies the whole goal, so for any other part it would promote an instance that is
+    // no longer primary.
     let may_step = attempt.aspect == Aspect::Role || role == Observed::Writable;
     if attempt.taken.is_empty() && may_step {
         return Next::step(StepKind::Role, goal.clone());

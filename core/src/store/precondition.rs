@@ -1,5 +1,5 @@
-//! What a step needs. Each precondition carries the facts by which it is judged, so that the report can say what is
-//! missing. A fact that is unknown never satisfies a precondition.
+//! What a step needs. Each precondition carries the facts by which it is judged, so that the report
+//! can say what is missing. A fact that is unknown never satisfies a precondition.
 
 use crate::Endpoint;
 
@@ -57,7 +57,8 @@ pub struct StoreVersion {
 }
 
 impl StoreVersion {
-    /// Reads the beginning of a version such as `8.4.3-log`. None if it does not begin with two numbers.
+    /// Reads the beginning of a version such as `8.4.3-log`. None if it does not begin with two
+    /// numbers.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut numbers = text.split(['.', '-']).map(str::parse);

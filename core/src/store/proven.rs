@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 
 /// What the facts of an instance have proven it to be. It has the shape of a [`Goal`](super::Goal).
 ///
-/// No store shows all of its goal in each observation: Redis, for one, does not show a pause. So a proof stands until a
-/// step is sent that may change the same part, or until an observation contradicts it.
+/// No store shows all of its goal in each observation: Redis, for one, does not show a pause. So a
+/// proof stands until a step is sent that may change the same part, or until an observation
+/// contradicts it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proven {
     /// No agent has given the instance a role yet. An operator may have set up its replication.
     Unmanaged,
-    /// Nothing is proven. The instance was fenced, a step had an unknown outcome, or the store or the agent has restarted.
+    /// Nothing is proven. The instance was fenced, a step had an unknown outcome, or the store or
+    /// the agent has restarted.
     Unknown,
     /// The instance was made primary, and no fence has succeeded since.
     Primary(ProvenPrimary),
@@ -58,8 +60,8 @@ pub enum Promotion {
 /// Which replicas may be attached to a primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Attachable {
-    /// The agent has named no replicas since the promotion. Without members it names none, because that would detach the
-    /// replicas of an adopted primary whose agents have not joined yet.
+    /// The agent has named no replicas since the promotion. Without members it names none, because
+    /// that would detach the replicas of an adopted primary whose agents have not joined yet.
     NotSet,
     /// These members, and no other replica.
     Only(BTreeMap<NodeId, Endpoint>),
@@ -117,15 +119,17 @@ impl Proven {
             }
     }
 
-    /// Gives up the proof of the role. An unmanaged instance stays unmanaged, so that its replication is left alone.
+    /// Gives up the proof of the role. An unmanaged instance stays unmanaged, so that its
+    /// replication is left alone.
     pub(super) fn forget(&mut self) {
         if *self != Self::Unmanaged {
             *self = Self::Unknown;
         }
     }
 
-    /// Gives up what a request for a primary makes uncertain from its beginning, because the agent may end before it
-    /// hears the outcome. A store may apply the whole goal at once, so this covers every part that differs.
+    /// Gives up what a request for a primary makes uncertain from its beginning, because the agent
+    /// may end before it hears the outcome. A store may apply the whole goal at once, so this
+    /// covers every part that differs.
     pub(crate) fn doubt_during(&mut self, request: &StoreRequest) {
         let Some((goal, aspect)) = request.of_primary() else {
             return;
@@ -162,8 +166,8 @@ impl ProvenPrimary {
 
     /// The first part in which this primary differs from its goal.
     pub(crate) fn difference(&self, goal: &PrimaryGoal, now: Moment) -> Option<Aspect> {
-        // Promise 3: after a change of the policy, the primary must not keep the old settings. They wait during a
-        // switchover, because a promotion would end the pause.
+        // Promise 3: after a change of the policy, the primary must not keep the old settings. They
+        // wait during a switchover, because a promotion would end the pause.
         let is_steady = goal.pause.is_none() && !self.is_paused(now);
         if self.promotion == Promotion::Undone || (is_steady && self.acks != Some(goal.acks)) {
             return Some(Aspect::Role);
@@ -179,7 +183,8 @@ impl ProvenPrimary {
 }
 
 impl Attachable {
-    /// Whether nothing is left to do for these members. A member that has moved needs a new permission.
+    /// Whether nothing is left to do for these members. A member that has moved needs a new
+    /// permission.
     fn is(&self, wanted: &BTreeMap<NodeId, Endpoint>) -> bool {
         match self {
             Self::NotSet => wanted.is_empty(),

@@ -13,10 +13,11 @@ pub struct StoreReport {
     pub seen: Observation,
     /// What the instance is proven to be.
     pub proven: Proven,
-    /// Whether a fence may have left replicas attached, because it was for a switchover or its outcome is unknown.
+    /// Whether a fence may have left replicas attached, because it was for a switchover or its
+    /// outcome is unknown.
     pub is_partly_fenced: bool,
-    /// Whether the instance was told to follow a primary after the latest observation. It may have discarded data for
-    /// that, and only an observation shows it.
+    /// Whether the instance was told to follow a primary after the latest observation. It may have
+    /// discarded data for that, and only an observation shows it.
     pub is_stale: bool,
 }
 
@@ -47,8 +48,8 @@ impl RequestError {
     }
 }
 
-/// Keeps the [`StoreReport`] of one instance. Tell it of each observation, and of the beginning and the end of each
-/// request.
+/// Keeps the [`StoreReport`] of one instance. Tell it of each observation, and of the beginning and
+/// the end of each request.
 #[derive(Debug, Clone)]
 pub struct Reporter {
     report: StoreReport,
@@ -62,12 +63,14 @@ pub struct Reporter {
 struct Pending {
     request: StoreRequest,
     began: Moment,
-    /// Whether the process has exited or restarted since. The request then proves nothing about the present one.
+    /// Whether the process has exited or restarted since. The request then proves nothing about the
+    /// present one.
     is_void: bool,
 }
 
 impl Reporter {
-    /// Begins with what is known before the first observation. `run` is the process that an earlier agent saw last.
+    /// Begins with what is known before the first observation. `run` is the process that an earlier
+    /// agent saw last.
     pub(crate) fn new(report: StoreReport, run: u64) -> Self {
         Self {
             report,
@@ -82,7 +85,8 @@ impl Reporter {
         &self.report
     }
 
-    /// Takes an observation in. It replaces the previous one, and ends every proof that it contradicts.
+    /// Takes an observation in. It replaces the previous one, and ends every proof that it
+    /// contradicts.
     pub fn observed(&mut self, seen: Observation) {
         let is_restarted = seen.run != 0 && self.run != 0 && seen.run != self.run;
         if seen.run != 0 {
@@ -108,7 +112,8 @@ impl Reporter {
         self.report.seen = seen;
     }
 
-    /// Notes the beginning of a request. If the previous one has not ended, its outcome stays unknown for good.
+    /// Notes the beginning of a request. If the previous one has not ended, its outcome stays
+    /// unknown for good.
     pub fn begin(&mut self, now: Moment, request: StoreRequest) {
         if let Some(replaced) = self.pending.take() {
             self.may_have_changed(&replaced.request);
@@ -205,7 +210,8 @@ impl Reporter {
         };
         if aspect == Aspect::Members {
             primary.members = Attachable::Only(goal.members);
-            // Only the position after the other replicas were detached covers all that they acknowledged.
+            // Only the position after the other replicas were detached covers all that they
+            // acknowledged.
             report.seen.position = position;
         } else if let Some(lasting) = goal.pause {
             // The store's own timer began later, so it cannot end earlier.
@@ -222,7 +228,8 @@ impl Reporter {
         match request {
             StoreRequest::Fence(_) => {
                 report.is_partly_fenced = true;
-                // If the lease is renewed before a fence succeeds, only another promotion lets writes in again.
+                // If the lease is renewed before a fence succeeds, only another promotion lets
+                // writes in again.
                 if let Proven::Primary(primary) = &mut report.proven {
                     primary.acks = None;
                 }
@@ -246,7 +253,8 @@ impl Reporter {
     }
 }
 
-/// A store may have applied the members and the pause together with the role, or not. So neither is proven yet.
+/// A store may have applied the members and the pause together with the role, or not. So neither is
+/// proven yet.
 fn newly_promoted(goal: &PrimaryGoal) -> ProvenPrimary {
     ProvenPrimary {
         epoch: goal.epoch,
@@ -264,9 +272,11 @@ fn newly_promoted(goal: &PrimaryGoal) -> ProvenPrimary {
     }
 }
 
-/// Whether a primary refuses writes. An earlier process of the agent may have ended during a promotion or a fence.
+/// Whether a primary refuses writes. An earlier process of the agent may have ended during a
+/// promotion or a fence.
 ///
-/// If somebody else has made a promoted instance a replica, it may have lost its data. It must not be promoted again.
+/// If somebody else has made a promoted instance a replica, it may have lost its data. It must not
+/// be promoted again.
 fn has_fallen_back(primary: &ProvenPrimary, role: Observed) -> bool {
     match role {
         Observed::Fenced => true,

@@ -1,4 +1,5 @@
-//! The messages about refused callers. Each continues the sentence of a reject, where "it" is the caller.
+//! The messages about refused callers. Each continues the sentence of a reject, where "it" is the
+//! caller.
 
 use crate::access::Denied;
 use std::fmt;

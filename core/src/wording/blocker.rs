@@ -1,6 +1,7 @@
 //! The messages that tell an operator why the leader does not act.
 //!
-//! Each has up to three parts: what is so ([`Blocker::about`]), why ([`Blocker::why`]), and what to do.
+//! Each has up to three parts: what is so ([`Blocker::about`]), why ([`Blocker::why`]), and what to
+//! do.
 
 use super::{agreeing, counted, listed, quoted};
 use crate::decision::{
@@ -36,8 +37,8 @@ impl Blocker {
         }
     }
 
-    /// The cause and the next step for a failure that has not happened. While the primary serves, it would be harmful
-    /// to accept a loss or to vouch for a fence, so this never advises either.
+    /// The cause and the next step for a failure that has not happened. While the primary serves,
+    /// it would be harmful to accept a loss or to vouch for a fence, so this never advises either.
     #[must_use]
     pub fn forecast(&self) -> String {
         const LOOK: &str = "Get the replicas back in sync";
@@ -585,7 +586,8 @@ impl Display for ProofGap {
     }
 }
 
-/// A forecast treats a replica without a link as if it had restarted, so it must not claim a restart.
+/// A forecast treats a replica without a link as if it had restarted, so it must not claim a
+/// restart.
 fn foreseen(gap: &ProofGap) -> String {
     let is_absent = |missing: &Missing| {
         matches!(

@@ -1,4 +1,5 @@
-//! The messages of findings. Each says what is so, then why, and then what to do, and needs no heading.
+//! The messages of findings. Each says what is so, then why, and then what to do, and needs no
+//! heading.
 
 use super::{agreeing, blocker, capitalized, counted, listed, quoted, size, stage, until};
 use crate::access::AccessProblem;
@@ -447,7 +448,8 @@ impl Display for Finding {
     }
 }
 
-/// A service or node by its bare name, as commands take it. Anything else as it reads in a sentence.
+/// A service or node by its bare name, as commands take it. Anything else as it reads in a
+/// sentence.
 fn name_of(subject: &Subject) -> String {
     if let Subject::Service(name) = subject {
         name.to_string()

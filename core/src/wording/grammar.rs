@@ -60,8 +60,8 @@ pub fn size(bytes: u64) -> String {
     format!("{}.{} {unit}", tenths / 10, tenths % 10)
 }
 
-/// The text with a capital first letter, for the beginning of a sentence. Do not use it for a text that begins with
-/// a name.
+/// The text with a capital first letter, for the beginning of a sentence. Do not use it for a text
+/// that begins with a name.
 pub(super) fn capitalized(text: impl Display) -> String {
     let mut text = text.to_string();
     if let Some(first) = text.get_mut(..1) {

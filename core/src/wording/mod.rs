@@ -1,19 +1,20 @@
 //! Turns reasons into sentences, with one file for each kind of reason.
 //!
-//! A reason is an enum with values, such as [`Problem`](crate::Problem). Code that decides builds reasons and
-//! never sentences. So programs and tests compare values, and a new wording changes no replicated state.
+//! A reason is an enum with values, such as [`Problem`](crate::Problem). Code that decides builds
+//! reasons and never sentences. So programs and tests compare values, and a new wording changes no
+//! replicated state.
 //!
 //! A kind of reason needs three things to be sent as the gRPC message `Reason`:
 //!
-//! 1. `#[serde(tag = "code", content = "values", rename_all = "snake_case")]`. The names of its variants and
-//!    fields are thereby part of the protocol.
+//! 1. `#[serde(tag = "code", content = "values", rename_all =
+//!    "snake_case")]`. The names of its variants and fields are thereby part of the protocol.
 //! 2. A variant that holds [`Unknown`], and `From<Unknown>`.
 //! 3. `Display`, in a file of this module.
 //!
 //! `core/tests/reasons` has an example of every reason.
 //!
-//! The messages are for somebody who was just woken. They say what is so, then why, and then what to do. They use
-//! names instead of ids, and [`counted`], [`listed`] and [`size`] for numbers.
+//! The messages are for somebody who was just woken. They say what is so, then why, and then what
+//! to do. They use names instead of ids, and [`counted`], [`listed`] and [`size`] for numbers.
 
 mod access;
 mod blocker;

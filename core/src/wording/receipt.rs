@@ -59,7 +59,8 @@ impl Display for Evidence {
                 "{node} was running, but a test write made no progress for {stalled}{}",
                 aside(note)
             ),
-            // The cause is that of the failover, which every message about the failover states already.
+            // The cause is that of the failover, which every message about the failover states
+            // already.
             Self::Idle { node, idle, .. } => {
                 write!(f, "{node} sent heartbeats, but took no writes for {idle}")
             }
@@ -99,7 +100,8 @@ impl Account {
 }
 
 impl Receipt {
-    /// Says what became of the writes that the proof of completeness does not cover. None if it covers all.
+    /// Says what became of the writes that the proof of completeness does not cover. None if it
+    /// covers all.
     #[must_use]
     pub fn other_writes(&self) -> Option<String> {
         let account = &self.account;

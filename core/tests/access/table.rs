@@ -186,7 +186,8 @@ fn every_command_from_every_identity() {
     );
 }
 
-/// The compiler makes `rules.rs` name every command. So this test reads the list of commands from that file.
+/// The compiler makes `rules.rs` name every command. So this test reads the list of commands from
+/// that file.
 #[test]
 fn every_command_with_a_rule_has_a_row() {
     let names: Vec<String> = all().into_iter().map(|(name, _)| name).collect();

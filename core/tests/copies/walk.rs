@@ -60,7 +60,8 @@ impl World {
         }
     }
 
-    /// Runs `act` on the catalog and checks every rule. With `lossy`, the action may report or accept a loss.
+    /// Runs `act` on the catalog and checks every rule. With `lossy`, the action may report or
+    /// accept a loss.
     pub(super) fn step<R: std::fmt::Debug>(
         &mut self,
         lossy: bool,

@@ -193,8 +193,8 @@ fn heal(world: &mut World) {
     }
 }
 
-/// Checks that the service recovers with every acknowledged write. A blocker for unproven completeness
-/// is allowed too: an operator must then accept the loss.
+/// Checks that the service recovers with every acknowledged write. A blocker for unproven
+/// completeness is allowed too: an operator must then accept the loss.
 fn ends_well(mut world: World) -> Result<(), String> {
     heal(&mut world);
     let whole = world.comes(HEALS_WITHIN, World::is_whole);

@@ -1,5 +1,5 @@
-//! Random faults in the model world, with stores that apply a goal in one step. `tenure_world::faults` lists the
-//! environment variables that choose the seeds.
+//! Random faults in the model world, with stores that apply a goal in one step.
+//! `tenure_world::faults` lists the environment variables that choose the seeds.
 
 use tenure_world::faults::{check, further_seeds, seeds};
 

@@ -1,8 +1,9 @@
-//! One example of every reason, in the text files of this directory: its JSON, its message and its stored bytes.
-//! The files are also where the messages of the core can be read as a whole.
+//! One example of every reason, in the text files of this directory: its JSON, its message and its
+//! stored bytes. The files are also where the messages of the core can be read as a whole.
 //!
-//! To add an example, add a paragraph with its JSON, and run the test with `TENURE_WRITE_GOLDEN=1`. A message may
-//! change freely. Other JSON breaks clients, and other bytes break servers of another version.
+//! To add an example, add a paragraph with its JSON, and run the test with `TENURE_WRITE_GOLDEN=1`.
+//! A message may change freely. Other JSON breaks clients, and other bytes break servers of another
+//! version.
 
 mod runbook;
 

@@ -1,4 +1,5 @@
-//! Every code has an entry in the runbook, and the entry shows the messages that Tenure really prints.
+//! Every code has an entry in the runbook, and the entry shows the messages that Tenure really
+//! prints.
 
 use super::messages_of;
 use std::collections::BTreeSet;

@@ -45,8 +45,8 @@ impl Generator<'_> {
         Command::Batch((0..count).map(|_| self.command()).collect())
     }
 
-    /// A batch that removes a node and adds a new one, perhaps under the same name. Half of the batches end with an
-    /// invalid command, and roll back.
+    /// A batch that removes a node and adds a new one, perhaps under the same name. Half of the
+    /// batches end with an invalid command, and roll back.
     fn rename(&mut self) -> Command {
         let (node, name) = (self.node_id(), self.node_name());
         let expected = self.expected(&Key::Node(node));
@@ -93,7 +93,8 @@ impl Generator<'_> {
         }
     }
 
-    /// Usually picks an instance of a service with a primary. Half the time, the instance is from the in-sync set.
+    /// Usually picks an instance of a service with a primary. Half the time, the instance is from
+    /// the in-sync set.
     pub(super) fn placed_with_primary(&mut self) -> (ServiceName, NodeId) {
         let services = self.state.services().values();
         let services = services.filter(|s| s.kind() == ServiceKind::Primary);

@@ -20,7 +20,8 @@ use tenure_core::{
 };
 use tenure_world::dice::Dice;
 
-/// The number of entries per seed. The state remembers removed nodes, so a longer walk would only get slower.
+/// The number of entries per seed. The state remembers removed nodes, so a longer walk would only
+/// get slower.
 const STEPS_PER_SEED: u64 = 1_500;
 const STEPS: u64 = 8 * STEPS_PER_SEED;
 
@@ -233,8 +234,8 @@ impl Walk {
         assert!(outcome.into_result().is_err(), "{}", self.label);
     }
 
-    /// Applies the plan for a random topology to a copy of the state. Every step must succeed, and a second plan must
-    /// have no steps.
+    /// Applies the plan for a random topology to a copy of the state. Every step must succeed, and
+    /// a second plan must have no steps.
     fn plan(&mut self, counts: &mut Counts) {
         let wanted = wish::topology(&mut self.dice);
         let remove = self.dice.percent(50);

@@ -1,4 +1,5 @@
-//! People know nodes by their names, so no reject and no entry of the history may have the id in place of the name.
+//! People know nodes by their names, so no reject and no entry of the history may have the id in
+//! place of the name.
 
 use std::fmt::{Debug, Display};
 use tenure_core::{Applied, Detail, NodeId, Outcome, State};
@@ -18,7 +19,8 @@ pub fn check(state: &State, applied: &Applied, label: &str) {
     }
 }
 
-/// A sentence prints an id as a bare number, so this searches the values from which the sentence is made.
+/// A sentence prints an id as a bare number, so this searches the values from which the sentence is
+/// made.
 fn has_no_known_id(state: &State, reason: &(impl Debug + Display), label: &str) {
     for rest in format!("{reason:?}").split("NodeId(").skip(1) {
         let (digits, _) = rest.split_once(')').expect("a whole id");

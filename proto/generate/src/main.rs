@@ -1,7 +1,8 @@
-//! Generates the wire code of the protocol and of the benches from the `.proto` files: `cargo run -p tenure-generate`.
+//! Generates the wire code of the protocol and of the benches from the `.proto` files:
+//! `cargo run -p tenure-generate`.
 //!
-//! The generated code is in the repository, because generating it took a tenth of the first build. A test here
-//! checks that it is current.
+//! The generated code is in the repository, because generating it took a tenth of the first build.
+//! A test here checks that it is current.
 
 use std::error::Error;
 use std::fs;

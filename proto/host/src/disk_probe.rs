@@ -13,7 +13,8 @@ const EVERY: Duration = Duration::from_secs(1);
 /// A write that takes this long counts as hanging.
 const HANGS_AFTER: Duration = Duration::from_secs(3);
 
-/// The test writes to one directory. They run on a thread of their own, which ends after this value is dropped.
+/// The test writes to one directory. They run on a thread of their own, which ends after this value
+/// is dropped.
 #[derive(Debug)]
 pub struct DiskProbe(watch::Receiver<Progress>);
 

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use crate::pinned::Guarded;
 
-/// Replaces a file by one that only its owner can read, and makes missing directories. A file of root with the mode 0640
-/// stays readable for its group. The new file is durable when this returns.
+/// Replaces a file by one that only its owner can read, and makes missing directories. A file of
+/// root with the mode 0640 stays readable for its group. The new file is durable when this returns.
 ///
 /// # Errors
 /// The system's error. A retry is safe.
@@ -55,7 +55,8 @@ fn directory(path: &Path) -> &Path {
     directory.unwrap_or(Path::new("."))
 }
 
-/// Creates a directory and its missing parents. Only this user may enter them, because they can hold clients' data.
+/// Creates a directory and its missing parents. Only this user may enter them, because they can
+/// hold clients' data.
 ///
 /// # Errors
 /// The system's error. A retry is safe.

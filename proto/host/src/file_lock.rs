@@ -4,8 +4,8 @@ use std::fs::{File, TryLockError};
 
 /// An exclusive `flock`, which ends when this value is dropped.
 ///
-/// Closing the file is not enough to end the lock. A child process that another thread has just forked has a copy of
-/// the descriptor until its `exec`, and the lock would last that long.
+/// Closing the file is not enough to end the lock. A child process that another thread has just
+/// forked has a copy of the descriptor until its `exec`, and the lock would last that long.
 #[derive(Debug)]
 pub struct FileLock(File);
 

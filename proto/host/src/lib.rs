@@ -1,5 +1,6 @@
-//! What Tenure's processes need from the machine that they run on: files that survive a crash, file locks, files that
-//! hold a secret, and the programs of an operator. Nothing here knows about clusters or the network.
+//! What Tenure's processes need from the machine that they run on: files that survive a crash, file
+//! locks, files that hold a secret, and the programs of an operator. Nothing here knows about
+//! clusters or the network.
 
 pub mod disk_probe;
 pub mod durable;

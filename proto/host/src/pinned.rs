@@ -1,7 +1,8 @@
 //! Paths through directories of other users.
 //!
-//! A database's user can replace anything in its own directories with a symbolic link, at any moment. Root would then read
-//! or change whatever the link names. So a path is resolved here one directory at a time, and the last directory stays open.
+//! A database's user can replace anything in its own directories with a symbolic link, at any
+//! moment. Root would then read or change whatever the link names. So a path is resolved here one
+//! directory at a time, and the last directory stays open.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, OpenOptions};
@@ -90,8 +91,9 @@ impl Pinned {
         })
     }
 
-    /// A path to the name through the open directory. It is valid in this process while this value lives. Use it only with
-    /// calls that do not follow a link at its end, such as those that rename, remove or create.
+    /// A path to the name through the open directory. It is valid in this process while this value
+    /// lives. Use it only with calls that do not follow a link at its end, such as those that
+    /// rename, remove or create.
     #[must_use]
     pub fn path(&self) -> PathBuf {
         self.directory().join(&self.name)
@@ -235,7 +237,8 @@ pub fn open(path: &Path) -> io::Result<File> {
     Pinned::resolve(path)?.open(File::options().read(true))
 }
 
-/// Reads at most `bytes_max` bytes of a regular file as text. Bytes that are not UTF-8 are replaced.
+/// Reads at most `bytes_max` bytes of a regular file as text. Bytes that are not UTF-8 are
+/// replaced.
 ///
 /// # Errors
 /// As for [`open`].

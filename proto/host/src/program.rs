@@ -9,12 +9,12 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// How long output is still read after the program has exited. A child process that it leaves behind may keep
-/// the output open forever.
+/// How long output is still read after the program has exited. A child process that it leaves
+/// behind may keep the output open forever.
 const DRAIN: Duration = Duration::from_millis(50);
 
-/// The process group of a program. It is killed when this value is dropped or this process dies. Otherwise a script's
-/// children would outlive its time limit.
+/// The process group of a program. It is killed when this value is dropped or this process dies.
+/// Otherwise a script's children would outlive its time limit.
 #[derive(Debug)]
 pub struct ProcessGroup {
     id: Option<Pid>,
@@ -50,10 +50,12 @@ impl Drop for ProcessGroup {
     }
 }
 
-/// Starts a shell in a process group that kills this group when its input closes, as it does when this process dies.
+/// Starts a shell in a process group that kills this group when its input closes, as it does when
+/// this process dies.
 ///
-/// A process that gets SIGKILL drops nothing. Without the shell, a program that replaces a store's data would go on beside
-/// the one that the restarted agent begins. None if the machine has no shell, or the group is gone already.
+/// A process that gets SIGKILL drops nothing. Without the shell, a program that replaces a store's
+/// data would go on beside the one that the restarted agent begins. None if the machine has no
+/// shell, or the group is gone already.
 fn watchdog(group: Pid) -> Option<Child> {
     Command::new("/bin/sh")
         .args(["-c", "read line; kill -s KILL 0"])
@@ -65,11 +67,11 @@ fn watchdog(group: Pid) -> Option<Child> {
         .ok()
 }
 
-/// Runs a program until it exits. If the future is dropped or this process dies, the program is killed with its whole
-/// process group.
+/// Runs a program until it exits. If the future is dropped or this process dies, the program is
+/// killed with its whole process group.
 ///
-/// The caller chooses which streams are pipes. A piped input gets `input`. The result has the first `bytes_max` bytes
-/// of each piped output.
+/// The caller chooses which streams are pipes. A piped input gets `input`. The result has the first
+/// `bytes_max` bytes of each piped output.
 ///
 /// # Errors
 /// The system's error, if the program cannot be started or awaited.
@@ -106,7 +108,8 @@ pub async fn run(command: &mut Command, input: &[u8], bytes_max: usize) -> io::R
     })
 }
 
-/// Keeps the first bytes of a stream. Reads the rest too, because a full pipe would block the program.
+/// Keeps the first bytes of a stream. Reads the rest too, because a full pipe would block the
+/// program.
 async fn keep(from: Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>, most: usize) {
     let Some(mut from) = from else { return };
     let mut chunk = [0; 4096];
@@ -122,7 +125,8 @@ mod tests {
 
     const BOUND: Duration = Duration::from_secs(30);
 
-    /// The test runs itself as the caller. The program inherits its output, so that closes only when both are gone.
+    /// The test runs itself as the caller. The program inherits its output, so that closes only
+    /// when both are gone.
     #[tokio::test]
     async fn a_program_does_not_outlive_a_caller_that_is_killed() {
         const AS_CALLER: &str = "TENURE_TEST_AS_CALLER";

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 /// Only this many bytes of a file are read.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Reads a file that other users cannot read or write. If root owns the file, the group may read it: containers need
-/// that.
+/// Reads a file that other users cannot read or write. If root owns the file, the group may read
+/// it: containers need that.
 ///
 /// # Errors
 /// The system's error, or `PermissionDenied` with the `chmod` that helps. Each names the file.
@@ -48,10 +48,11 @@ pub fn passphrase(path: &Path) -> io::Result<String> {
     }
 }
 
-/// Describes a mistake in a file that may hold secrets: the line, its key, and the parser's `message` without values.
-/// `at` is the byte offset of the mistake in `text`.
+/// Describes a mistake in a file that may hold secrets: the line, its key, and the parser's
+/// `message` without values. `at` is the byte offset of the mistake in `text`.
 ///
-/// The parser's own description quotes the line. Errors go to the journal, which more people read than the file.
+/// The parser's own description quotes the line. Errors go to the journal, which more people read
+/// than the file.
 #[must_use]
 pub fn mistake(text: &str, at: Option<usize>, message: &str) -> String {
     let message = without_values(message);

@@ -5,9 +5,11 @@ use std::path::Path;
 
 use rustix::fs::StatVfs;
 
-/// The free bytes and all bytes of the file system that holds `path`, counted as `df` does for its percentage.
+/// The free bytes and all bytes of the file system that holds `path`, counted as `df` does for its
+/// percentage.
 ///
-/// Free blocks are of no use without inodes. So if a smaller share of the inodes is free, only that share counts as free.
+/// Free blocks are of no use without inodes. So if a smaller share of the inodes is free, only that
+/// share counts as free.
 ///
 /// # Errors
 /// The system's error. A retry is safe.

@@ -13,7 +13,8 @@ use super::succession::{SUCCESSIONS_MAX, Succession};
 /// The date at which every certificate is verified, in seconds since 1970.
 const ALWAYS: Duration = Duration::from_secs(1_000_000_000);
 
-/// The claims of a certificate. Trust them only if `vouched` is set, or if the state has `key` for `principal`.
+/// The claims of a certificate. Trust them only if `vouched` is set, or if the state has `key` for
+/// `principal`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Presented {
     /// The cluster's name.
@@ -22,7 +23,8 @@ pub struct Presented {
     pub principal: Principal,
     /// The hash of the certificate's key. A handshake proves that the other end owns the key.
     pub key: Fingerprint,
-    /// The revision at which the key entered the state. A server behind that revision cannot check the key.
+    /// The revision at which the key entered the state. A server behind that revision cannot check
+    /// the key.
     pub since: Revision,
     /// Whether a trusted CA signed the certificate, itself or through endorsements.
     pub vouched: bool,

@@ -74,7 +74,8 @@ impl CredentialsFile {
         Ok(file)
     }
 
-    /// The text of the file. It lists the CAs in comments, or other programs would send them in the chain.
+    /// The text of the file. It lists the CAs in comments, or other programs would send them in the
+    /// chain.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = FIRST_LINE.to_owned();

@@ -88,7 +88,8 @@ impl std::fmt::Debug for PrivateKey {
 pub struct PublicKey(Vec<u8>);
 
 impl PublicKey {
-    /// None unless the bytes have the form of a point. A point that is not on the curve fails in every handshake.
+    /// None unless the bytes have the form of a point. A point that is not on the curve fails in
+    /// every handshake.
     #[must_use]
     pub fn new(point: &[u8]) -> Option<Self> {
         (point.len() == 65 && point[0] == 4).then(|| Self(point.to_vec()))

@@ -1,6 +1,8 @@
-//! Keys, certificates and join tokens. This crate does the cryptography; the core decides who may do what.
+//! Keys, certificates and join tokens. This crate does the cryptography; the core decides who may
+//! do what.
 //!
-//! Nothing here reads a clock. Certificates are valid from 1970 to 9999, and are verified at a fixed date.
+//! Nothing here reads a clock. Certificates are valid from 1970 to 9999, and are verified at a
+//! fixed date.
 
 mod certificate;
 mod encrypted;

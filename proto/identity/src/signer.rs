@@ -48,7 +48,8 @@ impl Signer {
 
     /// A certificate as DER. The state knows `key` from the revision `since` on.
     ///
-    /// `hosts` are a server's names and addresses. Tenure ignores them, but curl and other programs check them.
+    /// `hosts` are a server's names and addresses. Tenure ignores them, but curl and other programs
+    /// check them.
     ///
     /// # Errors
     /// A name is not ASCII.
@@ -62,8 +63,8 @@ impl Signer {
         self.sign(&self.params_of(to, key, since, hosts)?, key)
     }
 
-    /// As [`Self::issue`], for a node or a user. The certificate also carries the first of `successions`, which begin with the
-    /// latest renewal.
+    /// As [`Self::issue`], for a node or a user. The certificate also carries the first of
+    /// `successions`, which begin with the latest renewal.
     ///
     /// # Errors
     /// The system has no random numbers.
@@ -102,8 +103,8 @@ impl Signer {
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        // Only a server's certificate allows server authentication. Otherwise a program that checks no host name
-        // could take a node or a user for a server.
+        // Only a server's certificate allows server authentication. Otherwise a program that checks
+        // no host name could take a node or a user for a server.
         if matches!(to, Principal::Server(_)) {
             params
                 .extended_key_usages

@@ -1,4 +1,5 @@
-//! A key signs the key that replaces it. So a cluster that has lost a renewal need not take the CA's word for the new key.
+//! A key signs the key that replaces it. So a cluster that has lost a renewal need not take the
+//! CA's word for the new key.
 
 use std::io;
 
@@ -9,12 +10,14 @@ use tenure_core::access::{Fingerprint, Principal};
 
 use super::{Presented, PrivateKey, PublicKey, invalid};
 
-/// The renewals that a certificate proves. Keys are renewed monthly, so this covers a backup that is half a year old.
+/// The renewals that a certificate proves. Keys are renewed monthly, so this covers a backup that
+/// is half a year old.
 pub(crate) const SUCCESSIONS_MAX: usize = 6;
 const POINT_BYTES: usize = 65;
 const URI_START: &str = "tenure:succeeds:";
 
-/// A public key, followed by its signature of the key that has replaced it. The bytes may be anything until they are checked.
+/// A public key, followed by its signature of the key that has replaced it. The bytes may be
+/// anything until they are checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Succession(pub Vec<u8>);
 
@@ -54,7 +57,8 @@ fn statement(owner: &Principal, next: Fingerprint) -> Vec<u8> {
 }
 
 impl Presented {
-    /// The earlier keys from which an unbroken chain of signatures leads to this one, the latest first.
+    /// The earlier keys from which an unbroken chain of signatures leads to this one, the latest
+    /// first.
     pub fn predecessors(&self) -> impl Iterator<Item = Fingerprint> {
         self.successions.iter().scan(self.key, |next, succession| {
             *next = succession.predecessor(&self.principal, *next)?;

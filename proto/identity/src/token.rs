@@ -9,13 +9,15 @@ use tenure_core::access::{AccessRole, Fingerprint};
 use super::{fingerprint, invalid};
 
 const START: &str = "tenure1-";
-/// The length of the checksum in bytes. The checksum detects a miscopied line before a server refuses it.
+/// The length of the checksum in bytes. The checksum detects a miscopied line before a server
+/// refuses it.
 const SUM: usize = 3;
 
 /// The content of a join token. It is a secret, so it has no `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// The role of the new identity. It tells `tenure join` which files to write; the cluster does not ask for it.
+    /// The role of the new identity. It tells `tenure join` which files to write; the cluster does
+    /// not ask for it.
     pub role: AccessRole,
     /// Whether the join token names its node or user.
     pub named: bool,

@@ -50,8 +50,8 @@ impl TryFrom<v1::Automation> for Automation {
     }
 }
 
-/// Parses the settings of a request, and checks their ranges. Settings in an answer are not checked,
-/// because a newer server may allow more.
+/// Parses the settings of a request, and checks their ranges. Settings in an answer are not
+/// checked, because a newer server may allow more.
 pub(super) fn wanted_automation(
     field: &str,
     wire: Option<v1::Automation>,

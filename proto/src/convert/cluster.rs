@@ -54,7 +54,8 @@ impl From<&ServerRecord> for v1::ServerRecord {
             id: server.id.0,
             raft: server.raft.as_str().to_owned(),
             api: server.api.as_str().to_owned(),
-            // In an open cluster, a client with the directory's id could pose as the server. So the message omits the id.
+            // In an open cluster, a client with the directory's id could pose as the server. So the
+            // message omits the id.
             bound: server.directory_id.is_some(),
             status: v1::ServerStatus::from(server.status).into(),
             modified: server.modified.0,

@@ -30,8 +30,8 @@ impl TryFrom<&Command> for v1::Command {
     }
 }
 
-/// Builds a `match` on a command. A listed command becomes the message with the same name and fields.
-/// The other arms are copied unchanged.
+/// Builds a `match` on a command. A listed command becomes the message with the same name and
+/// fields. The other arms are copied unchanged.
 macro_rules! same_fields {
     (
         $asked:expr,

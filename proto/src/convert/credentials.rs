@@ -6,7 +6,8 @@ use tenure_identity::{CredentialsFile, PrivateKey};
 use crate::v1;
 
 impl v1::Issued {
-    /// Builds the credentials file from this certificate and the key that a server has issued it for.
+    /// Builds the credentials file from this certificate and the key that a server has issued it
+    /// for.
     #[must_use]
     pub fn into_file(self, key: PrivateKey) -> CredentialsFile {
         let file = CredentialsFile {

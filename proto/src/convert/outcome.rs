@@ -77,8 +77,8 @@ impl From<v1::ExecuteResponse> for Done {
 impl TryFrom<v1::Reason> for Reject {
     type Error = ParseError;
 
-    /// Refuses an unknown code; the caller then shows the sentence. Accepts a known code even if its values
-    /// are unreadable, because clients decide on retries by the code.
+    /// Refuses an unknown code; the caller then shows the sentence. Accepts a known code even if
+    /// its values are unreadable, because clients decide on retries by the code.
     fn try_from(wire: v1::Reason) -> Result<Self, ParseError> {
         let code: RejectCode = serde_json::from_value(wire.code.as_str().into())
             .map_err(|_| ParseError::new("code", "is one that this build does not know"))?;

@@ -1,4 +1,5 @@
-//! Converts reasons of every kind. Their serde derives produce code and values, so no kind is listed here.
+//! Converts reasons of every kind. Their serde derives produce code and values, so no kind is
+//! listed here.
 
 use crate::v1;
 use serde::{Serialize, de::DeserializeOwned};
@@ -43,7 +44,8 @@ impl v1::Reason {
         }
     }
 
-    /// Code and values as one JSON text. A tree of `Value`s would take many times the memory of the message.
+    /// Code and values as one JSON text. A tree of `Value`s would take many times the memory of the
+    /// message.
     fn tagged(&self) -> String {
         let values = if self.values.is_empty() {
             "null"

@@ -15,7 +15,8 @@ use tenure_core::{
     wording::Unknown,
 };
 
-/// Parses a reason. A receipt stores the sentence of an unknown reason, so the limits of a note apply to it.
+/// Parses a reason. A receipt stores the sentence of an unknown reason, so the limits of a note
+/// apply to it.
 fn reason<T: DeserializeOwned + From<Unknown>>(
     field: &str,
     wire: v1::Reason,

@@ -1,4 +1,5 @@
-//! The entrance of a secure port. It runs the TLS handshakes, and limits the resources that anonymous clients can use.
+//! The entrance of a secure port. It runs the TLS handshakes, and limits the resources that
+//! anonymous clients can use.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +18,8 @@ use super::{Connection, Connections, Remote, TlsIdentity, Wire};
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
 /// The most concurrent handshakes from one address. Further handshakes wait.
 const TURNS: usize = 32;
-/// An anonymous client's handshake keeps its turn for this long. So one address gets only [`TURNS`] handshakes in this time.
+/// An anonymous client's handshake keeps its turn for this long. So one address gets only [`TURNS`]
+/// handshakes in this time.
 const PENALTY: Duration = Duration::from_secs(1);
 /// Pause when the system has run out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -95,7 +97,8 @@ impl Acceptor {
                 turns.clone(),
                 admitted.clone(),
             ));
-            // In a flood this loop always has work. Heartbeats on the same thread must not wait for it.
+            // In a flood this loop always has work. Heartbeats on the same thread must not wait for
+            // it.
             tokio::task::yield_now().await;
         }
     }
@@ -140,8 +143,9 @@ impl Acceptor {
         if connection.first_byte().await.ok()? != TLS {
             return Some(Box::new(connection));
         }
-        // A caller that has given up must take no turn. Its handshake would fail, and the penalty would make the next
-        // callers give up too. The port would then stay closed to their address for good.
+        // A caller that has given up must take no turn. Its handshake would fail, and the penalty
+        // would make the next callers give up too. The port would then stay closed to their address
+        // for good.
         *turn = tokio::select! {
             biased;
             () = connection.closed() => return None,

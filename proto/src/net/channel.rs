@@ -1,7 +1,8 @@
 //! A gRPC channel that survives any answer.
 //!
-//! tonic 0.14 panics if the details of a status are not Base64, and a panic ends a release build. Without this wrapper, whoever
-//! answers a call could end the caller, such as a replica's agent that the primary's agent asks for a pledge.
+//! tonic 0.14 panics if the details of a status are not Base64, and a panic ends a release build.
+//! Without this wrapper, whoever answers a call could end the caller, such as a replica's agent
+//! that the primary's agent asks for a pledge.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -14,7 +15,8 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::{Status, transport};
 
-/// A connection for gRPC clients. Clones share it. A status whose details are malformed arrives without them.
+/// A connection for gRPC clients. Clones share it. A status whose details are malformed arrives
+/// without them.
 #[derive(Debug, Clone)]
 pub struct Channel(transport::Channel);
 

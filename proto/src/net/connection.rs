@@ -15,7 +15,8 @@ use tonic::transport::server::Connected;
 use super::connections::Entry;
 use super::{Remote, Wire};
 
-/// How long an anonymous client's connection lasts. This limit stops slow attacks such as Slowloris.
+/// How long an anonymous client's connection lasts. This limit stops slow attacks such as
+/// Slowloris.
 const ANONYMOUS_CLIENT_LASTS: Duration = Duration::from_secs(10);
 /// The most bytes that a port reads from an anonymous client. A join needs a few hundred.
 const ANONYMOUS_CLIENT_BYTES: usize = 32 << 10;
@@ -42,7 +43,8 @@ struct Guard {
 
 impl Connection {
     pub(super) fn from_tcp(stream: TcpStream) -> Self {
-        // Without this, small messages wait for more data. An error only means that the connection is closed.
+        // Without this, small messages wait for more data. An error only means that the connection
+        // is closed.
         let _gone = stream.set_nodelay(true);
         let address = stream
             .peer_addr()
@@ -95,7 +97,8 @@ impl Connection {
         Ok(byte)
     }
 
-    /// Waits until the other end has closed the connection. The next reads get what it has sent. May be cancelled.
+    /// Waits until the other end has closed the connection. The next reads get what it has sent.
+    /// May be cancelled.
     pub(super) async fn closed(&mut self) {
         while self.ahead.len() < AHEAD_BYTES {
             if !matches!(self.wire.read_buf(&mut self.ahead).await, Ok(1..)) {
@@ -105,8 +108,8 @@ impl Connection {
         std::future::pending().await
     }
 
-    /// The underlying stream, or an error once the connection is cut or an anonymous client's time is up.
-    /// Writes check this too. Otherwise a caller that never reads could stay connected.
+    /// The underlying stream, or an error once the connection is cut or an anonymous client's time
+    /// is up. Writes check this too. Otherwise a caller that never reads could stay connected.
     fn wire(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Wire>>> {
         if let Some(guard) = &mut self.guard {
             let is_beyond = !guard.entry.remote.stays() && guard.until.as_mut().poll(cx).is_ready();
@@ -141,7 +144,8 @@ impl AsyncRead for Connection {
         }
         let before = into.filled().len();
         self.wire(cx)?;
-        // A valid large request may arrive before the authorizer lifts the limits. So pause the read instead of failing.
+        // A valid large request may arrive before the authorizer lifts the limits. So pause the
+        // read instead of failing.
         if let Some(guard) = self
             .guard
             .as_ref()

@@ -37,7 +37,8 @@ impl Remote {
         self.address
     }
 
-    /// The claims of the other end's certificate. None without TLS, or without a certificate of Tenure.
+    /// The claims of the other end's certificate. None without TLS, or without a certificate of
+    /// Tenure.
     #[must_use]
     #[cfg(feature = "tls")]
     pub fn presented(&self) -> Option<&Presented> {
@@ -79,7 +80,8 @@ impl Remote {
         self.known.load(Ordering::Relaxed)
     }
 
-    /// Marks the connection's key as valid. From now on no anonymous client can evict the connection.
+    /// Marks the connection's key as valid. From now on no anonymous client can evict the
+    /// connection.
     #[cfg(feature = "tls")]
     pub fn welcome(&self) {
         if self.is_known() {
@@ -128,7 +130,8 @@ struct Lists {
 }
 
 impl Connections {
-    /// `anonymous_clients_max` limits the connections of all anonymous clients together. `per_key` limits those of each known key.
+    /// `anonymous_clients_max` limits the connections of all anonymous clients together. `per_key`
+    /// limits those of each known key.
     #[must_use]
     pub fn new(anonymous_clients_max: usize, per_key: usize) -> Arc<Self> {
         let lists = Mutex::new(Lists {
@@ -156,8 +159,9 @@ impl Connections {
             .collect()
     }
 
-    /// Adds a connection as an anonymous client's. A flood from a few addresses could keep all others out. So on a full port,
-    /// the address with the most anonymous clients loses its oldest connection.
+    /// Adds a connection as an anonymous client's. A flood from a few addresses could keep all
+    /// others out. So on a full port, the address with the most anonymous clients loses its oldest
+    /// connection.
     pub(super) fn arrive(self: &Arc<Self>, address: IpAddr) -> Entry {
         let mut lists = self.lists.lock();
         if lists.anonymous_clients.count >= self.anonymous_clients_max {

@@ -1,7 +1,7 @@
 //! Resolves host names, and remembers the addresses.
 //!
-//! Without this, no failover could succeed while the name server is down or slow. All connections of a process share
-//! the addresses: those to servers, to other agents and to stores.
+//! Without this, no failover could succeed while the name server is down or slow. All connections
+//! of a process share the addresses: those to servers, to other agents and to stores.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,10 +12,12 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// The limit of cached names, which is more than any cluster has. The cache is cleared when it is full.
+/// The limit of cached names, which is more than any cluster has. The cache is cleared when it is
+/// full.
 const NAMES_MAX: usize = 4_096;
-/// The limit of concurrent requests for one name. Each may hang for half a minute, and holds a thread meanwhile. With
-/// only one, a single lost packet would delay every attempt at a first connection.
+/// The limit of concurrent requests for one name. Each may hang for half a minute, and holds a
+/// thread meanwhile. With only one, a single lost packet would delay every attempt at a first
+/// connection.
 const REQUESTS_MAX: usize = 4;
 
 /// The addresses of a host.
@@ -23,8 +25,8 @@ const REQUESTS_MAX: usize = 4;
 pub struct Resolution {
     /// In the name server's order, by which it may spread the clients of a name. Never empty.
     pub all: Vec<IpAddr>,
-    /// The one that was last passed to [`works`], or else the first that was seen. It changes only then, or when the
-    /// name no longer has it.
+    /// The one that was last passed to [`works`], or else the first that was seen. It changes only
+    /// then, or when the name no longer has it.
     pub preferred: IpAddr,
 }
 
@@ -103,8 +105,8 @@ enum LookupError {
     Task(#[from] tokio::task::JoinError),
 }
 
-/// The addresses of a host, which is a name or an IP address without brackets. If the name server fails or does not
-/// answer in time, these are the last known ones.
+/// The addresses of a host, which is a name or an IP address without brackets. If the name server
+/// fails or does not answer in time, these are the last known ones.
 ///
 /// # Errors
 /// Why the name cannot be resolved. Only for a name that has never had an address. A retry is safe.
@@ -137,12 +139,13 @@ async fn update(name: &Arc<Name>, host: &str) -> Result<(), LookupError> {
     let Ok(permit) = Arc::clone(&name.requests).acquire_owned().await else {
         unreachable!("the semaphore is never closed");
     };
-    // In a task of its own, or a name server that is slower than the caller's timeout would never be heard.
+    // In a task of its own, or a name server that is slower than the caller's timeout would never
+    // be heard.
     Ok(tokio::spawn(ask(Arc::clone(name), host.to_owned(), permit)).await??)
 }
 
-/// Asks the name server in the background, unless a request is under way. A failure keeps the known addresses. Call it
-/// within a runtime.
+/// Asks the name server in the background, unless a request is under way. A failure keeps the known
+/// addresses. Call it within a runtime.
 pub fn refresh(host: String) {
     if host.parse::<IpAddr>().is_err() {
         let name = known(&host);

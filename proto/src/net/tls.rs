@@ -1,8 +1,8 @@
 //! TLS 1.3 between Tenure's parts.
 //!
-//! The handshake proves only that the other end owns its certificate's key. Tenure checks the certificate right after
-//! the handshake, before it sends any data. So a refusal can give its reason, and a key in the state is valid under any
-//! CA.
+//! The handshake proves only that the other end owns its certificate's key. Tenure checks the
+//! certificate right after the handshake, before it sends any data. So a refusal can give its
+//! reason, and a key in the state is valid under any CA.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -45,8 +45,8 @@ struct Ready {
     foreign: Mutex<BTreeMap<String, (Instant, String)>>,
 }
 
-/// A server lets each address fail only a few handshakes a second. If the tasks of an agent with an outdated credentials file used
-/// them up, its machine could not join again.
+/// A server lets each address fail only a few handshakes a second. If the tasks of an agent with an
+/// outdated credentials file used them up, its machine could not join again.
 const FOREIGN_FOR: Duration = Duration::from_millis(500);
 
 impl Ready {
@@ -217,7 +217,8 @@ async fn handshake(
     config: Arc<ClientConfig>,
     wire: Box<dyn Wire>,
 ) -> io::Result<tokio_rustls::client::TlsStream<Box<dyn Wire>>> {
-    // Tenure verifies identities, not host names. With an IP address as the name, the client sends no SNI.
+    // Tenure verifies identities, not host names. With an IP address as the name, the client sends
+    // no SNI.
     let name = ServerName::from(Ipv4Addr::UNSPECIFIED);
     let connected = TlsConnector::from(config).connect(name, wire).await;
     connected.map_err(|error| {

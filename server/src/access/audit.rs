@@ -1,4 +1,5 @@
-//! Logs and counts refusals. They stay on this server, because anonymous clients must not write to the replicated log.
+//! Logs and counts refusals. They stay on this server, because anonymous clients must not write to
+//! the replicated log.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -16,7 +17,8 @@ const COUNTED_FOR: Duration = Duration::from_secs(600);
 const LOGGED_EVERY: Duration = Duration::from_secs(60);
 /// A caller with more recent refusals than this is reported as a finding.
 const USUAL_MAX: u64 = 20;
-/// Most anonymous clients that the audit tracks separately. Named callers get the same number of extra entries.
+/// Most anonymous clients that the audit tracks separately. Named callers get the same number of
+/// extra entries.
 const CALLERS_MAX: usize = 256;
 
 /// The recent refusals of one server, by address and name.

@@ -1,4 +1,5 @@
-//! A server's secrets, in `access` in its data directory: its own credentials file, and the keys of the CAs.
+//! A server's secrets, in `access` in its data directory: its own credentials file, and the keys of
+//! the CAs.
 //!
 //! They never enter log, image or snapshot. Functions that change them wait for the disk.
 
@@ -51,7 +52,8 @@ pub(crate) struct Keyring {
     keys_file: PathBuf,
     /// The keys of CAs that are on disk.
     keys: Mutex<Vec<CaKey>>,
-    /// Locked during a write to disk. `keys` stays unlocked meanwhile, so that a slow disk delays no request.
+    /// Locked during a write to disk. `keys` stays unlocked meanwhile, so that a slow disk delays
+    /// no request.
     writing: Mutex<()>,
 }
 
@@ -75,7 +77,8 @@ impl CaKey {
 }
 
 impl Keyring {
-    /// Reads the secrets. A server that has only the CA's key makes its own credentials file. `api` is its address.
+    /// Reads the secrets. A server that has only the CA's key makes its own credentials file. `api`
+    /// is its address.
     pub(crate) fn open(config: &ServerConfig, api: &str) -> io::Result<Keyring> {
         let (credentials_file, keys_file) = (config.credentials_file(), config.ca_keys_file());
         let is_new = !credentials_file.exists();
@@ -184,7 +187,8 @@ impl Keyring {
         Ok(())
     }
 
-    /// Updates the server's credentials file for these CAs. New connections use the new certificate even if the disk fails.
+    /// Updates the server's credentials file for these CAs. New connections use the new certificate
+    /// even if the disk fails.
     pub(crate) fn follow(&self, cas: &[Ca], trust: v1::Trust) -> io::Result<()> {
         let mut file = trust.applied_to(self.tls_identity.file());
         if let Some(signer) = self.signer(cas) {

@@ -1,7 +1,8 @@
 //! The secret with which servers sign grants and backups.
 //!
-//! It is derived from a CA's key, so it reaches new servers and survives a restore as that key does, and a rotation of the CA
-//! replaces it. Only servers check the signatures, so these are keyed BLAKE3 hashes, which cost a leader almost nothing.
+//! It is derived from a CA's key, so it reaches new servers and survives a restore as that key
+//! does, and a rotation of the CA replaces it. Only servers check the signatures, so these are
+//! keyed BLAKE3 hashes, which cost a leader almost nothing.
 
 use std::sync::Arc;
 
@@ -22,7 +23,8 @@ impl ClusterSecret {
         ))
     }
 
-    /// Anybody can compute this, as anybody is an admin of an open cluster. It protects only against accidents.
+    /// Anybody can compute this, as anybody is an admin of an open cluster. It protects only
+    /// against accidents.
     pub(crate) fn of_open_cluster(name: &str) -> Self {
         Self(blake3::derive_key(
             "Tenure 2026 secret of an open cluster",
@@ -57,7 +59,8 @@ pub(crate) enum GrantKey {
 }
 
 impl LeaderKey for GrantKey {
-    /// During a rotation the oldest CA signs, because the backups from before the rotation have only that one.
+    /// During a rotation the oldest CA signs, because the backups from before the rotation have
+    /// only that one.
     fn sign(&self, state: &State, statement: &[u8]) -> Signature {
         let secret = match self {
             Self::Open(secret) => Some(*secret),

@@ -1,4 +1,5 @@
-//! The authorizer: no request reaches a handler of a secure cluster before the core's rules have allowed it.
+//! The authorizer: no request reaches a handler of a secure cluster before the core's rules have
+//! allowed it.
 
 mod guarded;
 pub(super) mod impersonation;
@@ -21,7 +22,8 @@ use crate::config::Surface;
 use crate::consensus::Consensus;
 use guarded::Guarded;
 
-/// How long a server tries to catch up with a new key. The caller must have time left to ask another server.
+/// How long a server tries to catch up with a new key. The caller must have time left to ask
+/// another server.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(300);
 
 const RELOADS_WITHIN_MS: u64 = 5_000;
@@ -52,7 +54,8 @@ impl Authorizer {
         routes.into_axum_router().layer(charge).layer(layer).into()
     }
 
-    /// Admits a caller to a surface that `anonymous_may_see` can open. Use the returned caller for the request.
+    /// Admits a caller to a surface that `anonymous_may_see` can open. Use the returned caller for
+    /// the request.
     pub(super) async fn surface(
         &self,
         caller: &Caller,
@@ -95,8 +98,9 @@ impl Authorizer {
             decision = self.judge(caller, who, ask);
             let is_certain = matches!(caught_up, Ok(Ok(_))) && !self.is_unbound_server(who);
             if decision.as_ref().is_err_and(is_unknown) && !is_certain {
-                // Clients must still find their primary (promise 7 in ARCHITECTURE.md).
-                // So a key that the CA signed may read. The connection keeps the limits of an anonymous client.
+                // Clients must still find their primary (promise 7 in ARCHITECTURE.md). So a key
+                // that the CA signed may read. The connection keeps the limits of an anonymous
+                // client.
                 if who.vouched && ask == Some(Ask::Read) {
                     return Ok(());
                 }
@@ -115,14 +119,16 @@ impl Authorizer {
                 .as_ref()
                 .filter(|remote| remote.is_known() || self.has_just_returned(who))
         {
-            // The owner has replaced the key since it connected. Its next connection shows the new one.
+            // The owner has replaced the key since it connected. Its next connection shows the new
+            // one.
             remote.cut();
             return Err(refusal::no_quorum(
                 "the client's key was renewed after this connection was opened; connect again",
             ));
         }
         if matches!(why, Denied::Ended { .. }) {
-            // This server's clock may be wrong. So only the leader refuses a certificate as expired.
+            // This server's clock may be wrong. So only the leader refuses a certificate as
+            // expired.
             refusal::unless_leading(&self.consensus)?;
         }
         if is_unknown(&why) && !who.vouched {
@@ -149,15 +155,18 @@ impl Authorizer {
         allowed
     }
 
-    /// Takes back a key that was renewed after the backup from which the cluster was restored. Returns whether it tried.
+    /// Takes back a key that was renewed after the backup from which the cluster was restored.
+    /// Returns whether it tried.
     ///
-    /// The CA's signature is not enough for that, or a thief of the CA's key could log in as anybody.
+    /// The CA's signature is not enough for that, or a thief of the CA's key could log in as
+    /// anybody.
     async fn readmit(&self, who: &Presented) -> Result<bool, Status> {
         let known = self
             .consensus
             .reader()
             .read(|state| state.identity(&who.principal, clock::wall()).ok().cloned());
-        // Two keys can sign each other. Without the order, their owner could fill the log by using them in turn.
+        // Two keys can sign each other. Without the order, their owner could fill the log by using
+        // them in turn.
         let Some(identity) =
             known.filter(|identity| who.vouched && identity.keys_since() < who.since)
         else {
@@ -169,7 +178,8 @@ impl Authorizer {
         refusal::unless_leading(&self.consensus)?;
         let key = KeyEntry {
             key: who.key,
-            // The issuer may be a newer CA. With the earlier one on record, a rotation waits for another renewal.
+            // The issuer may be a newer CA. With the earlier one on record, a rotation waits for
+            // another renewal.
             ca: identity.key.ca,
             since: clock::wall(),
         };
@@ -186,7 +196,8 @@ impl Authorizer {
         outcome.map(|_| true).map_err(|why| later(why.to_string()))
     }
 
-    /// Whether the caller's identity has just joined a restored cluster again. Its agent takes a moment to load the new key.
+    /// Whether the caller's identity has just joined a restored cluster again. Its agent takes a
+    /// moment to load the new key.
     fn has_just_returned(&self, who: &Presented) -> bool {
         self.consensus.reader().read(|state| {
             let since = state

@@ -1,5 +1,5 @@
-//! Backups, on request and by schedule. A backup is encoded from the state in memory, so it works whatever has become of
-//! the data directory.
+//! Backups, on request and by schedule. A backup is encoded from the state in memory, so it works
+//! whatever has become of the data directory.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -66,7 +66,8 @@ impl Downloads {
         let (sender, pieces) = mpsc::channel(1);
         tokio::spawn(async move {
             let _turn = turn;
-            // Without a quorum, the state at hand is the best that there is, and the label says how old it is.
+            // Without a quorum, the state at hand is the best that there is, and the label says how
+            // old it is.
             let _stale = reads.read(None, |_| ()).await;
             let file = match encode(&consensus, &reads, passphrase).await {
                 Ok(file) => file,
@@ -106,7 +107,8 @@ async fn encode(
         may_be_stale: reads.age() > STALE_AFTER,
         ..Label::default()
     };
-    // The copy shares all records and catalogs with the state, so the log goes on while it is encoded.
+    // The copy shares all records and catalogs with the state, so the log goes on while it is
+    // encoded.
     let state = consensus.reader().read(State::clone);
     work::blocking(move || sealing::seal(label, state, &cas, passphrase.as_deref())).await?
 }
@@ -157,7 +159,8 @@ impl Writer {
         loop {
             self.consensus.meters().set_backups(Some(standing.clone()));
             sleep((every / 4).min(LOOK_EVERY)).await;
-            // Without this, a server that is cut off would replace its good backups by copies of one old state.
+            // Without this, a server that is cut off would replace its good backups by copies of
+            // one old state.
             if self.reads.age() > LOOK_EVERY {
                 continue;
             }
@@ -177,8 +180,8 @@ impl Writer {
         }
     }
 
-    /// The name has a part of the data directory's id. Without it, a server that has lost its directory would replace the
-    /// backups that could bring it back.
+    /// The name has a part of the data directory's id. Without it, a server that has lost its
+    /// directory would replace the backups that could bring it back.
     fn prefix(&self) -> String {
         let (cluster, id) = (self.consensus.cluster(), self.consensus.id());
         let directory = self
@@ -190,8 +193,8 @@ impl Writer {
         format!("{cluster}-{id}-{:08x}-", directory as u32)
     }
 
-    /// The trusted CAs whose keys this server has. A follower gets a key only some time after it has learned of its CA, and a
-    /// backup from in between would lack it.
+    /// The trusted CAs whose keys this server has. A follower gets a key only some time after it
+    /// has learned of its CA, and a backup from in between would lack it.
     fn held_cas(&self) -> Vec<Fingerprint> {
         let mut cas: Vec<Fingerprint> = self.consensus.reader().read(|state| {
             let trusted = state.access().cas.iter().filter(|ca| ca.trusted);
@@ -202,8 +205,8 @@ impl Writer {
         cas
     }
 
-    /// A backup is also due when the CAs are no longer `saved_cas`, because no agent would trust a server that is restored
-    /// from an earlier one.
+    /// A backup is also due when the CAs are no longer `saved_cas`, because no agent would trust a
+    /// server that is restored from an earlier one.
     async fn write_if_due(
         &self,
         standing: &mut BackupStatus,
@@ -213,7 +216,8 @@ impl Writer {
         let mut known = work::blocking(move || list(&dir, &prefix)).await??;
         let named = known.last().map(|backup| backup.0.0);
         if standing.latest.is_none() {
-            // Only the age of a backup from before the server's start has to be taken from its name.
+            // Only the age of a backup from before the server's start has to be taken from its
+            // name.
             let age = named.and_then(|named| now.0.checked_sub(named));
             standing.latest =
                 age.and_then(|age| Instant::now().checked_sub(Duration::from_millis(age)));
@@ -235,7 +239,8 @@ impl Writer {
         {
             return Ok(());
         }
-        // The numbers grow even if the clock has gone back. Otherwise the newest backups would be deleted first.
+        // The numbers grow even if the clock has gone back. Otherwise the newest backups would be
+        // deleted first.
         let number = now.0.max(named.map_or(0, |named| named.saturating_add(1)));
         let began = Instant::now();
         self.write(

@@ -1,5 +1,5 @@
-//! Limits how many bytes each identity may add to the log. Without a limit, the key of one node could keep all
-//! servers busy with checkpoints. Each identity has a token bucket.
+//! Limits how many bytes each identity may add to the log. Without a limit, the key of one node
+//! could keep all servers busy with checkpoints. Each identity has a token bucket.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +13,14 @@ pub(crate) const BYTES_PER_S: u64 = 4 << 20;
 /// An identity that has rested may write the bytes of this time at once.
 const BURST: Duration = Duration::from_secs(2);
 
-/// For each identity, the moment at which its bucket is full again. The state bounds the number of identities.
+/// For each identity, the moment at which its bucket is full again. The state bounds the number of
+/// identities.
 #[derive(Default)]
 pub(crate) struct Budgets(Mutex<BTreeMap<Principal, Instant>>);
 
 impl Budgets {
-    /// Takes bytes from an identity's budget. Returns false, and takes nothing, if too few are left.
+    /// Takes bytes from an identity's budget. Returns false, and takes nothing, if too few are
+    /// left.
     pub(crate) fn take(&self, who: &Principal, bytes: usize) -> bool {
         let (now, mut all) = (Instant::now(), self.0.lock());
         let cost = Duration::from_nanos((bytes as u64).saturating_mul(1_000_000_000) / BYTES_PER_S);

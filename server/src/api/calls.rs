@@ -48,7 +48,8 @@ impl v1::calls_server::Calls for Service {
         let account = request.extensions().get().cloned();
         let (caller, calls) = (Caller::of(&request), request.into_inner());
         let (answers, queued) = mpsc::unbounded_channel();
-        // A caller that reads no answers would hold proposal slots for ever. So a separate task runs the calls.
+        // A caller that reads no answers would hold proposal slots for ever. So a separate task
+        // runs the calls.
         tokio::spawn(
             self.clone()
                 .serve(caller, account, calls, permit.calls(), answers),

@@ -12,7 +12,8 @@ use tonic::Status;
 /// Largest log entry that this server proposes, in bytes. One append can carry far more.
 const ENTRY_BYTES_MAX: usize = 1 << 20;
 
-/// Commits a command for the copies of a service. Repeating it is harmless, so it carries no request id.
+/// Commits a command for the copies of a service. Repeating it is harmless, so it carries no
+/// request id.
 pub(super) async fn on_copies(
     consensus: &Consensus,
     author: &Author,
@@ -26,7 +27,8 @@ pub(super) async fn on_copies(
     }
 }
 
-/// Refuses a command that its author may not commit. `apply` checks again, but that costs an entry in the log.
+/// Refuses a command that its author may not commit. `apply` checks again, but that costs an entry
+/// in the log.
 pub(super) fn permit(
     consensus: &Consensus,
     author: &Author,
@@ -53,8 +55,8 @@ pub(super) fn permit(
     ))
 }
 
-/// Keeps the reserve of a full disk for failovers, and for the commands that end the trouble. A server whose disk runs
-/// out stops, and cannot start again.
+/// Keeps the reserve of a full disk for failovers, and for the commands that end the trouble. A
+/// server whose disk runs out stops, and cannot start again.
 fn check_space(consensus: &Consensus, author: &Author, command: &Command) -> Result<(), Status> {
     let Some(shortage) = consensus.log_shortage().filter(|_| consensus.leads()) else {
         return Ok(());

@@ -1,5 +1,5 @@
-//! The Copies service: places, reports, locates and lists items, and serves operators. Each item is parsed
-//! and answered separately.
+//! The Copies service: places, reports, locates and lists items, and serves operators. Each item is
+//! parsed and answered separately.
 
 use super::{command, parse, read::Reads, refusal};
 use crate::Reply;
@@ -47,10 +47,11 @@ impl Service {
         }
     }
 
-    /// Commits a batch in parts that fit into log entries. Items that could not be parsed keep their refusal.
+    /// Commits a batch in parts that fit into log entries. Items that could not be parsed keep
+    /// their refusal.
     ///
-    /// When a part fails, the whole call returns that error, even if earlier parts are committed. The caller
-    /// may ask for every item again.
+    /// When a part fails, the whole call returns that error, even if earlier parts are committed.
+    /// The caller may ask for every item again.
     async fn commit<T>(
         &self,
         author: &Author,
@@ -316,7 +317,8 @@ impl Service {
         Ok(service)
     }
 
-    /// Chooses nodes for the copies of new items, from this server's local view. Existing items keep their nodes.
+    /// Chooses nodes for the copies of new items, from this server's local view. Existing items
+    /// keep their nodes.
     fn propose(
         &self,
         service: &ServiceName,

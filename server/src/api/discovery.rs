@@ -10,7 +10,8 @@ use tenure_proto::{parse_filter, v1};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-/// Lists that one caller is sent at the same time. Each keeps its records in memory until they are sent.
+/// Lists that one caller is sent at the same time. Each keeps its records in memory until they are
+/// sent.
 pub(super) const LISTS_AT_ONCE: usize = 64;
 
 pub(super) struct Service {
@@ -123,7 +124,8 @@ impl v1::discovery_server::Discovery for Service {
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<Self::WatchStream> {
         let request = request.into_inner();
         let filter = parse_filter(&request.kinds, &request.services).map_err(refusal::invalid)?;
-        // A watch never goes back. So a client of a mere copy could not return to the living cluster.
+        // A watch never goes back. So a client of a mere copy could not return to the living
+        // cluster.
         if self
             .consensus
             .reader()

@@ -93,7 +93,8 @@ impl StreamingService<DiscoveryRequest> for StreamEndpoints {
     }
 }
 
-/// One stream. An answer is made only when the connection has room, so a slow Envoy costs no memory.
+/// One stream. An answer is made only when the connection has room, so a slow Envoy costs no
+/// memory.
 struct Watcher {
     cache: ListingCache,
     listings: watch::Receiver<Listings>,
@@ -116,7 +117,8 @@ impl Watcher {
                     None => return Ok(None),
                 },
                 Ok(()) = self.listings.changed() => {}
-                // A server that is cut off would hide failovers. Envoy keeps its endpoints and tries another server.
+                // A server that is cut off would hide failovers. Envoy keeps its endpoints and
+                // tries another server.
                 () = sleep(CHECK_EVERY) => if self.cache.is_stale() {
                     return Err(Status::unavailable("this server has lost contact with the quorum, so its \
                      endpoints may be out of date; use another server"));
@@ -210,7 +212,8 @@ fn find(listings: &Listings, name: &str) -> Option<(Arc<Listing>, Group)> {
     Some((listings.find(service)?.clone(), group))
 }
 
-/// If most endpoints are marked unhealthy, Envoy sends writes to all endpoints. So this lists only usable instances.
+/// If most endpoints are marked unhealthy, Envoy sends writes to all endpoints. So this lists only
+/// usable instances.
 fn resource(cluster_name: String, entries: &[&Entry]) -> Resource {
     let mut zones = BTreeMap::<&str, Vec<LbEndpoint>>::new();
     for entry in entries {

@@ -25,15 +25,19 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tenure_core::access::{Fingerprint, Principal};
 use tonic::{Code, Status, service::Routes};
 
-/// A server is ready while a quorum has confirmed its state within this time. The time covers several elections.
+/// A server is ready while a quorum has confirmed its state within this time. The time covers
+/// several elections.
 const READY_AGE: Duration = Duration::from_secs(3);
 
-/// Answers the HTTP requests for which the server has no route. The program `tenure` uses this for its page and `/v1`.
+/// Answers the HTTP requests for which the server has no route. The program `tenure` uses this for
+/// its page and `/v1`.
 pub trait Web: Send + Sync {
-    /// Answers one request. The future runs on the threads of the API, so it must leave long work to others.
+    /// Answers one request. The future runs on the threads of the API, so it must leave long work
+    /// to others.
     fn answer(&self, http_caller: HttpCaller, request: Request) -> BoxFuture<'static, Response>;
 
-    /// Builds the answer to a caller whom the server did not admit. `for_now` says that a retry may help.
+    /// Builds the answer to a caller whom the server did not admit. `for_now` says that a retry may
+    /// help.
     fn refuse(&self, request: &Request, why: &str, for_now: bool) -> Response;
 }
 
@@ -42,10 +46,11 @@ pub trait Web: Send + Sync {
 pub struct HttpCaller {
     /// Where the API of this server listens.
     pub api: SocketAddr,
-    /// In a secure cluster: the user agent that limits the server's own identity to this caller's rights. Without this user
-    /// agent, the caller would get an admin's rights.
+    /// In a secure cluster: the user agent that limits the server's own identity to this caller's
+    /// rights. Without this user agent, the caller would get an admin's rights.
     pub user_agent: Option<String>,
-    /// The caller's display name, such as "user ann". None for anonymous clients, and in an open cluster.
+    /// The caller's display name, such as "user ann". None for anonymous clients, and in an open
+    /// cluster.
     pub name: Option<String>,
     /// The identity and the key in the caller's certificate.
     pub key: Option<(Principal, Fingerprint)>,
@@ -100,8 +105,8 @@ fn check(is_well: bool) -> Response {
     ([(header::CACHE_CONTROL, "no-store")], answer).into_response()
 }
 
-/// tonic ignores the content type. So any web site could make a browser post a command to a private address.
-/// Browsers speak HTTP/2 only over TLS, and name the origin of each POST.
+/// tonic ignores the content type. So any web site could make a browser post a command to a private
+/// address. Browsers speak HTTP/2 only over TLS, and name the origin of each POST.
 async fn refuse_browsers(request: Request, next: Next) -> Response {
     if request.version() == Version::HTTP_2 && !request.headers().contains_key(header::ORIGIN) {
         return next.run(request).await;

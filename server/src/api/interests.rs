@@ -1,8 +1,8 @@
 //! Wakes only the watchers that want a change. Otherwise each change would wake every watcher.
 //!
-//! One task reads the event ring for all watchers. It passes no events on: a watcher that is woken reads the
-//! ring itself. A watcher also learns which revisions had nothing for it. So a sleeping watcher does not fall
-//! behind the ring.
+//! One task reads the event ring for all watchers. It passes no events on: a watcher that is woken
+//! reads the ring itself. A watcher also learns which revisions had nothing for it. So a sleeping
+//! watcher does not fall behind the ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use tokio::sync::Notify;
 
 /// Revisions that are read under one lock.
 const BATCHES_MAX: usize = 1_024;
-/// A filter with more services is listed as one for all services. That bounds the index for each watcher.
+/// A filter with more services is listed as one for all services. That bounds the index for each
+/// watcher.
 const SERVICES_LISTED_MAX: usize = 64;
 
 /// A key in the index of watchers.
@@ -147,7 +148,8 @@ impl Interests {
         Some(!is_all)
     }
 
-    /// Adds a watcher, which must read the ring once before it waits. The state has reached `revision`.
+    /// Adds a watcher, which must read the ring once before it waits. The state has reached
+    /// `revision`.
     pub(super) fn add(self: &Arc<Self>, filter: Arc<Filter>, revision: Revision) -> Interest {
         let mut index = self.index.lock();
         if index.entries.is_empty() {
@@ -179,7 +181,8 @@ pub(super) struct Interest {
 }
 
 impl Interest {
-    /// Moves a cursor over the revisions that have nothing for the watcher. Read the ring after this call.
+    /// Moves a cursor over the revisions that have nothing for the watcher. Read the ring after
+    /// this call.
     pub(super) fn skip(&self, cursor: Revision) -> Revision {
         let mut index = self.all.index.lock();
         let read = index.read;
@@ -188,7 +191,8 @@ impl Interest {
         };
         let from = std::mem::replace(&mut entry.from, read);
         let until = entry.until.take().unwrap_or(read);
-        // Nothing is known about the revisions before `from`. Skipping them would leave a gap (promise 8).
+        // Nothing is known about the revisions before `from`. Skipping them would leave a gap
+        // (promise 8).
         if cursor < from {
             cursor
         } else {

@@ -1,6 +1,8 @@
-//! The instances that clients should use. The Sentinel protocol, DNS and Envoy all answer from here.
+//! The instances that clients should use. The Sentinel protocol, DNS and Envoy all answer from
+//! here.
 //!
-//! The listing cache is a copy of a small part of the state. So a crowd of anonymous clients never holds the state's lock.
+//! The listing cache is a copy of a small part of the state. So a crowd of anonymous clients never
+//! holds the state's lock.
 
 mod listing;
 
@@ -29,7 +31,8 @@ pub(crate) struct Listings {
     pub(crate) services: BTreeMap<ServiceName, Arc<Listing>>,
 }
 
-/// Keeps the [`Listings`] current. Clones are cheap. The listing cache costs nothing before its first use.
+/// Keeps the [`Listings`] current. Clones are cheap. The listing cache costs nothing before its
+/// first use.
 #[derive(Clone)]
 pub(crate) struct ListingCache {
     pub(crate) consensus: Consensus,
@@ -53,7 +56,8 @@ impl ListingCache {
         }
     }
 
-    /// The listings, with all that this server has applied. The receiver wakes when a listing changes.
+    /// The listings, with all that this server has applied. The receiver wakes when a listing
+    /// changes.
     pub(crate) fn listings(&self) -> watch::Receiver<Listings> {
         self.started
             .call_once(|| drop(self.runtime.spawn(self.clone().follow())));
@@ -61,7 +65,8 @@ impl ListingCache {
         self.listings.subscribe()
     }
 
-    /// Waits until this server has all that was committed before the call. Returns false without a quorum.
+    /// Waits until this server has all that was committed before the call. Returns false without a
+    /// quorum.
     pub(crate) async fn confirm(&self, until: Instant) -> bool {
         let confirmed = timeout_at(until, self.reads.read(None, |_| ())).await;
         matches!(confirmed, Ok(Ok(_)))

@@ -1,5 +1,5 @@
-//! Limits the memory that the open calls of one caller hold. Without a limit, any key could end a server by opening calls
-//! and never finishing their messages, or never reading the answers.
+//! Limits the memory that the open calls of one caller hold. Without a limit, any key could end a
+//! server by opening calls and never finishing their messages, or never reading the answers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -58,7 +58,8 @@ impl HeldMemory {
     }
 }
 
-/// What one caller holds. In a secure cluster, each gRPC request has its caller's account among its extensions.
+/// What one caller holds. In a secure cluster, each gRPC request has its caller's account among its
+/// extensions.
 pub(super) struct Account {
     all: Arc<HeldMemory>,
     payer: Payer,
@@ -134,7 +135,8 @@ impl AsRef<[u8]> for Unsent {
     }
 }
 
-/// The middleware for all routes. It charges the answers of plain HTTP, whose handlers authorize the caller themselves.
+/// The middleware for all routes. It charges the answers of plain HTTP, whose handlers authorize
+/// the caller themselves.
 pub(super) async fn charge_http(
     State(all): State<Arc<HeldMemory>>,
     request: Request,
@@ -149,8 +151,8 @@ pub(super) async fn charge_http(
     response.map(|body| Body::new(Charged { body, charge }))
 }
 
-/// The middleware for the gRPC routes. It must run after the authorizer. A call is charged until both its request and its
-/// response are dropped.
+/// The middleware for the gRPC routes. It must run after the authorizer. A call is charged until
+/// both its request and its response are dropped.
 pub(super) async fn charge(
     State(all): State<Arc<HeldMemory>>,
     mut request: Request,
@@ -175,7 +177,8 @@ pub(super) async fn charge(
         .map(|body| Body::new(Charged { body, charge }))
 }
 
-/// Follows the messages in a gRPC stream, each of which begins with a flag and four bytes of length.
+/// Follows the messages in a gRPC stream, each of which begins with a flag and four bytes of
+/// length.
 #[derive(Default)]
 struct Framing {
     header: Vec<u8>,

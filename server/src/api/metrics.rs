@@ -28,7 +28,8 @@ use crate::control::Control;
 use crate::hub::HeartbeatHub;
 use crate::meters::{Page, names};
 
-/// A server that is cut off would report a healthy state for ever. So a scrape omits a state older than this.
+/// A server that is cut off would report a healthy state for ever. So a scrape omits a state older
+/// than this.
 const STALE_AFTER: Duration = Duration::from_secs(5);
 
 struct Scraper {

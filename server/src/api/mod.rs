@@ -1,5 +1,5 @@
-//! The gRPC API: Discovery, Copies, Admin and Session. Handlers parse a request, ask consensus or the state,
-//! and answer. They decide nothing.
+//! The gRPC API: Discovery, Copies, Admin and Session. Handlers parse a request, ask consensus or
+//! the state, and answer. They decide nothing.
 
 mod access;
 mod admin;
@@ -46,7 +46,8 @@ pub(crate) struct Api {
 
 /// The services of the API, with the standard health and reflection services for generic clients.
 ///
-/// Also starts the task that refreshes the age of this server's state. The task ends with `consensus`.
+/// Also starts the task that refreshes the age of this server's state. The task ends with
+/// `consensus`.
 ///
 /// # Errors
 /// The compiled-in descriptors cannot be read: the build is broken.
@@ -139,7 +140,8 @@ async fn health() -> HealthServer<impl Health> {
     service
 }
 
-/// Describes the services of this port. The descriptors also have `Pledge`, which only agents serve.
+/// Describes the services of this port. The descriptors also have `Pledge`, which only agents
+/// serve.
 fn reflection() -> tonic_reflection::server::Builder<'static> {
     let own = ["Access", "Admin", "Calls", "Copies", "Discovery", "Session"];
     let all = tonic_reflection::server::Builder::configure()

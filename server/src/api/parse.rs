@@ -31,8 +31,8 @@ pub(super) fn optional<T>(
     (!text.is_empty()).then(|| parse(text)).transpose()
 }
 
-/// How many elements an answer may have: what the request asks for, or else `default`, but never more than
-/// `most`.
+/// How many elements an answer may have: what the request asks for, or else `default`, but never
+/// more than `most`.
 pub(super) fn limit(asked: u32, default: usize, most: usize) -> usize {
     match usize::try_from(asked).unwrap_or(most) {
         0 => default,

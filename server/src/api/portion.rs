@@ -9,8 +9,8 @@ use tenure_proto::v1::{
     watch_response::{Changes, Kind, Snapshot},
 };
 
-/// A message is full at this encoded size. One record has some 10 KiB at most, and clients refuse messages of
-/// more than 4 MiB.
+/// A message is full at this encoded size. One record has some 10 KiB at most, and clients refuse
+/// messages of more than 4 MiB.
 pub(super) const MESSAGE_BYTES: usize = 256 << 10;
 
 /// What the messages of a portion contain.

@@ -1,10 +1,11 @@
 //! Reads of the state, and the age of what they return.
 //!
-//! A linearizable read asks consensus for the read index. For that the leader confirms with a quorum that it
-//! still leads. The read waits until this server has applied the log up to that index.
+//! A linearizable read asks consensus for the read index. For that the leader confirms with a
+//! quorum that it still leads. The read waits until this server has applied the log up to that
+//! index.
 //!
-//! The same confirmation gives the age of a local read. The state has everything that was committed when the
-//! last successful confirmation *began*. So the state is at most as old as that moment.
+//! The same confirmation gives the age of a local read. The state has everything that was committed
+//! when the last successful confirmation *began*. So the state is at most as old as that moment.
 
 use super::{interests::Interests, refusal};
 use crate::consensus::Consensus;
@@ -110,8 +111,8 @@ impl Reads {
         Ok(())
     }
 
-    /// Reads the present state. `age` goes into the header; [`Duration::MAX`] means that the state was never
-    /// known to be current.
+    /// Reads the present state. `age` goes into the header; [`Duration::MAX`] means that the state
+    /// was never known to be current.
     pub(super) fn now<R>(&self, age: Duration, read: impl FnOnce(&State) -> R) -> (v1::Header, R) {
         let (revision, value) = self
             .consensus

@@ -48,7 +48,8 @@ pub(super) fn rejected(reject: &Reject) -> Status {
     status(Code::FailedPrecondition, refusal::rejected(reject))
 }
 
-/// The caller may not do `what`. Every such refusal of the API passes here, and enters the audit log.
+/// The caller may not do `what`. Every such refusal of the API passes here, and enters the audit
+/// log.
 pub(super) fn denied(
     consensus: &Consensus,
     from: IpAddr,
@@ -176,7 +177,8 @@ pub(super) fn blocked(blocker: &Blocker) -> Status {
     if blocker.kind() == BlockerKind::NotLeading {
         return no_leader(blocker.to_string());
     }
-    // One late answer of a follower would fail a switchover. Nothing has begun, so the client may retry.
+    // One late answer of a follower would fail a switchover. Nothing has begun, so the client may
+    // retry.
     if matches!(blocker, Blocker::NoQuorum) {
         return no_quorum(blocker);
     }

@@ -1,7 +1,8 @@
 //! Finds out whether this server still speaks for the cluster.
 //!
-//! A server that is out would go on naming old primaries. It learns of that only from its own agents, and from answers to its
-//! own questions. No request can tell it to stop, so neither a restored copy nor a stolen key can.
+//! A server that is out would go on naming old primaries. It learns of that only from its own
+//! agents, and from answers to its own questions. No request can tell it to stop, so neither a
+//! restored copy nor a stolen key can.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,7 +33,8 @@ const FOLLOWED_WITHIN: Duration = Duration::from_secs(90);
 /// How this server stands with the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ServerStanding {
-    /// Whether the Sentinel and DNS ports may be open. These protocols cannot say that an answer may be old.
+    /// Whether the Sentinel and DNS ports may be open. These protocols cannot say that an answer
+    /// may be old.
     pub(crate) names_primaries: bool,
     /// What this server tells the servers of other logs.
     pub(super) as_neighbour: Option<Neighbour>,
@@ -153,8 +155,9 @@ impl Lookout {
         }
     }
 
-    /// Whether the agents may have gone to a restore that has replaced a missing server. The old servers can still have a
-    /// quorum among themselves, and after a rotation of the CA nobody can tell them that they are out.
+    /// Whether the agents may have gone to a restore that has replaced a missing server. The old
+    /// servers can still have a quorum among themselves, and after a rotation of the CA nobody can
+    /// tell them that they are out.
     fn may_be_superseded(&self, state: &State, followed_at: Option<Instant>) -> bool {
         let mut admitted = state
             .servers()
@@ -164,10 +167,12 @@ impl Lookout {
             && admitted.any(|server| !self.consensus.links().reaches(server.id.0))
     }
 
-    /// Whether this server has a quorum, and yet most agents get their leases from a leader with a longer log. So it is if the
-    /// only server of a young cluster is reverted to a snapshot after others have joined.
+    /// Whether this server has a quorum, and yet most agents get their leases from a leader with a
+    /// longer log. So it is if the only server of a young cluster is reverted to a snapshot after
+    /// others have joined.
     async fn is_set_back(&self) -> bool {
-        // The read covers every revision that a leader of this group had named when the copy was taken.
+        // The read covers every revision that a leader of this group had named when the copy was
+        // taken.
         let (census, key) = (self.hub.census.lock().clone(), self.consensus.grant_key());
         let counted = timeout(
             COUNT_EVERY,
@@ -196,7 +201,8 @@ impl Lookout {
         own.is_some_and(|server| server.status == ServerStatus::Retired)
     }
 
-    /// Returns once this server has left the Raft membership. Until then its vote may be needed to remove it.
+    /// Returns once this server has left the Raft membership. Until then its vote may be needed to
+    /// remove it.
     async fn is_removed(&self) {
         let (consensus, id) = (&self.consensus, self.consensus.id());
         loop {
@@ -205,7 +211,8 @@ impl Lookout {
             let (is_retired, lineage) = consensus
                 .reader()
                 .read(|state| (self.is_retired(state), state.recovery().lineage));
-            // The leader sends a removed server nothing more, so its own log may never show the removal.
+            // The leader sends a removed server nothing more, so its own log may never show the
+            // removal.
             if is_retired || self.reads.age() > ASK_EVERY {
                 let others = group.iter().filter(|server| server.peer.id != id);
                 let questions =
@@ -224,8 +231,8 @@ impl Lookout {
         }
     }
 
-    /// Returns the address of another log's server to which this one must give way. Agents that do not know this server's
-    /// address could not tell it.
+    /// Returns the address of another log's server to which this one must give way. Agents that do
+    /// not know this server's address could not tell it.
     async fn ask_neighbours(&self) -> String {
         loop {
             sleep(ASK_EVERY).await;
@@ -253,7 +260,8 @@ impl Lookout {
         }
     }
 
-    /// Where a restore may have replaced one of this log's servers, or where those that this log has replaced were.
+    /// Where a restore may have replaced one of this log's servers, or where those that this log
+    /// has replaced were.
     fn other_addresses(&self, state: &State, counts: AgentCounts) -> BTreeSet<String> {
         let mut addresses = BTreeSet::new();
         for server in state

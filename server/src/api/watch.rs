@@ -1,8 +1,8 @@
 //! Watches: a snapshot first, then every change.
 //!
-//! A watcher holds a cursor and at most one portion that is being sent. Later changes stay in the event ring,
-//! which all watchers share. A watcher that falls behind the ring gets `Compacted` and starts over with a
-//! snapshot.
+//! A watcher holds a cursor and at most one portion that is being sent. Later changes stay in the
+//! event ring, which all watchers share. A watcher that falls behind the ring gets `Compacted` and
+//! starts over with a snapshot.
 //!
 //! Records are state, not history: of several changes to one record, only the latest is sent.
 
@@ -33,8 +33,8 @@ const PORTION_EVENTS: usize = 4_096;
 
 /// A watcher's progress. The server counts the current portion as sent.
 enum Stage {
-    /// The snapshot's pages up to this key. Records change while pages are sent. So the tail begins at the
-    /// revision at which the first page was read.
+    /// The snapshot's pages up to this key. Records change while pages are sent. So the tail begins
+    /// at the revision at which the first page was read.
     Pages { began: Revision, sent: Option<Key> },
     /// All pages, and all changes up to this revision.
     Tail(Revision),
@@ -171,8 +171,8 @@ impl Watcher {
 
     /// Waits for changes after `cursor`, or until a progress message is due.
     ///
-    /// A watcher that comes from another server may be ahead of this one. It then waits until this server has
-    /// caught up: a watch never goes backwards.
+    /// A watcher that comes from another server may be ahead of this one. It then waits until this
+    /// server has caught up: a watch never goes backwards.
     async fn follow(&mut self, mut cursor: Revision) -> Option<v1::WatchResponse> {
         let quiet = tokio::time::sleep(self.progress_every);
         tokio::pin!(quiet);
@@ -238,7 +238,8 @@ impl Watcher {
     }
 }
 
-/// The complete batches that fit into one portion, at least one. Also returns whether these are all.
+/// The complete batches that fit into one portion, at least one. Also returns whether these are
+/// all.
 fn portion_of(batches: &[EventBatch]) -> (&[EventBatch], bool) {
     let mut events = 0;
     let mut taken = 0;

@@ -26,7 +26,8 @@ pub(crate) struct AccessConfig {
 }
 
 impl ServerConfig {
-    /// Whether the server has an identity, or makes one at its start. This reads the data directory.
+    /// Whether the server has an identity, or makes one at its start. This reads the data
+    /// directory.
     #[must_use]
     pub fn is_secure(&self) -> bool {
         self.access.ca_file.is_some()

@@ -52,9 +52,9 @@ pub(super) struct Server {
 
 /// The defaults suit servers in one data centre that share busy machines.
 ///
-/// A follower calls an election 230 to 260 ms after the leader's last message. That is `election_max`
-/// plus a random time between the two bounds. So a lost leader is replaced in well under 350 ms. An election
-/// without cause needs seven lost or late heartbeats in a row.
+/// A follower calls an election 230 to 260 ms after the leader's last message. That is
+/// `election_max` plus a random time between the two bounds. So a lost leader is replaced in well
+/// under 350 ms. An election without cause needs seven lost or late heartbeats in a row.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Timing {

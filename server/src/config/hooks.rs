@@ -1,4 +1,5 @@
-//! The tables `[[hooks]]` and `[traces]`. The export of traces is one more hook, with another message.
+//! The tables `[[hooks]]` and `[traces]`. The export of traces is one more hook, with another
+//! message.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -177,7 +178,8 @@ fn url(text: &str) -> Result<Uri, Wrong> {
             .port()
             .map(|port| format!(":{port}"))
             .unwrap_or_default();
-        // Only host and port may stand before the path. Any other text there is a password or an invalid port.
+        // Only host and port may stand before the path. Any other text there is a password or an
+        // invalid port.
         !host.is_empty()
             && url
                 .authority()

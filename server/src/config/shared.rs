@@ -1,5 +1,6 @@
-//! The tables of `server.toml` that belong to the cluster. The leader records them, and a server whose own file lacks one
-//! uses the recorded one. So they survive the loss of all servers, and reach each server that joins.
+//! The tables of `server.toml` that belong to the cluster. The leader records them, and a server
+//! whose own file lacks one uses the recorded one. So they survive the loss of all servers, and
+//! reach each server that joins.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -60,8 +61,9 @@ impl ServerConfig {
         !self.is_isolated && !texts.contains_key(name) && without.iter().all(|other| other != name)
     }
 
-    /// Adds a table from another server's file. Returns the files that it needs on this machine, apart from those
-    /// whose absence is noticed at once. The error says why the table cannot be used.
+    /// Adds a table from another server's file. Returns the files that it needs on this machine,
+    /// apart from those whose absence is noticed at once. The error says why the table cannot be
+    /// used.
     pub(crate) fn inherit(
         &mut self,
         table: &SharedTable,
@@ -98,8 +100,9 @@ impl ServerConfig {
         Ok(Vec::new())
     }
 
-    /// Whoever can add a server must not thereby run programs on the other machines, or have their files sent away. So such
-    /// hooks are taken only from a restore, whose plan has named them to the operator.
+    /// Whoever can add a server must not thereby run programs on the other machines, or have their
+    /// files sent away. So such hooks are taken only from a restore, whose plan has named them to
+    /// the operator.
     fn inherit_hooks(
         &mut self,
         table: &SharedTable,
@@ -121,10 +124,12 @@ impl ServerConfig {
         }
     }
 
-    /// Where this server opens a port that another has at `theirs`. `of_source` is the address of that server's API.
+    /// Where this server opens a port that another has at `theirs`. `of_source` is the address of
+    /// that server's API.
     fn own_address(&self, theirs: SocketAddr, of_source: Option<IpAddr>) -> SocketAddr {
         let own = self.api.listen.ip();
-        // Any other address stays. It may be that of a private network, and the port must not move to a more public one.
+        // Any other address stays. It may be that of a private network, and the port must not move
+        // to a more public one.
         let is_beside_api = of_source == Some(theirs.ip())
             && !own.is_unspecified()
             && own.is_loopback() == theirs.ip().is_loopback();

@@ -30,8 +30,8 @@ pub(super) async fn write(consensus: &Consensus) -> Result<LogIndex, String> {
             if snapshot >= applied {
                 return Ok(LogIndex(snapshot));
             }
-            // The Raft core ignores a request while it writes a checkpoint. So request it again after a
-            // pause.
+            // The Raft core ignores a request while it writes a checkpoint. So request it again
+            // after a pause.
             let changed = tokio::time::timeout(AGAIN_AFTER, metrics.changed()).await;
             match changed {
                 Ok(Ok(())) => {}

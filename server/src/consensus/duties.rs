@@ -64,7 +64,8 @@ async fn lead(consensus: &Consensus, ends: &Ends) -> Result<(), MembershipError>
         .reader()
         .read_aside(|state| commands(consensus, state, &servers, ends));
     for command in due {
-        // Each command names the fact that it was decided on. A reject means that the fact has changed.
+        // Each command names the fact that it was decided on. A reject means that the fact has
+        // changed.
         match own::commit(consensus, command).await {
             Err(MembershipError::Rejected(reject)) => {
                 tracing::debug!(%reject, "a background command was rejected: the state has changed");
@@ -89,7 +90,8 @@ fn commands(
                 if record.status == ServerStatus::Retired || record.directory_id.is_some() => {}
             Some(_) => due.extend(bind(consensus, peer.id)),
             None => {
-                // Parsing cannot fail here: invalid endpoints were refused when the server was configured.
+                // Parsing cannot fail here: invalid endpoints were refused when the server was
+                // configured.
                 if let (Ok(raft), Ok(api)) = (Endpoint::new(&peer.raft), Endpoint::new(&peer.api)) {
                     due.push(Command::AdmitServer {
                         id: peer.id,

@@ -1,7 +1,8 @@
 //! Ends pauses, pins, join tokens and users by a clock that does not jump.
 //!
-//! Each of them has a time of the wall clock as its end. If that clock was ahead when the record was made, or has gone back
-//! since, the record could last for years. So every server counts its length on the monotonic clock, and the leader ends it.
+//! Each of them has a time of the wall clock as its end. If that clock was ahead when the record
+//! was made, or has gone back since, the record could last for years. So every server counts its
+//! length on the monotonic clock, and the leader ends it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,7 +56,8 @@ impl Ends {
             .chain(pauses)
             .filter_map(|(set, until)| Some((set, until?)))
         {
-            // A jump forward since the previous look must not allow the failover that the operator has forbidden.
+            // A jump forward since the previous look must not allow the failover that the operator
+            // has forbidden.
             let by_wall = after(at, until.0.saturating_sub(then.0));
             let began = state.history().get(&set).map(|entry| entry.stamp);
             let by_length = began.and_then(|began| after(now, until.0.saturating_sub(began.0)));
@@ -64,7 +66,8 @@ impl Ends {
                 seen.push((Limited::RestOfRestraint(set, until), by_wall));
             }
         }
-        // The wall clock ends these by itself. It must not end them for good, because it may be ahead only for a moment.
+        // The wall clock ends these by itself. It must not end them for good, because it may be
+        // ahead only for a moment.
         let in_full = |length: Option<Millis>| after(now, length?.0);
         for invite in state.access().invites.values() {
             seen.push((Limited::JoinToken(invite.id), in_full(invite.valid)));

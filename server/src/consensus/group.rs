@@ -47,7 +47,8 @@ pub struct PeerStatus {
     pub voter: bool,
     /// Whether the server is the leader.
     pub leader: bool,
-    /// Number of log entries that are not on the server's disk yet. Only the leader knows; None when unknown.
+    /// Number of log entries that are not on the server's disk yet. Only the leader knows; None
+    /// when unknown.
     pub lag: Option<u64>,
 }
 

@@ -1,7 +1,7 @@
 //! This server's leadership, as plain values.
 //!
-//! The driver of the controller needs three facts of the same moment: whether this server leads, in which
-//! term, and when a quorum last acknowledged it.
+//! The driver of the controller needs three facts of the same moment: whether this server leads, in
+//! which term, and when a quorum last acknowledged it.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -19,8 +19,8 @@ use crate::raft::Leadership;
 pub(crate) struct LeaderStatus {
     /// The term in which this server leads.
     pub(crate) term: u64,
-    /// When the leader *sent* the latest append that a quorum has acknowledged in this term. None before the
-    /// first.
+    /// When the leader *sent* the latest append that a quorum has acknowledged in this term. None
+    /// before the first.
     pub(crate) quorum: Option<Instant>,
     /// When the servers that elected it last heard an earlier leader. None if they could not tell.
     pub(crate) leaderless_since: Option<Instant>,
@@ -51,9 +51,11 @@ impl Consensus {
         self.0.leadership.subscribe()
     }
 
-    /// This server's leadership. None when it does not lead, or has asked another server to take over.
+    /// This server's leadership. None when it does not lead, or has asked another server to take
+    /// over.
     ///
-    /// The core publishes term and quorum together after every message, so both belong to the same moment.
+    /// The core publishes term and quorum together after every message, so both belong to the same
+    /// moment.
     pub(crate) fn leader_status(&self) -> Option<LeaderStatus> {
         let (term, voters, acknowledged) = {
             let metrics = self.0.raft.metrics();
@@ -65,13 +67,13 @@ impl Consensus {
             let voters: BTreeSet<ServerId> = voters.map(ServerId).collect();
             (metrics.current_term, voters, metrics.last_quorum_acked)
         };
-        // Read this after the metrics, so that a transfer that began meanwhile counts. Release the metrics
-        // first: the Raft core blocks while they are borrowed.
+        // Read this after the metrics, so that a transfer that began meanwhile counts. Release the
+        // metrics first: the Raft core blocks while they are borrowed.
         if term <= *self.0.transfer.asked.borrow() {
             return None;
         }
-        // Read the clock first. If this thread pauses before `elapsed`, the moment comes out too early, which
-        // is safe.
+        // Read the clock first. If this thread pauses before `elapsed`, the moment comes out too
+        // early, which is safe.
         let now = Instant::now();
         let quorum = if voters.iter().eq([&self.id()]) {
             // A single voter needs no acknowledgement, and no other server can be elected.
@@ -95,14 +97,14 @@ impl Consensus {
 
     /// Waits until the driver of the controller grants nothing more in the present term.
     ///
-    /// Call this before a leadership transfer. Voters then vote while this leader's lease still runs, so this
-    /// leader could go on granting beside its successor.
+    /// Call this before a leadership transfer. Voters then vote while this leader's lease still
+    /// runs, so this leader could go on granting beside its successor.
     ///
-    /// Always offer leadership afterwards. Until then this server leads without granting leases, and no
-    /// other server replaces it.
+    /// Always offer leadership afterwards. Until then this server leads without granting leases,
+    /// and no other server replaces it.
     pub(super) async fn stop_granting(&self) {
-        // `leader_status` returns None once another transfer has begun, although the Raft core still leads.
-        // So read the term from the Raft core's metrics.
+        // `leader_status` returns None once another transfer has begun, although the Raft core
+        // still leads. So read the term from the Raft core's metrics.
         let term = {
             let metrics = self.0.raft.metrics();
             let metrics = metrics.borrow_watched();

@@ -1,12 +1,13 @@
-//! Which feature level the cluster could use. Only an operator raises it, because that ends the way back.
+//! Which feature level the cluster could use. Only an operator raises it, because that ends the way
+//! back.
 
 use tenure_core::{Command, Reject, ServerStatus, State};
 
 use super::Consensus;
 
 impl Consensus {
-    /// The highest feature level that every server and agent supports. None while a server does not answer: it may
-    /// come back with another version.
+    /// The highest feature level that every server and agent supports. None while a server does not
+    /// answer: it may come back with another version.
     pub(crate) fn common_level(&self, state: &State) -> Option<u32> {
         let records = state.servers().values();
         let admitted = records.filter(|server| server.status == ServerStatus::Admitted);
@@ -24,8 +25,8 @@ impl Consensus {
         self.reader().read(|state| state.settings().admit(command))
     }
 
-    /// Refuses a command that raises the feature level beyond what everybody supports. An older server would stop at
-    /// the first new command.
+    /// Refuses a command that raises the feature level beyond what everybody supports. An older
+    /// server would stop at the first new command.
     pub(crate) fn check_level(&self, command: &Command) -> Result<(), String> {
         let Some(to) = command.raised_level() else {
             return Ok(());

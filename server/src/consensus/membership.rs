@@ -1,5 +1,5 @@
-//! Changes of the group of servers. Each step is committed separately and can be repeated. A retry completes
-//! an interrupted change, and so do the next leader's duties.
+//! Changes of the group of servers. Each step is committed separately and can be repeated. A retry
+//! completes an interrupted change, and so do the next leader's duties.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,8 +21,8 @@ use crate::raft::fatal;
 const CAUGHT_UP: u64 = 64;
 /// The leader gives up on an unreachable learner that makes no progress for this long.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
-/// The same limit for a reachable learner: it may be receiving a snapshot, and the leader sees no progress of
-/// that.
+/// The same limit for a reachable learner: it may be receiving a snapshot, and the leader sees no
+/// progress of that.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How long a voter may take to show that it lives.
@@ -63,7 +63,8 @@ pub(super) async fn add(
         return Ok(false);
     }
     wait_caught_up(consensus, peer.id).await?;
-    // Catching up has tested only the raft address. Clients need the API address, so check it before the server votes.
+    // Catching up has tested only the raft address. Clients need the API address, so check it
+    // before the server votes.
     let found = consensus.links().check_api(id, &peer.api).await.map(drop);
     found.map_err(|why| {
         MembershipError::Invalid(format!(
@@ -82,8 +83,8 @@ pub(super) fn endpoint(what: &str, text: &str) -> Result<Endpoint, MembershipErr
     })
 }
 
-/// Refuses addresses that another server of the group uses. Also refuses new addresses for a server that is a
-/// member already.
+/// Refuses addresses that another server of the group uses. Also refuses new addresses for a server
+/// that is a member already.
 fn check_addresses(consensus: &Consensus, new: &Peer) -> Result<(), MembershipError> {
     let servers = group::status(consensus.raft()).servers;
     let known = servers.iter().map(|known| &known.peer);
@@ -182,8 +183,8 @@ pub(super) async fn remove(consensus: &Consensus, id: ServerId) -> Result<(), Me
     if let Some(known) = known {
         remember(consensus, &known.peer).await?;
     }
-    // Retire the server first. If the removal stops half-way, the id stays used and the next leader completes
-    // the removal. The server's vote counts until the server has left the membership.
+    // Retire the server first. If the removal stops half-way, the id stays used and the next leader
+    // completes the removal. The server's vote counts until the server has left the membership.
     commit(consensus, Command::RetireServer { id }).await?;
     if known.is_none() {
         return Ok(());
@@ -196,7 +197,8 @@ pub(super) async fn remove(consensus: &Consensus, id: ServerId) -> Result<(), Me
     leave(consensus, id).await
 }
 
-/// Promise 11: refuses a removal that leaves no majority that answers. Without a quorum no later change could undo it.
+/// Promise 11: refuses a removal that leaves no majority that answers. Without a quorum no later
+/// change could undo it.
 async fn check_quorum_without(
     consensus: &Consensus,
     servers: &[group::PeerStatus],
@@ -230,8 +232,8 @@ async fn check_quorum_without(
     )))
 }
 
-/// Makes sure that the state has a record of the server. The leader adds these records shortly after the
-/// formation, but a removal may come earlier.
+/// Makes sure that the state has a record of the server. The leader adds these records shortly
+/// after the formation, but a removal may come earlier.
 async fn remember(consensus: &Consensus, peer: &Peer) -> Result<(), MembershipError> {
     let known = consensus
         .reader()
@@ -345,8 +347,8 @@ pub(super) async fn transfer(
         .filter(|s| s.voter && s.peer.id != own && s.peer.id != to)
         .map(|s| s.peer.id);
     let candidates: Vec<ServerId> = std::iter::once(to).chain(others).collect();
-    // If the transfer stopped with its caller, this server could lead on without granting leases. So the
-    // transfer runs in its own task.
+    // If the transfer stopped with its caller, this server could lead on without granting leases.
+    // So the transfer runs in its own task.
     let this = consensus.clone();
     let offers = async move { hand_over(&this, &candidates).await };
     match timeout(2 * SHORT, consensus.0.runtime.spawn(offers)).await {
@@ -358,14 +360,14 @@ pub(super) async fn transfer(
     }
 }
 
-/// Offers leadership to one candidate after the other. Each offer ends this server's leadership sooner or
-/// later: from then on it sends no heartbeats, so the voters hold an election.
+/// Offers leadership to one candidate after the other. Each offer ends this server's leadership
+/// sooner or later: from then on it sends no heartbeats, so the voters hold an election.
 async fn hand_over(
     consensus: &Consensus,
     candidates: &[ServerId],
 ) -> Result<ServerId, MembershipError> {
-    // A leader that has begun a transfer proposes nothing more until another server leads. So if the chosen
-    // server does not take over, any other voter may.
+    // A leader that has begun a transfer proposes nothing more until another server leads. So if
+    // the chosen server does not take over, any other voter may.
     for candidate in candidates.iter().cycle().take(TRANSFER_ATTEMPTS) {
         // This server may have been elected again since the last offer.
         consensus.stop_granting().await;
@@ -380,7 +382,8 @@ async fn hand_over(
     ))
 }
 
-/// How many offers of leadership this server makes, to one voter after the other, before it gives up.
+/// How many offers of leadership this server makes, to one voter after the other, before it gives
+/// up.
 const TRANSFER_ATTEMPTS: usize = 12;
 /// How long a voter has to take over. A majority must store its vote in this time.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(400);

@@ -1,4 +1,5 @@
-//! Read rounds: one confirmation by the quorum answers every reader that waited when the round began.
+//! Read rounds: one confirmation by the quorum answers every reader that waited when the round
+//! began.
 
 use std::sync::Arc;
 
@@ -17,8 +18,8 @@ const ROUND_MAX: usize = 4_096;
 
 /// Runs one round after the other until every sender is dropped.
 ///
-/// A round takes its readers from the queue before it asks the quorum, and no reader joins later. So its
-/// index covers every write that was acknowledged before one of its readers began.
+/// A round takes its readers from the queue before it asks the quorum, and no reader joins later.
+/// So its index covers every write that was acknowledged before one of its readers began.
 pub(super) async fn serve(mut waiters: mpsc::Receiver<Waiter>, raft: Raft, links: Arc<Links>) {
     let mut round = Vec::new();
     while waiters.recv_many(&mut round, ROUND_MAX).await > 0 {
@@ -35,8 +36,8 @@ async fn ask(raft: &Raft, links: &Arc<Links>) -> Result<LogIndex, ReadError> {
         Ok(index) => Ok(LogIndex(index)),
         Err(Unconfirmed::Elsewhere(Some(leader))) => tokio::select! {
             index = links.read_index(leader) => index.map(LogIndex).map_err(|_| ReadError::NoLeader),
-            // A leader whose machine is lost never answers. All later rounds would wait for that timeout, and a new leader
-            // needs one of them before it can begin a failover.
+            // A leader whose machine is lost never answers. All later rounds would wait for that
+            // timeout, and a new leader needs one of them before it can begin a failover.
             () = is_replaced(raft, leader) => Err(ReadError::NoLeader),
         },
         Err(Unconfirmed::Elsewhere(None)) => Err(ReadError::NoLeader),

@@ -24,7 +24,8 @@ pub(super) async fn relocate(consensus: &Consensus, peer: Peer) -> Result<(), Me
     };
     let links = consensus.links();
     for other in &servers {
-        // Servers may have swapped their addresses, so another's record counts only while it answers there.
+        // Servers may have swapped their addresses, so another's record counts only while it
+        // answers there.
         if let Err(taken) = check_own_addresses(std::slice::from_ref(other), &peer)
             && links
                 .check_api(other.peer.id.0, &other.peer.api)
@@ -34,7 +35,8 @@ pub(super) async fn relocate(consensus: &Consensus, peer: Peer) -> Result<(), Me
             return Err(taken);
         }
     }
-    // A wrong address would cut the server off from other servers or from clients. So check both addresses first.
+    // A wrong address would cut the server off from other servers or from clients. So check both
+    // addresses first.
     let missing = |what: &str, at: &str, why: LinkError| {
         MembershipError::Invalid(format!(
             "server {id} was not found at its new {what} address {at} ({why}). Start it there first, with its \

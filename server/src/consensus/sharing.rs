@@ -1,6 +1,6 @@
-//! Records in the replicated state what would otherwise be lost with a server: its shared tables of `server.toml`, and when
-//! a backup was last saved. The leader asks every server, so that neither a backup nor a reload has to wait for the log.
-//! The answers also tell it whose disks are full.
+//! Records in the replicated state what would otherwise be lost with a server: its shared tables of
+//! `server.toml`, and when a backup was last saved. The leader asks every server, so that neither a
+//! backup nor a reload has to wait for the log. The answers also tell it whose disks are full.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::clock;
 use crate::config::shared::{NAMES, OwnTables};
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// The state's time of the latest backup may be off by this much, so that frequent backups do not fill the log.
+/// The state's time of the latest backup may be off by this much, so that frequent backups do not
+/// fill the log.
 const BACKUP_NOTED_WITHIN: Millis = Millis(3_600_000);
 
 type Answers = BTreeMap<ServerId, pb::ServerSettings>;
@@ -26,7 +27,8 @@ type Answers = BTreeMap<ServerId, pb::ServerSettings>;
 /// What this server tells the leader and the status about its settings.
 #[derive(Default)]
 pub(crate) struct OwnSettings {
-    /// None until the server has read its file. An empty answer would make the leader drop its tables.
+    /// None until the server has read its file. An empty answer would make the leader drop its
+    /// tables.
     tables: Mutex<Option<OwnTables>>,
     backed_up: Mutex<Option<Instant>>,
     disk: Mutex<Option<DiskUsage>>,
@@ -39,8 +41,8 @@ impl OwnSettings {
         *self.tables.lock() = Some(tables);
     }
 
-    /// Notes a backup that began `age` ago. If its end counted, it would pass for one from after a rotation of the CA that
-    /// happened while it was being written.
+    /// Notes a backup that began `age` ago. If its end counted, it would pass for one from after a
+    /// rotation of the CA that happened while it was being written.
     pub(crate) fn note_backup(&self, age: Duration) {
         let mut latest = self.backed_up.lock();
         *latest = Instant::now().checked_sub(age).max(*latest);
@@ -93,7 +95,8 @@ pub(crate) async fn run(consensus: Consensus) {
                 .map(|server| server.peer.id),
         );
         let ask = async |id: ServerId| {
-            // The age counts back from the question, because a slow answer would make the backup look newer than a rotation.
+            // The age counts back from the question, because a slow answer would make the backup
+            // look newer than a rotation.
             let asked = clock::wall();
             let answer = consensus.links().settings(id.0).await?;
             let age = answer.backup_age_ms;
@@ -143,8 +146,9 @@ fn share(state: &State, answers: &Answers) -> Option<Command> {
     (tables != recorded).then_some(Command::ShareTables { expected, tables })
 }
 
-/// A table follows the file of its source for as long as that server belongs to the cluster. Afterwards it stays as it was,
-/// until another server's file replaces it, or all servers do without it.
+/// A table follows the file of its source for as long as that server belongs to the cluster.
+/// Afterwards it stays as it was, until another server's file replaces it, or all servers do
+/// without it.
 fn choose(
     state: &State,
     answers: &Answers,

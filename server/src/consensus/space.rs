@@ -1,6 +1,7 @@
 //! Keeps the log within a budget of bytes, and measures the disk of the data directory.
 //!
-//! The Raft core counts only entries, and one entry may have 1 MiB. So by itself it would let the log fill any disk.
+//! The Raft core counts only entries, and one entry may have 1 MiB. So by itself it would let the
+//! log fill any disk.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,8 +19,8 @@ use super::{Consensus, checkpoint};
 
 /// How often the server measures its log and its disk.
 const EVERY: Duration = Duration::from_millis(250);
-/// The log gets a quarter of the disk, within these bounds. The lower one is two segments, because the log cannot purge
-/// the segment that it writes.
+/// The log gets a quarter of the disk, within these bounds. The lower one is two segments, because
+/// the log cannot purge the segment that it writes.
 const LOG_BYTES: (u64, u64) = (33 << 20, 512 << 20);
 /// How much the log may grow on a full disk before it is compacted. That is just over one segment.
 const GROWTH_WHEN_FULL: u64 = 17 << 20;
@@ -34,7 +35,8 @@ pub(crate) struct Space {
     measured: Mutex<io::Result<(u64, u64)>>,
     /// How many commands each identity has written since the disk became full.
     reserve_used: Mutex<BTreeMap<Option<Principal>, u32>>,
-    /// The finding about another voter's disk, while this server leads and the voters with room are no quorum.
+    /// The finding about another voter's disk, while this server leads and the voters with room are
+    /// no quorum.
     quorum_shortage: Mutex<Option<Finding>>,
     /// None in a simulation.
     probe: Option<DiskProbe>,
@@ -73,8 +75,8 @@ impl Space {
 }
 
 impl Consensus {
-    /// Why a request must not make this server write: its disk is full, or its data directory is gone. A failed write would
-    /// end the server, whose memory may hold the last copy of the state.
+    /// Why a request must not make this server write: its disk is full, or its data directory is
+    /// gone. A failed write would end the server, whose memory may hold the last copy of the state.
     pub(crate) fn disk_shortage(&self) -> Option<Finding> {
         let is_gone = self
             .0
@@ -94,13 +96,15 @@ impl Consensus {
         Some(problem.of(Subject::Server(self.id()), Severity::Critical))
     }
 
-    /// Why a leader must keep the log from growing: its own disk is short, or that of a follower which it cannot do without.
+    /// Why a leader must keep the log from growing: its own disk is short, or that of a follower
+    /// which it cannot do without.
     pub(crate) fn log_shortage(&self) -> Option<Finding> {
         self.disk_shortage()
             .or_else(|| self.0.space.quorum_shortage.lock().clone())
     }
 
-    /// Takes note of the disks of the servers that answer this leader. A silent voter does not count as having room.
+    /// Takes note of the disks of the servers that answer this leader. A silent voter does not
+    /// count as having room.
     pub(super) fn note_disks(&self, disks: &BTreeMap<ServerId, DiskUsage>) {
         let voters = Vec::from_iter(
             self.group()
@@ -117,7 +121,8 @@ impl Consensus {
             needed.and_then(|(server, disk)| disk.findings(**server).next());
     }
 
-    /// Counts one command of `by` against the disk's reserve. Returns false once that identity has had its share.
+    /// Counts one command of `by` against the disk's reserve. Returns false once that identity has
+    /// had its share.
     pub(crate) fn take_from_reserve(&self, by: Option<&Principal>) -> bool {
         let mut all = self.0.space.reserve_used.lock();
         let used = all.entry(by.cloned()).or_default();
@@ -143,7 +148,8 @@ impl Consensus {
     }
 }
 
-/// Looks the directory up by its path. Open files would go on working after somebody has deleted the directory.
+/// Looks the directory up by its path. Open files would go on working after somebody has deleted
+/// the directory.
 fn measure(log: &LogReader) -> io::Result<(u64, u64)> {
     std::fs::read_dir(log.dir())?
         .next()
@@ -151,7 +157,8 @@ fn measure(log: &LogReader) -> io::Result<(u64, u64)> {
     tenure_host::space::free_and_total(log.dir())
 }
 
-/// Runs until the server stops. In a simulation it does nothing, because the real disk would leak into the seeds.
+/// Runs until the server stops. In a simulation it does nothing, because the real disk would leak
+/// into the seeds.
 pub(crate) async fn keep(consensus: Consensus) {
     let space = &consensus.0.space;
     // The least size of the log since the disk became full.
@@ -173,8 +180,9 @@ pub(crate) async fn keep(consensus: Consensus) {
         if consensus.disk_shortage().is_some() && consensus.leads() {
             make_way(&consensus).await;
         }
-        // Entries that nobody can refuse would use up the reserve. But a checkpoint needs space too, and one that fails ends
-        // the server. So only a log that goes on growing is compacted early.
+        // Entries that nobody can refuse would use up the reserve. But a checkpoint needs space
+        // too, and one that fails ends the server. So only a log that goes on growing is compacted
+        // early.
         least_when_full = match disk.is_some_and(|disk| disk.is_full()) {
             true => least_when_full.min(bytes),
             false => u64::MAX,
@@ -191,7 +199,8 @@ pub(crate) async fn keep(consensus: Consensus) {
     }
 }
 
-/// A leader with a full or missing disk refuses most changes. So it hands over to a voter that has room, if there is one.
+/// A leader with a full or missing disk refuses most changes. So it hands over to a voter that has
+/// room, if there is one.
 async fn make_way(consensus: &Consensus) {
     let servers = consensus.group().servers;
     for other in servers
@@ -224,7 +233,8 @@ async fn make_way(consensus: &Consensus) {
     }
 }
 
-/// Purges all entries that a new checkpoint covers. A follower that still needs them gets a snapshot.
+/// Purges all entries that a new checkpoint covers. A follower that still needs them gets a
+/// snapshot.
 async fn shrink(consensus: &Consensus) -> Result<(), String> {
     let covered = checkpoint::write(consensus).await?;
     let purged = consensus.raft().trigger().purge_log(covered.0).await;

@@ -22,7 +22,8 @@ const BATCH_MAX: usize = 512;
 /// Maximum number of batches in flight. Each batch costs a sync and two messages on every server.
 /// At this limit, further proposals wait and share the next batch.
 const UNDER_WAY_MAX: usize = 2;
-/// A batch without a quorum may never finish. So the next batch waits at most this long for its turn.
+/// A batch without a quorum may never finish. So the next batch waits at most this long for its
+/// turn.
 const TURN_WITHIN: Duration = Duration::from_millis(5);
 
 /// A proposal, and the channel for its outcome.
@@ -77,8 +78,8 @@ type Outcomes = futures::stream::BoxStream<
     >,
 >;
 
-/// Delivers outcomes in the order of the batch. When consensus stops, the stream ends with one error for all
-/// callers that are left.
+/// Delivers outcomes in the order of the batch. When consensus stops, the stream ends with one
+/// error for all callers that are left.
 async fn deliver(outcomes: Outcomes, answers: Vec<oneshot::Sender<Result<Outcome, ProposeError>>>) {
     // The stream must not be polled again after its end.
     let mut outcomes = outcomes.fuse();

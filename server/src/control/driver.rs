@@ -1,8 +1,8 @@
 //! The task that owns the controller.
 //!
-//! A leader with an old state could grant a lease to a second primary. So the driver tells the controller
-//! about a change of leadership before anything else. The controller leads only once the state has everything
-//! that earlier leaders committed.
+//! A leader with an old state could grant a lease to a second primary. So the driver tells the
+//! controller about a change of leadership before anything else. The controller leads only once the
+//! state has everything that earlier leaders committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,12 +57,12 @@ pub(super) struct ControlDriver {
     hub: Arc<HeartbeatHub>,
     controller: Controller,
     clock: Clock,
-    /// The last inputs to the controller: leadership and voters in `leads`, the quorum's acknowledgement in
-    /// `quorum`.
+    /// The last inputs to the controller: leadership and voters in `leads`, the quorum's
+    /// acknowledgement in `quorum`.
     leads: Option<LeaderStatus>,
     quorum: Moment,
-    /// `settling` is the latest term for which a `settle` task was started, `settled` the latest for which
-    /// one succeeded.
+    /// `settling` is the latest term for which a `settle` task was started, `settled` the latest
+    /// for which one succeeded.
     settling: u64,
     settled: u64,
     asks: BTreeMap<u64, Answer<Result<Moved, Blocker>>>,
@@ -130,8 +130,8 @@ impl ControlDriver {
                 returned = unconstrained(self.pending.next()).now_or_never().flatten();
             }
             self.feed_all(outcomes);
-            // Copy the value first. Holding the watch borrow across `check_leadership` deadlocks with a
-            // leadership transfer.
+            // Copy the value first. Holding the watch borrow across `check_leadership` deadlocks
+            // with a leadership transfer.
             let upto = *transfers.borrow_and_update();
             self.check_leadership(upto);
             self.feed_waiting();
@@ -161,15 +161,16 @@ impl ControlDriver {
         }
     }
 
-    /// Compares this server's leadership with what the controller knows, and tells the controller of changes.
+    /// Compares this server's leadership with what the controller knows, and tells the controller
+    /// of changes.
     fn check_leadership(&mut self, ceded: u64) {
         let lead = self.consensus.leader_status();
         let known = self.leads.as_ref().map(|known| known.term);
         if known.is_some() && known != lead.as_ref().map(|lead| lead.term) {
             self.stop_leading();
         }
-        // Earlier grants are on their way. The controller grants nothing more in a ceded term, so the
-        // transfer may go on.
+        // Earlier grants are on their way. The controller grants nothing more in a ceded term, so
+        // the transfer may go on.
         self.consensus.stopped_granting(ceded);
         let Some(lead) = lead else { return };
         if self.leads.is_some() {
@@ -255,7 +256,8 @@ impl ControlDriver {
                 proposal,
                 outcome,
             } => {
-                // The controller remembers nothing of earlier terms, so it does not need their outcomes.
+                // The controller remembers nothing of earlier terms, so it does not need their
+                // outcomes.
                 if self.leads.as_ref().is_some_and(|lead| lead.term == term) {
                     return Some(ControllerInput::Outcome { proposal, outcome });
                 }
@@ -395,7 +397,8 @@ impl ControlDriver {
                 Ok(Outcome::Done(_)) if promotion.is_some() => {
                     tracing::info!("committed the change of primary")
                 }
-                // The controller answers a rejected promotion with a blocker, which has its own line.
+                // The controller answers a rejected promotion with a blocker, which has its own
+                // line.
                 Ok(_) => {}
             }
             let outcome = outcome.ok();
@@ -427,8 +430,8 @@ fn log_promotion(consensus: &Consensus, command: &Command) -> Option<Span> {
     Some(span)
 }
 
-/// Waits until the state has everything that was committed before this server was elected. Gives up when this
-/// server no longer leads in `term`.
+/// Waits until the state has everything that was committed before this server was elected. Gives up
+/// when this server no longer leads in `term`.
 async fn settle(consensus: Consensus, term: u64) -> TaskResult {
     while consensus
         .leader_status()

@@ -1,4 +1,5 @@
-//! An entry of the history, as a hook sends it. Fields of the message may be added, but none is renamed.
+//! An entry of the history, as a hook sends it. Fields of the message may be added, but none is
+//! renamed.
 
 use serde_json::{Value, json};
 use tenure_core::{
@@ -135,7 +136,8 @@ fn change(state: &State, cluster: &str, receipt: &Receipt) -> Value {
     })
 }
 
-/// The current primary. A receiver that routes by this field stays correct after a late or repeated event.
+/// The current primary. A receiver that routes by this field stays correct after a late or repeated
+/// event.
 fn primary(state: &State, service: &ServiceName) -> Option<Value> {
     let assignment = state.assignment(service)?;
     let node = state.nodes().get(&assignment.primary?.node)?;

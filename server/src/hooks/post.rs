@@ -1,4 +1,5 @@
-//! Sends one HTTP POST. Each attempt reads its files again, so a new token or certificate needs no restart.
+//! Sends one HTTP POST. Each attempt reads its files again, so a new token or certificate needs no
+//! restart.
 
 use std::error::Error;
 use std::path::Path;
@@ -23,7 +24,8 @@ const SYSTEM_AUTHORITIES: [&str; 3] = [
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Succeeds if the answer has a status from 200 to 299. An error shows neither the path nor a header.
+/// Succeeds if the answer has a status from 200 to 299. An error shows neither the path nor a
+/// header.
 pub(super) async fn send(target: &Post, body: String) -> Result<(), String> {
     let host = target.url.host().unwrap_or_default();
     let sent = exchange(target.clone(), host.trim_matches(['[', ']']), body).await;

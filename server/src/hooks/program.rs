@@ -5,7 +5,8 @@ use std::process::Stdio;
 use serde_json::Value;
 use tokio::process::Command;
 
-/// Parts of the message that the program also gets in its environment. So a shell script needs no JSON parser.
+/// Parts of the message that the program also gets in its environment. So a shell script needs no
+/// JSON parser.
 const VARIABLES: [(&str, &str); 7] = [
     ("TENURE_EVENT_ID", "/id"),
     ("TENURE_EVENT_KIND", "/kind"),
@@ -29,7 +30,8 @@ pub(super) async fn run(
                 .as_str()
                 .map_or_else(|| value.to_string(), str::to_owned)
         });
-        // No program can start with a zero byte in its environment. One such note would block the queue.
+        // No program can start with a zero byte in its environment. One such note would block the
+        // queue.
         (name, text.unwrap_or_default().replace('\0', ""))
     });
     let failed = |error: std::io::Error| format!("cannot run {program}: {error}");

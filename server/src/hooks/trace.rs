@@ -1,4 +1,5 @@
-//! A receipt as one trace, in the JSON encoding of OTLP. The receipt has all times, so tracing measures nothing.
+//! A receipt as one trace, in the JSON encoding of OTLP. The receipt has all times, so tracing
+//! measures nothing.
 
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
@@ -8,7 +9,8 @@ use tenure_core::{Millis, NodeId, Phase, Receipt, State};
 const INTERNAL: u8 = 1;
 const ERROR: u8 = 2;
 
-/// The trace id of a change of primary. Every server computes the same id, and so can a person with `sha256sum`.
+/// The trace id of a change of primary. Every server computes the same id, and so can a person with
+/// `sha256sum`.
 pub(super) fn id(cluster: &str, receipt: &Receipt) -> String {
     hex(
         &format!("{cluster}/{}/{}", receipt.service, receipt.epoch),
@@ -25,7 +27,8 @@ fn hex(text: &str, bytes: usize) -> String {
 /// The body of an `ExportTraceServiceRequest`.
 pub(super) fn export(state: &State, cluster: &str, receipt: &Receipt) -> Value {
     let (trace, timeline) = (id(cluster, receipt), &receipt.account.timeline);
-    // The leader stamps the receipt when it proposes the change: after the last step before the commit.
+    // The leader stamps the receipt when it proposes the change: after the last step before the
+    // commit.
     let proposed = timeline.range(..Phase::Committed).map(|(_, at)| at.0).max();
     let origin = Millis(receipt.stamp.0.saturating_sub(proposed.unwrap_or(0)));
     let nanos = |at: Millis| origin.plus(at).0.saturating_mul(1_000_000).to_string();

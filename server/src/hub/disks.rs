@@ -1,5 +1,5 @@
-//! The latest reports of copy storage nodes about their disks and load. Placement of items and readers use them.
-//! The log does not contain them: every server hears every member.
+//! The latest reports of copy storage nodes about their disks and load. Placement of items and
+//! readers use them. The log does not contain them: every server hears every member.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -32,7 +32,8 @@ impl DiskReport {
     }
 }
 
-/// The last reports of all storage nodes. Each heartbeat replaces its node's, so invented services do not pile up.
+/// The last reports of all storage nodes. Each heartbeat replaces its node's, so invented services
+/// do not pile up.
 #[derive(Default)]
 pub(crate) struct DiskReports(Mutex<BTreeMap<NodeId, BTreeMap<ServiceName, DiskReport>>>);
 

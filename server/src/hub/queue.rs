@@ -58,8 +58,8 @@ impl<K: Ord, V> CoalescingQueue<K, V> {
         self.insert_with(key, true, || value);
     }
 
-    /// Like `insert`, but makes the value only if the queue is open, and returns whether it is. A value that is
-    /// not urgent does not wake the reader.
+    /// Like `insert`, but makes the value only if the queue is open, and returns whether it is. A
+    /// value that is not urgent does not wake the reader.
     pub(crate) fn insert_with(&self, key: K, urgent: bool, value: impl FnOnce() -> V) -> bool {
         let mut waiting = self.waiting.lock();
         if waiting.open {
@@ -79,7 +79,8 @@ impl<K: Ord, V> CoalescingQueue<K, V> {
         std::mem::take(&mut waiting.values)
     }
 
-    /// Waits for an urgent value (true) or for the queue to close (false). Only one reader may call this.
+    /// Waits for an urgent value (true) or for the queue to close (false). Only one reader may call
+    /// this.
     pub(crate) async fn ready(&self) -> bool {
         loop {
             {

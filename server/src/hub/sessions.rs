@@ -1,5 +1,5 @@
-//! The members' sessions with this server, and the grants that wait for them. Only the latest grant waits for
-//! a slow session.
+//! The members' sessions with this server, and the grants that wait for them. Only the latest grant
+//! waits for a slow session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +14,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-/// After this long without a heartbeat another process may speak for a member: three heartbeats at the usual
-/// slow interval. A process that exits closes its connection, so its successor need not wait.
+/// After this long without a heartbeat another process may speak for a member: three heartbeats at
+/// the usual slow interval. A process that exits closes its connection, so its successor need not
+/// wait.
 const SILENT: Duration = Duration::from_secs(3);
 
 /// Why a session was not opened.
@@ -50,7 +51,8 @@ pub(crate) struct SessionHandle {
     pub(crate) session: u64,
     /// When the member was last heard, and the gap before that.
     heard: Mutex<(Instant, Duration)>,
-    /// The number of the latest heartbeat that went to this server's controller; 0 before the first.
+    /// The number of the latest heartbeat that went to this server's controller; 0 before the
+    /// first.
     passed_on: AtomicU64,
     waiting: watch::Sender<Waiting>,
 }
@@ -70,7 +72,8 @@ impl SessionHandle {
         let (at, gap) = *self.heard.lock();
         let ago = at.elapsed();
         let ended = self.waiting.borrow().ended.is_some();
-        // Peers of a large deployment send heartbeats less often. So the limit grows with the member's last gap.
+        // Peers of a large deployment send heartbeats less often. So the limit grows with the
+        // member's last gap.
         (!ended && ago < SILENT.max(3 * gap)).then_some(ago)
     }
 
@@ -92,7 +95,8 @@ impl SessionHandle {
     pub(crate) async fn next(&self) -> Next {
         let something = |waiting: &Waiting| waiting.ended.is_some() || waiting.grant.is_some();
         let mut changes = self.waiting.subscribe();
-        // The result holds the lock on `waiting`, so drop it at once. The wait cannot fail: `self` owns the sender.
+        // The result holds the lock on `waiting`, so drop it at once. The wait cannot fail: `self`
+        // owns the sender.
         drop(changes.wait_for(something).await);
         let mut next = Next::Ended;
         self.waiting.send_if_modified(|waiting| {
@@ -114,11 +118,12 @@ pub(crate) struct Sessions(Mutex<BTreeMap<Member, Arc<SessionHandle>>>);
 impl Sessions {
     /// Opens a session. An earlier session of the same member ends, and the member gets the reason.
     ///
-    /// While the member's own process is heard, another process is refused. Otherwise a forger, or an agent
-    /// with a copied state directory, could take a healthy primary down.
+    /// While the member's own process is heard, another process is refused. Otherwise a forger, or
+    /// an agent with a copied state directory, could take a healthy primary down.
     ///
-    /// After a restart this server knows no session, and the first process gets the place. In an open cluster,
-    /// that process may be an anonymous client. In a secure cluster, the process needs the node's key.
+    /// After a restart this server knows no session, and the first process gets the place. In an
+    /// open cluster, that process may be an anonymous client. In a secure cluster, the process
+    /// needs the node's key.
     ///
     /// # Errors
     /// [`Full`](NotOpened::Full) or [`Duplicate`](NotOpened::Duplicate).

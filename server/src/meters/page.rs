@@ -1,4 +1,5 @@
-//! The samples of one scrape. They may come in any order: the page keeps those of one metric together.
+//! The samples of one scrape. They may come in any order: the page keeps those of one metric
+//! together.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -28,7 +29,8 @@ type Sample = Arc<dyn prometheus_client::registry::Metric>;
 pub(crate) struct Page(BTreeMap<&'static str, (&'static str, Vec<Series>)>);
 
 impl Page {
-    /// Adds an integer, or a boolean as 1 or 0. The metric is a counter if its name ends in `_total`.
+    /// Adds an integer, or a boolean as 1 or 0. The metric is a counter if its name ends in
+    /// `_total`.
     pub(crate) fn put(&mut self, metric: Metric, labels: Labels<'_>, value: impl TryInto<u64>) {
         let value = value.try_into().unwrap_or_default();
         let sample: Sample = match metric.0.ends_with("_total") {

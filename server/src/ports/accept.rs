@@ -1,4 +1,5 @@
-//! Accepts TCP connections. Each starts in a temporary slot, and is closed soon unless its protocol lets it stay.
+//! Accepts TCP connections. Each starts in a temporary slot, and is closed soon unless its protocol
+//! lets it stay.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,9 +15,11 @@ use crate::permit::{Permit, TEMPORARY_LASTS, TemporarySlots};
 
 /// The pause when the system has no free file descriptor for a connection.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A client whose machine is lost would keep its slot for ever. The kernel probes a connection after this silence.
+/// A client whose machine is lost would keep its slot for ever. The kernel probes a connection
+/// after this silence.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
-/// The size of a socket's buffer. By default the kernel keeps megabytes for each client that never reads.
+/// The size of a socket's buffer. By default the kernel keeps megabytes for each client that never
+/// reads.
 const BUFFER_BYTES: u32 = 32 << 10;
 
 /// Listens at an address. Connections inherit the options of this socket.

@@ -30,13 +30,15 @@ use credentials::CredentialFiles;
 
 /// The Redis version whose answers this port gives. Clients choose their commands by it.
 const VERSION: &str = "7.0.0";
-/// The port disconnects a subscriber that lags by this many changes. All subscribers share this queue.
+/// The port disconnects a subscriber that lags by this many changes. All subscribers share this
+/// queue.
 const CHANGES_MAX: usize = 8_192;
 
 /// The maximum number of subscribers that receive their messages at the same time.
 const TURNS: usize = 16;
 
-/// How often the port greets each other server. A follower hears nothing from other followers by itself.
+/// How often the port greets each other server. A follower hears nothing from other followers by
+/// itself.
 const GREET_EVERY: Duration = Duration::from_secs(2);
 
 /// A channel and a message.

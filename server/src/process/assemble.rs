@@ -125,7 +125,8 @@ pub(super) async fn assemble(
     })
 }
 
-/// The servers that form the cluster, with the advertised addresses of this one. A server that joins forms none.
+/// The servers that form the cluster, with the advertised addresses of this one. A server that
+/// joins forms none.
 fn founders(config: ServerConfig, own: &Peer) -> Vec<Peer> {
     if config.join {
         return Vec::new();
@@ -166,7 +167,8 @@ fn raft_config(config: &ServerConfig) -> Result<RaftConfig, StartError> {
         purge_batch_size: (keeping.checkpoint_entries / 8).clamp(1, 1_024),
         broadcast_submitted_on_append: Some(true),
         enable_pre_vote: Some(true),
-        // A restarted leader does not know what the others promised meanwhile. So it must be elected again.
+        // A restarted leader does not know what the others promised meanwhile. So it must be
+        // elected again.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
         backoff: "10ms 20ms ...500ms".to_owned(),
@@ -210,7 +212,8 @@ pub(super) async fn serve_api(
     };
     let served = tonic::transport::Server::builder()
         .accept_http1(true)
-        // Pings only free the connections of lost machines. More of them would cost a large deployment half a core.
+        // Pings only free the connections of lost machines. More of them would cost a large
+        // deployment half a core.
         .http2_keepalive_interval(Some(Duration::from_secs(90)))
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
         .add_routes(routes)
@@ -225,7 +228,8 @@ pub(super) async fn serve_api(
     }
 }
 
-/// Ends the server when the driver of the controller has crashed. Without the driver no member gets a grant.
+/// Ends the server when the driver of the controller has crashed. Without the driver no member gets
+/// a grant.
 async fn watch_control(task: JoinHandle<()>, end: watch::Sender<Ended>) {
     if let Err(error) = task.await
         && error.is_panic()
@@ -237,7 +241,8 @@ async fn watch_control(task: JoinHandle<()>, end: watch::Sender<Ended>) {
     }
 }
 
-/// Ends the server when another server has seen a log position that this data directory does not contain.
+/// Ends the server when another server has seen a log position that this data directory does not
+/// contain.
 async fn watch_past(directory: DataDirectory, peers: Arc<Peers>, end: watch::Sender<Ended>) {
     let why = peers.rollback.outdated().await;
     let (path, server) = (directory.path().to_owned(), peers.id());
@@ -249,8 +254,8 @@ async fn watch_past(directory: DataDirectory, peers: Arc<Peers>, end: watch::Sen
 
 /// Reports how the Raft core has ended.
 async fn watch_end(raft: Raft, end: watch::Sender<Ended>) {
-    // The full metrics would wake this task at every message. The server metrics seldom change, and their channel
-    // closes when the Raft core ends.
+    // The full metrics would wake this task at every message. The server metrics seldom change, and
+    // their channel closes when the Raft core ends.
     let mut seldom = raft.server_metrics();
     while seldom.changed().await.is_ok() {}
     let mut metrics = raft.metrics();

@@ -1,13 +1,15 @@
-//! Limits the connections to a port, so that files stay free for the log, the image and the other servers.
+//! Limits the connections to a port, so that files stay free for the log, the image and the other
+//! servers.
 //!
-//! Without a limit, some thousand silent connections use up all files that the process may open. Then the log
-//! cannot go on, and no operator can connect.
+//! Without a limit, some thousand silent connections use up all files that the process may open.
+//! Then the log cannot go on, and no operator can connect.
 //!
 //! - A connection that sends nothing for [`SILENT_MAX`] is closed.
 //! - Beyond the limit a new connection gets a temporary slot.
-//! - Agents and other servers have reserved slots. Otherwise a crowd of clients could keep them out. A
-//!   connection gets such a slot through its [`Permit`], once its caller is known.
-//! - At the port for servers every connection begins in a temporary slot. Otherwise anonymous clients could take all slots.
+//! - Agents and other servers have reserved slots. Otherwise a crowd of clients could keep them
+//!   out. A connection gets such a slot through its [`Permit`], once its caller is known.
+//! - At the port for servers every connection begins in a temporary slot. Otherwise anonymous
+//!   clients could take all slots.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -64,7 +66,8 @@ impl Limit {
         }
     }
 
-    /// How many connections of anonymous clients a secure port keeps. They leave most of the reserve free.
+    /// How many connections of anonymous clients a secure port keeps. They leave most of the
+    /// reserve free.
     pub(super) fn anonymous_clients() -> usize {
         let api = Limit::api();
         (api.known / 3).clamp(16, 1_024)
@@ -78,13 +81,15 @@ impl Limit {
             port: "raft",
             most: 0,
             known: servers,
-            // With few temporary slots, anonymous clients could evict a server's connection before that server is identified.
+            // With few temporary slots, anonymous clients could evict a server's connection before
+            // that server is identified.
             temporary: servers,
         }
     }
 }
 
-/// Files kept free for the log, the image, the other servers, temporary slots, and anonymous clients at the servers' port.
+/// Files kept free for the log, the image, the other servers, temporary slots, and anonymous
+/// clients at the servers' port.
 fn reserve(files: usize) -> usize {
     (files / 4).clamp(128, 1_024).min(files / 2)
 }
@@ -145,7 +150,8 @@ impl ConnectionLimiter {
         LimitedConnection::new(connection, permit, TEMPORARY_LASTS, None, Some(replaced))
     }
 
-    /// Logs why connections are closed. `is_crowded` says that a connection was closed for a newer one.
+    /// Logs why connections are closed. `is_crowded` says that a connection was closed for a newer
+    /// one.
     fn warn(&mut self, is_crowded: bool) {
         let Limit {
             port,
@@ -206,7 +212,8 @@ impl<C> LimitedConnection<C> {
 
     fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
         if self.permit.is_kept() {
-            // The permit holds a reserved slot now. So free the general slot for another connection.
+            // The permit holds a reserved slot now. So free the general slot for another
+            // connection.
             drop(self.place.take());
             (self.until, self.replaced) = (None, None);
             return false;

@@ -1,6 +1,7 @@
 //! Stops a server that is no longer part of its cluster, and keeps it from starting again.
 //!
-//! Without the mark on disk, a forgotten copy could take over at the next power cut, when all agents have lost their leader.
+//! Without the mark on disk, a forgotten copy could take over at the next power cut, when all
+//! agents have lost their leader.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

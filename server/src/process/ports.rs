@@ -70,7 +70,8 @@ impl Ports {
         }
     }
 
-    /// Makes the ports those of `config`. Returns the ones that could not be opened, which the next call tries again.
+    /// Makes the ports those of `config`. Returns the ones that could not be opened, which the next
+    /// call tries again.
     pub(super) async fn set(&mut self, config: &ServerConfig) -> Vec<(&'static str, StartError)> {
         let results = [
             (Dns::NAME, self.dns.set(config.dns.as_ref()).await),

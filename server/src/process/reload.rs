@@ -1,5 +1,5 @@
-//! The parts of a server that change while it runs: hooks, traces, backups and the optional ports. They follow its own file,
-//! and the cluster's tables where the file has none.
+//! The parts of a server that change while it runs: hooks, traces, backups and the optional ports.
+//! They follow its own file, and the cluster's tables where the file has none.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -57,7 +57,8 @@ impl Merged {
     }
 }
 
-/// Keeps the hooks, the backups and the ports in step with the cluster. Closes the ports and returns when the server stops.
+/// Keeps the hooks, the backups and the ports in step with the cluster. Closes the ports and
+/// returns when the server stops.
 pub(super) async fn follow(
     in_effect: Arc<Mutex<InEffect>>,
     mut ports: Ports,
@@ -83,7 +84,8 @@ pub(super) async fn follow(
             if let Some(Ok(Ok(found))) = looking.try_join_next() {
                 unusable_tables = found;
             }
-            // A mount that hangs must not keep the ports open, so this loop does not wait for the files.
+            // A mount that hangs must not keep the ports open, so this loop does not wait for the
+            // files.
             if looking.is_empty() && !(inherited.is_empty() && unusable_tables.is_empty()) {
                 looking.spawn(work::blocking(|| unusable(inherited)));
             }
@@ -102,7 +104,8 @@ pub(super) async fn follow(
     ports.close().await;
 }
 
-/// Otherwise a hook whose program was lost with the old machine would be noticed only at the next failover.
+/// Otherwise a hook whose program was lost with the old machine would be noticed only at the next
+/// failover.
 fn unusable(inherited: BTreeMap<String, Result<Vec<PathBuf>, String>>) -> Vec<(String, String)> {
     let reason = |files: Result<Vec<PathBuf>, String>| match files {
         Ok(files) => Some(format!(
@@ -118,7 +121,8 @@ fn unusable(inherited: BTreeMap<String, Result<Vec<PathBuf>, String>>) -> Vec<(S
 }
 
 impl InEffect {
-    /// Starts the hooks on `runtime`. They get the events from `since` on, unless the cluster knows them already.
+    /// Starts the hooks on `runtime`. They get the events from `since` on, unless the cluster knows
+    /// them already.
     pub(super) fn start(
         config: ServerConfig,
         consensus: Consensus,
@@ -136,7 +140,8 @@ impl InEffect {
         this
     }
 
-    /// Starts and ends tasks, so that exactly the wanted hooks and backups run. A new hook gets the events from `since` on.
+    /// Starts and ends tasks, so that exactly the wanted hooks and backups run. A new hook gets the
+    /// events from `since` on.
     fn apply(&mut self, since: Timestamp) -> Merged {
         let consensus = &self.consensus;
         consensus

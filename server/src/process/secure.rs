@@ -1,4 +1,5 @@
-//! Decides at the start whether a server is secure or open. A server never becomes open by accident.
+//! Decides at the start whether a server is secure or open. A server never becomes open by
+//! accident.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ pub(super) async fn access(
     reader: &StateReader,
 ) -> Result<Option<Arc<Access>>, StartError> {
     let file = config.credentials_file();
-    // The state may not show the key yet, because the log is applied later. With a new key, the others would refuse this server.
+    // The state may not show the key yet, because the log is applied later. With a new key, the
+    // others would refuse this server.
     let has_lost_key = config.data_dir.join(KEY_MARK).exists() && !file.exists();
     let file = file.display();
     let was_secure = reader.read(|state| !state.access().cas.is_empty());

@@ -7,8 +7,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::StartError;
 
-/// One runtime of a server. Dropping it ends its tasks without waiting for them. So it may be dropped where
-/// a thread must not block.
+/// One runtime of a server. Dropping it ends its tasks without waiting for them. So it may be
+/// dropped where a thread must not block.
 pub(super) struct Threads {
     handle: Handle,
     /// None in a simulation: there the server runs on the one runtime with the simulated time.

@@ -1,7 +1,8 @@
 //! Gives an election time to end before the next one begins.
 //!
-//! Candidate and voters sync their votes, and the winner syncs its first entry. On slow disks that outlasts the
-//! election timeout. Without this pause, each election would be cut short by the next one.
+//! Candidate and voters sync their votes, and the winner syncs its first entry. On slow disks that
+//! outlasts the election timeout. Without this pause, each election would be cut short by the next
+//! one.
 
 use std::time::Duration;
 
@@ -40,7 +41,8 @@ impl Backoff {
         }
     }
 
-    /// Notes that this server has voted in a term, for itself or for another. It last heard a leader at `led_at`.
+    /// Notes that this server has voted in a term, for itself or for another. It last heard a
+    /// leader at `led_at`.
     pub(super) fn voted(&self, term: u64, led_at: Instant) {
         let (voted_at, mut latest) = (Instant::now(), self.latest.lock());
         let failed = match *latest {
@@ -67,9 +69,10 @@ impl Backoff {
 
     /// Whether the latest election may still succeed. This server then takes part in no pre-vote.
     ///
-    /// The pause covers this server's own syncs. The others' disks may be slower, so it also doubles after each failure
-    /// but the first. One failure is usual: it is a split vote. The doubling ends at eight timeouts, because elections
-    /// also fail on a busy machine, where waiting does not help.
+    /// The pause covers this server's own syncs. The others' disks may be slower, so it also
+    /// doubles after each failure but the first. One failure is usual: it is a split vote. The
+    /// doubling ends at eight timeouts, because elections also fail on a busy machine, where
+    /// waiting does not help.
     pub(super) fn is_waiting(&self, led_at: Instant) -> bool {
         self.latest.lock().is_some_and(|latest| {
             let doubled = match latest.failed {

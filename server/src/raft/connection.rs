@@ -32,8 +32,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Takes over an open stream: `outgoing` sends the requests, `answers` brings the answers. `level` is the
-    /// highest feature level that the other server supports.
+    /// Takes over an open stream: `outgoing` sends the requests, `answers` brings the answers.
+    /// `level` is the highest feature level that the other server supports.
     pub(super) fn new(
         outgoing: mpsc::Sender<pb::LinkRequest>,
         answers: Streaming<pb::LinkResponse>,
@@ -117,8 +117,8 @@ impl Connection {
 
 /// Delivers answers until the stream ends, then fails all open calls.
 ///
-/// Holds only a weak reference to the connection. When the connection is no longer used, its sender is
-/// dropped and the stream ends.
+/// Holds only a weak reference to the connection. When the connection is no longer used, its sender
+/// is dropped and the stream ends.
 async fn receive(connection: Weak<Connection>, mut stream: Streaming<pb::LinkResponse>) {
     while let Ok(Some(response)) = stream.message().await {
         match connection.upgrade() {
@@ -184,8 +184,8 @@ impl Appends {
 impl Drop for Appends {
     fn drop(&mut self) {
         let close = self.call.request(Ask::Close(true));
-        // The other server keeps an entry for each stream until it is closed. So wait for room in a full
-        // queue.
+        // The other server keeps an entry for each stream until it is closed. So wait for room in a
+        // full queue.
         let outgoing = &self.call.connection.outgoing;
         if let Err(mpsc::error::TrySendError::Full(close)) = outgoing.try_send(close)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()

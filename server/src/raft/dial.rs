@@ -107,7 +107,8 @@ pub(super) async fn keys(
         .into_inner())
 }
 
-/// Connects to an API, checks which server it belongs to, and returns what that server says of itself.
+/// Connects to an API, checks which server it belongs to, and returns what that server says of
+/// itself.
 pub(super) async fn api(
     peers: &Peers,
     target: u64,

@@ -1,16 +1,17 @@
 //! Tracks where unanswered appends end, and decides which answers openraft may see.
 //!
-//! Without this, a leader that was frozen could confirm a read or grant leases after another server was
-//! elected:
+//! Without this, a leader that was frozen could confirm a read or grant leases after another server
+//! was elected:
 //!
-//! - openraft treats one answer as the answer to *every* append that ends at the same entry. It concludes that
-//!   this server still led when the latest of them was made.
-//! - An append without entries only says what is committed. It ends where the append before it ended.
-//! - So an old answer also confirms the newer append, which no follower has received. A leader that wakes up
-//!   finds such old answers in its sockets.
+//! - openraft treats one answer as the answer to *every* append that ends at the same entry. It
+//!   concludes that this server still led when the latest of them was made.
+//! - An append without entries only says what is committed. It ends where the append before it
+//!   ended.
+//! - So an old answer also confirms the newer append, which no follower has received. A leader that
+//!   wakes up finds such old answers in its sockets.
 //!
-//! So an answer is held back while a later append ends at the same entry. The answer to that later append
-//! follows.
+//! So an answer is held back while a later append ends at the same entry. The answer to that later
+//! append follows.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,6 @@
-//! Tests messages between servers that another version or a broken network has garbled. The parser refuses
-//! a message and names what is missing. Otherwise the message keeps its meaning when it is sent on.
+//! Tests messages between servers that another version or a broken network has garbled. The parser
+//! refuses a message and names what is missing. Otherwise the message keeps its meaning when it is
+//! sent on.
 
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};

@@ -9,8 +9,8 @@ use super::peers::Peers;
 use crate::caller::Caller;
 use crate::clock;
 
-/// Answers only a server whose key is recorded in the state. If a signature were enough, a thief of the old
-/// CA's key would get the new key.
+/// Answers only a server whose key is recorded in the state. If a signature were enough, a thief of
+/// the old CA's key would get the new key.
 pub(super) fn answer(
     peers: &Peers,
     caller: &Caller,

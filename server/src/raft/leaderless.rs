@@ -1,8 +1,8 @@
-//! Finds out since when no earlier leader can have had a quorum, so that a new leader need not add its election to the
-//! leases that it inherits.
+//! Finds out since when no earlier leader can have had a quorum, so that a new leader need not add
+//! its election to the leases that it inherits.
 //!
-//! Each quorum of an earlier leader shares a server with the voters of the new one. So each voter says for how long it has
-//! heard no leader, and the shortest of these times counts.
+//! Each quorum of an earlier leader shares a server with the voters of the new one. So each voter
+//! says for how long it has heard no leader, and the shortest of these times counts.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use tokio::time::Instant;
 pub(crate) struct Leaderless {
     /// The latest term of a leader that this server has heard, and when it last heard any leader.
     heard: Option<(u64, Instant)>,
-    /// The latest term in which this server has led. It was then part of its own quorums without hearing anything.
+    /// The latest term in which this server has led. It was then part of its own quorums without
+    /// hearing anything.
     led_in: u64,
     election: Option<Election>,
 }
@@ -32,8 +33,8 @@ impl Leaderless {
         self.heard = Some((latest, now));
     }
 
-    /// When this server last heard a leader, if it has not led since. Call this after the vote, which ends its
-    /// acknowledgements.
+    /// When this server last heard a leader, if it has not led since. Call this after the vote,
+    /// which ends its acknowledgements.
     pub(super) fn own(&self) -> Option<Instant> {
         let (term, at) = self.heard?;
         (term > self.led_in).then_some(at)
@@ -51,7 +52,8 @@ impl Leaderless {
         self.election = Some(Election { term, since });
     }
 
-    /// Notes that this server leads in a term. Returns when its voters last heard an earlier leader, if they could tell.
+    /// Notes that this server leads in a term. Returns when its voters last heard an earlier
+    /// leader, if they could tell.
     pub(crate) fn leads(&mut self, term: u64) -> Option<Instant> {
         self.led_in = self.led_in.max(term);
         self.election

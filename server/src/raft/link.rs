@@ -77,7 +77,8 @@ impl Link {
         self.peers.identity(self.target)
     }
 
-    /// Returns the open connection, or opens one. Fails at once during the pause after a failed attempt.
+    /// Returns the open connection, or opens one. Fails at once during the pause after a failed
+    /// attempt.
     pub(super) async fn connection(self: &Arc<Self>) -> Result<Arc<Connection>, LinkError> {
         let mut changes = self.state.subscribe();
         loop {
@@ -97,8 +98,8 @@ impl Link {
         }
     }
 
-    /// Claims the task of connecting, if a connection is needed. Returns how many attempts have failed so
-    /// far.
+    /// Claims the task of connecting, if a connection is needed. Returns how many attempts have
+    /// failed so far.
     fn claim_dialing(&self) -> Option<u32> {
         let mut claimed = None;
         self.state.send_if_modified(|state| {
@@ -144,14 +145,15 @@ impl Link {
 
     async fn open(&self) -> Result<Arc<Connection>, LinkError> {
         let (mut client, hello) = match dial::hello(&self.peers, self.target, &self.address).await {
-            // All servers may have moved at once. Without a leader the group cannot record their new
-            // addresses. So try the address in the configuration too.
+            // All servers may have moved at once. Without a leader the group cannot record their
+            // new addresses. So try the address in the configuration too.
             Err(error @ (LinkError::Unreachable(_) | LinkError::Refused(_))) => {
                 let elsewhere = self.peers.configured(self.target, &self.address);
                 let Some(elsewhere) = elsewhere else {
                     return Err(error);
                 };
-                // The file may be out of date, and its address must not hide why the right server refuses.
+                // The file may be out of date, and its address must not hide why the right server
+                // refuses.
                 dial::hello(&self.peers, self.target, elsewhere)
                     .await
                     .map_err(|_| error)?

@@ -74,7 +74,8 @@ impl Links {
         }
     }
 
-    /// Asks a server of the group, which may be this one, for its settings. None if it does not answer.
+    /// Asks a server of the group, which may be this one, for its settings. None if it does not
+    /// answer.
     pub(crate) async fn settings(&self, of: u64) -> Option<ServerSettings> {
         if of == self.peers.id() {
             return self.peers.own_settings.answer();
@@ -107,7 +108,8 @@ impl Links {
         dial::keys(&self.peers, of.id.0, &of.raft, KeysRequest { wanted }).await
     }
 
-    /// Checks that the API at an address belongs to a server, and returns what that server says of itself.
+    /// Checks that the API at an address belongs to a server, and returns what that server says of
+    /// itself.
     pub(crate) async fn check_api(
         &self,
         target: u64,
@@ -122,7 +124,8 @@ impl Links {
         links.get(&target).is_some_and(|link| link.is_up())
     }
 
-    /// The servers to which the latest attempt to connect has failed. Every server tries every other about once a second.
+    /// The servers to which the latest attempt to connect has failed. Every server tries every
+    /// other about once a second.
     pub(crate) fn unreached(&self) -> Vec<u64> {
         let mut servers = self.peers.with_errors();
         servers.retain(|id| self.peers.address(*id).is_some() && !self.is_up(*id));
@@ -134,8 +137,8 @@ impl Links {
         target == self.peers.id() || self.link_to(target).is_some_and(|link| link.is_up())
     }
 
-    /// Whether the stream to a server is open, or opens soon. A server that has just started is still known as down
-    /// until the pause after the last attempt ends.
+    /// Whether the stream to a server is open, or opens soon. A server that has just started is
+    /// still known as down until the pause after the last attempt ends.
     pub(crate) async fn comes_up(&self, target: u64) -> bool {
         let up = async {
             while !self.is_up(target) {
@@ -145,8 +148,8 @@ impl Links {
         tokio::time::timeout(UP_WITHIN, up).await.is_ok()
     }
 
-    /// The highest feature level that a server supports. None for another server while no stream to it is
-    /// open: it may come back with another version.
+    /// The highest feature level that a server supports. None for another server while no stream to
+    /// it is open: it may come back with another version.
     pub(crate) fn level(&self, id: u64) -> Option<u32> {
         if id == self.peers.id() {
             return Some(Settings::FEATURE_LEVEL_SUPPORTED);

@@ -1,4 +1,5 @@
-//! Raft over the network. Each server keeps one long-lived bidirectional stream to every other server.
+//! Raft over the network. Each server keeps one long-lived bidirectional stream to every other
+//! server.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -57,10 +58,12 @@ pub(crate) use service::Service;
 /// The Raft core with our state machine.
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// Largest message that a server accepts from another one, in bytes. Appends are split well below it.
+/// Largest message that a server accepts from another one, in bytes. Appends are split well below
+/// it.
 const MESSAGE_MAX: usize = 64 << 20;
 
-/// Appends are split into messages of about this many bytes. So a heartbeat never waits behind a long one.
+/// Appends are split into messages of about this many bytes. So a heartbeat never waits behind a
+/// long one.
 const APPEND_BYTES: usize = 1 << 20;
 
 /// Appends of one replication stream that may wait for an answer.

@@ -33,7 +33,8 @@ use super::{APPEND_BYTES, APPEND_WINDOW, snapshot, wire};
 
 /// Commits that follow each other within this time are a series.
 const SERIES: Duration = Duration::from_millis(2);
-/// How long the notice of a commit in a series waits for the next append, which carries the notice too.
+/// How long the notice of a commit in a series waits for the next append, which carries the notice
+/// too.
 const NOTICE_WAITS: Duration = Duration::from_millis(1);
 /// The most notices that are withdrawn between two answers that openraft sees.
 const WITHDRAWN_MAX: u32 = 8;
@@ -121,8 +122,8 @@ impl PeerClient {
             .map_err(|error| self.error(error, action))
     }
 
-    /// Refuses to ask for votes during the quiet time after a start. A restarted server has forgotten whose
-    /// lease it confirmed, and its vote for itself counts too.
+    /// Refuses to ask for votes during the quiet time after a start. A restarted server has
+    /// forgotten whose lease it confirmed, and its vote for itself counts too.
     fn check_quiet(&self, request: &VoteRequest<TypeConfig>) -> Rpc<()> {
         if request.leadership_transfer || !self.links.peers.is_quiet() {
             return Ok(());
@@ -147,11 +148,12 @@ impl PeerClient {
         Ok(answer)
     }
 
-    /// Lets a voter store its vote while this server stores its own. The Raft core asks only afterwards, and waits
-    /// only an election timeout. A slow disk needs longer. Only the answer to the Raft core's own request counts.
+    /// Lets a voter store its vote while this server stores its own. The Raft core asks only
+    /// afterwards, and waits only an election timeout. A slow disk needs longer. Only the answer to
+    /// the Raft core's own request counts.
     async fn ask_early(self, rpc: VoteRequest<TypeConfig>, within: Duration) {
-        // This server must be the candidate by now. A leader that hears of a vote for itself in a later term neither
-        // leads nor steps down.
+        // This server must be the candidate by now. A leader that hears of a vote for itself in a
+        // later term neither leads nor steps down.
         let (log, until) = (self.links.peers.rollback.log(), Instant::now() + within);
         while log.vote_cast() != Some(rpc.vote) {
             if Instant::now() > until {
@@ -248,7 +250,8 @@ impl NetSnapshot<TypeConfig> for PeerClient {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = snapshot::send(&link, vote, snapshot, option.hard_ttl()) => {
                 sent.map_err(|error| match self.error(error, RPCTypes::InstallSnapshot) {
-                    // openraft retries a timeout without a pause, and a link that is down repeats its error at once.
+                    // openraft retries a timeout without a pause, and a link that is down repeats
+                    // its error at once.
                     RPCError::Timeout(error) => StreamingError::Unreachable(Unreachable::new(&error)),
                     RPCError::Unreachable(error) => StreamingError::Unreachable(error),
                     RPCError::Network(error) => StreamingError::Network(error),
@@ -268,8 +271,8 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            // Take the first request before connecting: openraft pauses after a failure while this stream
-            // waits for that request.
+            // Take the first request before connecting: openraft pauses after a failure while this
+            // stream waits for that request.
             let Some(first) = input.next().await else {
                 return Ok(stream::empty().boxed());
             };
@@ -310,7 +313,8 @@ struct AppendStream<'s, S> {
     ends: AppendEnds,
     /// The time of the latest notice: an append that only says that everything is committed.
     noticed: Option<Instant>,
-    /// Set while `parts` has only a notice, which waits. Without the wait each write costs two round trips.
+    /// Set while `parts` has only a notice, which waits. Without the wait each write costs two
+    /// round trips.
     held_until: Option<Instant>,
     /// Notices that were withdrawn since openraft saw an answer.
     withdrawn: u32,
@@ -359,7 +363,8 @@ where
         }
     }
 
-    /// Sends appends until an answer comes. None when all appends are answered and no more will come.
+    /// Sends appends until an answer comes. None when all appends are answered and no more will
+    /// come.
     ///
     /// An unanswered append that is not in `parts` is in flight.
     async fn next_answer(&mut self) -> Option<Result<pb::AppendResponse, LinkError>> {

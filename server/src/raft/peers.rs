@@ -1,8 +1,8 @@
 //! What this server knows of the other servers, and the checks of their identity.
 //!
-//! Both ends of a link check the other's cluster, id and data directory. A server is refused when its id was
-//! removed. It is also refused when its data directory is not the one it was first seen with. In both cases it
-//! has forgotten its votes.
+//! Both ends of a link check the other's cluster, id and data directory. A server is refused when
+//! its id was removed. It is also refused when its data directory is not the one it was first seen
+//! with. In both cases it has forgotten its votes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -62,14 +62,16 @@ pub(crate) struct Peers {
     ups: watch::Sender<u64>,
     /// Until this moment the server neither votes nor asks for votes.
     quiet_until: Instant,
-    /// Whether this server has asked every other server for the position that it has seen of this one. This
-    /// server does not vote before that.
+    /// Whether this server has asked every other server for the position that it has seen of this
+    /// one. This server does not vote before that.
     asked: AtomicBool,
     /// The log positions of all servers.
     pub(crate) rollback: Arc<RollbackGuard>,
-    /// The last problem logged for each server, so that a cause is logged once and not at every attempt.
+    /// The last problem logged for each server, so that a cause is logged once and not at every
+    /// attempt.
     logged: Mutex<BTreeMap<u64, String>>,
-    /// Cancelled when the Raft core is about to stop. From then on this server refuses messages of others.
+    /// Cancelled when the Raft core is about to stop. From then on this server refuses messages of
+    /// others.
     pub(crate) closing: CancellationToken,
     /// None in an open cluster.
     pub(crate) access: Option<Arc<Access>>,
@@ -81,8 +83,8 @@ pub(crate) struct Peers {
 impl Peers {
     /// `quiet` is how long after its start this server neither votes nor asks for votes.
     ///
-    /// Without this pause there could be two leaders. A restarted server has forgotten whose lease it
-    /// confirmed. Its vote could elect a new leader while that lease still runs.
+    /// Without this pause there could be two leaders. A restarted server has forgotten whose lease
+    /// it confirmed. Its vote could elect a new leader while that lease still runs.
     pub(crate) fn new(
         cluster: String,
         id: u64,
@@ -123,7 +125,8 @@ impl Peers {
         }
     }
 
-    /// Checks that a caller is server `id`, and still belongs to the group. An open cluster trusts the caller.
+    /// Checks that a caller is server `id`, and still belongs to the group. An open cluster trusts
+    /// the caller.
     pub(crate) fn check_certificate(
         &self,
         id: u64,
@@ -260,8 +263,8 @@ impl Peers {
         Ok(from)
     }
 
-    /// Checks only that the caller means this server of this cluster. `Hello` needs no more: a server that is
-    /// refused elsewhere must be able to learn the reason.
+    /// Checks only that the caller means this server of this cluster. `Hello` needs no more: a
+    /// server that is refused elsewhere must be able to learn the reason.
     pub(crate) fn check_addressed(&self, identity: &pb::Identity) -> Result<(), PeerRefusal> {
         let from = identity.from;
         if identity.cluster != self.cluster {
@@ -344,8 +347,8 @@ impl Peers {
 
     /// Checks a server against its record in the state.
     ///
-    /// A retired server is accepted until it has left the membership. Its vote may be needed to commit the
-    /// change that removes it.
+    /// A retired server is accepted until it has left the membership. Its vote may be needed to
+    /// commit the change that removes it.
     pub(crate) fn check_known(
         &self,
         id: u64,

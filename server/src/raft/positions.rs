@@ -17,7 +17,8 @@ use super::links::Links;
 const EVERY: Duration = Duration::from_secs(1);
 /// Time limit for an answer.
 const WITHIN: Duration = Duration::from_secs(1);
-/// How often positions are written to disk while logs grow. A restart of a server is written at once.
+/// How often positions are written to disk while logs grow. A restart of a server is written at
+/// once.
 const KEPT_EVERY: Duration = Duration::from_secs(10);
 
 /// Exchanges positions with all other servers until this server stops.

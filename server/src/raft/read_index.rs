@@ -16,11 +16,11 @@ pub(crate) enum Unconfirmed {
     Fatal(String),
 }
 
-/// Confirms with a quorum that this server still leads. Returns the index up to which a reader must have
-/// applied the log.
+/// Confirms with a quorum that this server still leads. Returns the index up to which a reader must
+/// have applied the log.
 ///
-/// Uses a round of heartbeats, never the Raft lease: a follower that restarts forgets the lease that it
-/// granted.
+/// Uses a round of heartbeats, never the Raft lease: a follower that restarts forgets the lease
+/// that it granted.
 pub(crate) async fn confirm(raft: &Raft) -> Result<u64, Unconfirmed> {
     match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
         Ok(read) => Ok(read.read_log_id().index()),

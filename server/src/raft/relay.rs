@@ -3,8 +3,9 @@
 //! - A member that is cut off from the leader alone still gets its leases, through a follower.
 //! - The leader also learns which members its followers do *not* hear.
 //!
-//! While one end is slow, the other end keeps only the latest message of each member. So memory stays bounded
-//! and no session waits. Each message also says that the follower has sent everything it heard before.
+//! While one end is slow, the other end keeps only the latest message of each member. So memory
+//! stays bounded and no session waits. Each message also says that the follower has sent everything
+//! it heard before.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,8 +46,8 @@ const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
 /// The leader's messages to one follower.
 pub(super) type Answers = ReceiverStream<Result<pb::RelayDown, Status>>;
 
-/// Serves a follower's relay. Ends when the follower falls silent or opens a new relay, or when this server
-/// stops.
+/// Serves a follower's relay. Ends when the follower falls silent or opens a new relay, or when
+/// this server stops.
 pub(super) fn answer(
     peers: Arc<Peers>,
     hub: Arc<HeartbeatHub>,
@@ -102,7 +103,8 @@ struct Numbers {
     sequence: u64,
 }
 
-/// Whether the member's own session has delivered this heartbeat. Saves parsing each heartbeat three times.
+/// Whether the member's own session has delivered this heartbeat. Saves parsing each heartbeat
+/// three times.
 fn is_copy(hub: &HeartbeatHub, heartbeat: &pb::RelayedHeartbeat) -> bool {
     let member = Member {
         node: NodeId(heartbeat.node),
@@ -247,8 +249,8 @@ async fn relay(
                 None => return LinkError::Unreachable("the relay broke".into()),
             },
             _ = keepalive.tick() => {
-                // A full queue means a slow leader. Send no keepalive then: the leader must not conclude
-                // that it has everything this follower hears.
+                // A full queue means a slow leader. Send no keepalive then: the leader must not
+                // conclude that it has everything this follower hears.
                 if let Ok(room) = ups.try_reserve() {
                     room.send(up(hub));
                 }

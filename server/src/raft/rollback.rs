@@ -1,9 +1,10 @@
 //! The log position of each server, as the other servers have seen it.
 //!
-//! Without this a server could run on an old copy of its data directory. It would vote twice in one term, and
-//! could elect a leader that lacks acknowledged changes. So every server remembers the positions of the
-//! others, and sends each its own when they connect. A server stops when its directory does not contain the
-//! position that another has seen. See `tenure_storage::DirectoryHistory` for how a directory records its history.
+//! Without this a server could run on an old copy of its data directory. It would vote twice in one
+//! term, and could elect a leader that lacks acknowledged changes. So every server remembers the
+//! positions of the others, and sends each its own when they connect. A server stops when its
+//! directory does not contain the position that another has seen. See
+//! `tenure_storage::DirectoryHistory` for how a directory records its history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ pub(crate) struct RollbackGuard {
     others: Mutex<BTreeMap<u64, Seen>>,
     /// The latest start of each other server, as it is on disk.
     kept: Mutex<BTreeMap<u64, u64>>,
-    /// Positions of this server that others have seen and that its directory contains, by the other server's id.
+    /// Positions of this server that others have seen and that its directory contains, by the other
+    /// server's id.
     vouched: Mutex<BTreeMap<u64, Reached>>,
     /// Why this server must stop. None while it may run.
     outdated: watch::Sender<Option<String>>,
@@ -67,12 +69,13 @@ impl RollbackGuard {
         self.vouched.lock().get(&to).copied().map(reached_to_wire)
     }
 
-    /// Checks the position that another server has seen of this one. `asked` says that this server called the
-    /// other at its own address. Otherwise the report cannot stop this server: it could come from an anonymous client.
+    /// Checks the position that another server has seen of this one. `asked` says that this server
+    /// called the other at its own address. Otherwise the report cannot stop this server: it could
+    /// come from an anonymous client.
     ///
     /// # Errors
-    /// [`PeerRefusal::Outdated`] when this server's directory does not contain that position. With `asked` this
-    /// server then stops.
+    /// [`PeerRefusal::Outdated`] when this server's directory does not contain that position. With
+    /// `asked` this server then stops.
     pub(super) fn is_seen(
         &self,
         by: u64,
@@ -110,12 +113,12 @@ impl RollbackGuard {
         Err(PeerRefusal::Outdated(why))
     }
 
-    /// Checks a server that calls. After a restart the caller must confirm the last position that this server
-    /// has seen of it. `vouched` is the position that the caller confirms.
+    /// Checks a server that calls. After a restart the caller must confirm the last position that
+    /// this server has seen of it. `vouched` is the position that the caller confirms.
     ///
     /// # Errors
-    /// [`PeerRefusal::Unvouched`] when the caller has restarted and does not confirm that position. It must say
-    /// hello again.
+    /// [`PeerRefusal::Unvouched`] when the caller has restarted and does not confirm that position.
+    /// It must say hello again.
     pub(super) fn admits(
         &self,
         id: u64,

@@ -1,4 +1,5 @@
-//! The server side of a stream: passes other servers' requests to the Raft core and returns its answers.
+//! The server side of a stream: passes other servers' requests to the Raft core and returns its
+//! answers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -63,10 +64,12 @@ impl Service {
             .max_encoding_message_size(MESSAGE_MAX)
     }
 
-    /// Checks the caller. Its connection may stay open only after that, because anonymous clients connect to this port too.
+    /// Checks the caller. Its connection may stay open only after that, because anonymous clients
+    /// connect to this port too.
     fn admit(&self, identity: Option<&pb::Identity>, caller: Caller) -> Result<u64, Status> {
         let from = identity.map_or(0, |identity| identity.from);
-        // A caller with a refused certificate may claim any id. So log the refusal under id 0, not the claimed id.
+        // A caller with a refused certificate may claim any id. So log the refusal under id 0, not
+        // the claimed id.
         self.peers
             .check_certificate(from, caller.presented())
             .map_err(|refusal| self.refuse(0, &refusal))?;
@@ -99,8 +102,8 @@ impl Rpc for Service {
         let caller = Caller::of(&request);
         let identity = request.into_inner().identity;
         let identity = identity.ok_or_else(|| self.refuse(0, &PeerRefusal::Nameless))?;
-        // A removed or fake server must not change which log position this server confirms to others.
-        // So answer such a caller, but ignore the position that it reports.
+        // A removed or fake server must not change which log position this server confirms to
+        // others. So answer such a caller, but ignore the position that it reports.
         let proven = self
             .peers
             .check_certificate(identity.from, caller.presented());
@@ -187,8 +190,8 @@ struct Session {
     service: Service,
     from: u64,
     answers: Answers,
-    /// Replication streams by call number, until the caller closes them. A stream that has ended on this side
-    /// stays here. Otherwise an append that was still in flight would open it again.
+    /// Replication streams by call number, until the caller closes them. A stream that has ended on
+    /// this side stays here. Otherwise an append that was still in flight would open it again.
     appends: HashMap<u64, mpsc::Sender<AppendEntriesRequest<TypeConfig>>>,
 }
 
@@ -333,7 +336,8 @@ impl Service {
             Ask::Reached(_) => Ok(Answer::Reached(self.peers.rollback.reached())),
             Ask::Vote(request) => {
                 let request = wire::vote_request(request).map_err(|error| error.to_string())?;
-                // A leadership transfer needs no quiet time, because the leader itself has given up its lease.
+                // A leadership transfer needs no quiet time, because the leader itself has given up
+                // its lease.
                 if !request.leadership_transfer {
                     self.check_quiet()?;
                 }

@@ -1,5 +1,5 @@
-//! Snapshots travel in chunks, in a separate call on a link's connection. So they delay neither appends nor
-//! heartbeats. Each side holds at most a few chunks in memory.
+//! Snapshots travel in chunks, in a separate call on a link's connection. So they delay neither
+//! appends nor heartbeats. Each side holds at most a few chunks in memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +23,8 @@ use super::{Raft, wire};
 pub(super) type Data = SnapshotData;
 pub(super) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Data>;
 
-/// Sends a snapshot. Fails when the other server neither takes a chunk nor answers for `time_limit`.
+/// Sends a snapshot. Fails when the other server neither takes a chunk nor answers for
+/// `time_limit`.
 pub(super) async fn send(
     link: &Arc<Link>,
     vote: Vote,
@@ -67,7 +68,8 @@ pub(super) async fn send(
     Ok(SnapshotResponse::new(vote))
 }
 
-/// The messages of a transfer. When a chunk cannot be read, the stream ends early and `failed` is set.
+/// The messages of a transfer. When a chunk cannot be read, the stream ends early and `failed` is
+/// set.
 fn messages(
     start: Start,
     chunks: impl Stream<Item = Result<Bytes, tenure_storage::SnapshotError>> + Send + 'static,

@@ -1,8 +1,9 @@
-//! Calls an election early when the connection to the leader breaks, as it does when the leader is killed.
+//! Calls an election early when the connection to the leader breaks, as it does when the leader is
+//! killed.
 //!
-//! A follower normally waits for the Raft lease and then for a random timeout. This skips only the timeout.
-//! The election begins with a pre-vote, which every server refuses while it hears the leader. So a broken
-//! connection to a healthy leader deposes nobody.
+//! A follower normally waits for the Raft lease and then for a random timeout. This skips only the
+//! timeout. The election begins with a pre-vote, which every server refuses while it hears the
+//! leader. So a broken connection to a healthy leader deposes nobody.
 
 use std::time::Duration;
 
@@ -16,13 +17,14 @@ use super::leadership::Leadership;
 
 /// The leader's last message may reach another follower this much later.
 const SKEW: Duration = Duration::from_millis(2);
-/// Followers that campaign together split the vote. So they take turns of this length, in the order of their ids.
+/// Followers that campaign together split the vote. So they take turns of this length, in the order
+/// of their ids.
 const TURN: Duration = Duration::from_millis(20);
 
 /// Stands for election after the Raft lease, unless the term or the leader changes first.
 ///
-/// The lease counts from the leader's last message, at `led_at`. The kernel closes the connections of a killed process
-/// much later, after it has freed the memory.
+/// The lease counts from the leader's last message, at `led_at`. The kernel closes the connections
+/// of a killed process much later, after it has freed the memory.
 pub(super) async fn stand(
     raft: Raft,
     mut leadership: watch::Receiver<Leadership>,
@@ -42,7 +44,8 @@ pub(super) async fn stand(
     let turns: Duration = membership.voter_ids().filter(ahead).map(|_| TURN).sum();
     let lease = Duration::from_millis(raft.config().election_timeout_max);
     let first = led_at + lease + SKEW + turns;
-    // Another follower may have received a later heartbeat, and then refuses the first attempt. So try twice.
+    // Another follower may have received a later heartbeat, and then refuses the first attempt. So
+    // try twice.
     let round: Duration = membership.voter_ids().skip(1).map(|_| TURN).sum();
     for at in [first, first + round] {
         if timeout_at(at, leadership.changed()).await.is_ok() {

@@ -1,5 +1,5 @@
-//! Converts messages between the wire and openraft's types. A message that lacks a part is refused with the
-//! name of that part.
+//! Converts messages between the wire and openraft's types. A message that lacks a part is refused
+//! with the name of that part.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,10 +16,12 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl RestorePlan {
-    /// Restores a backup into the empty `directory`, starts a server from it, checks that server, and stops it again.
+    /// Restores a backup into the empty `directory`, starts a server from it, checks that server,
+    /// and stops it again.
     ///
-    /// The server listens on random ports of the loopback address. It connects to nobody, and runs no hook and no scheduled
-    /// backup. Delete `directory` afterwards, because it contains the CA's key.
+    /// The server listens on random ports of the loopback address. It connects to nobody, and runs
+    /// no hook and no scheduled backup. Delete `directory` afterwards, because it contains the CA's
+    /// key.
     ///
     /// # Errors
     /// Why a real restore of this backup would fail. A retry is safe.

@@ -1,4 +1,5 @@
-//! Asks whether a server with a quorum runs at an address. The question changes nothing on that server.
+//! Asks whether a server with a quorum runs at an address. The question changes nothing on that
+//! server.
 
 use std::io;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use tenure_core::recovery::{LeaderKey, Neighbour, Signature};
 use tenure_proto::net::{self, Security};
 use tokio::time::timeout;
 
-/// A question to `GET /ready` has a random number in this header, and the answer a [`SignedLog`] as JSON.
+/// A question to `GET /ready` has a random number in this header, and the answer a [`SignedLog`] as
+/// JSON.
 pub(crate) const LOG_HEADER: &str = "tenure-log";
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
@@ -24,8 +26,8 @@ pub(crate) struct Ready {
 }
 
 impl Ready {
-    /// The server's log, if the server has this cluster's secret. A certificate is not enough, because a removed server
-    /// keeps its own.
+    /// The server's log, if the server has this cluster's secret. A certificate is not enough,
+    /// because a removed server keeps its own.
     pub(crate) fn log(&self, state: &State, key: &dyn LeaderKey) -> Option<Neighbour> {
         let SignedLog { log, signature } = self.log?;
         key.verify(state, &statement(&self.challenge, log), signature)

@@ -1,7 +1,7 @@
 //! Authenticates a backup as a whole, and encrypts its secrets.
 //!
-//! A restore needs either the passphrase or a copy of the CA's key. Each of the two proves the backup's digest, so whoever
-//! can only write to the file cannot change it unnoticed.
+//! A restore needs either the passphrase or a copy of the CA's key. Each of the two proves the
+//! backup's digest, so whoever can only write to the file cannot change it unnoticed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +19,8 @@ use crate::access::ClusterSecret;
 /// The texts of the cluster's tables of `server.toml`, by their names.
 type Texts = BTreeMap<String, String>;
 
-/// The bytes of a backup's file. `cas` are the keys of the CAs, oldest first. Blocks the thread, but touches no disk.
+/// The bytes of a backup's file. `cas` are the keys of the CAs, oldest first. Blocks the thread,
+/// but touches no disk.
 pub(crate) fn seal(
     mut label: Label,
     mut state: State,
@@ -44,7 +45,8 @@ pub(crate) fn seal(
     })
 }
 
-/// Proves that a backup is as a server wrote it, and returns the keys of the CAs in it. Blocks the thread.
+/// Proves that a backup is as a server wrote it, and returns the keys of the CAs in it. Blocks the
+/// thread.
 ///
 /// # Errors
 /// The passphrase is wrong, the backup has none, or the file was changed. A retry does not help.
@@ -64,7 +66,8 @@ pub fn authenticate_backup(backup: &Backup, passphrase: &str) -> io::Result<Vec<
     }
 }
 
-/// Whether a server with the newest of these keys has written the backup. An older key may have been replaced after a theft.
+/// Whether a server with the newest of these keys has written the backup. An older key may have
+/// been replaced after a theft.
 pub(super) fn is_signed(backup: &Backup, cas: &[PrivateKey]) -> bool {
     let Some((digest, key)) = backup.digest.zip(cas.last()) else {
         return false;
@@ -77,7 +80,8 @@ pub(super) fn is_signed(backup: &Backup, cas: &[PrivateKey]) -> bool {
         .any(|signature| secret.verify(&statement, Signature(*signature)))
 }
 
-/// Decrypts the cluster's tables of `server.toml` into the state. Those that the keys do not open stay without a text.
+/// Decrypts the cluster's tables of `server.toml` into the state. Those that the keys do not open
+/// stay without a text.
 pub(super) fn open_tables(backup: &mut Backup, cas: &[PrivateKey]) {
     let label = &backup.label;
     let open = |secret: &ClusterSecret| {
@@ -87,7 +91,8 @@ pub(super) fn open_tables(backup: &mut Backup, cas: &[PrivateKey]) {
     replace_texts(&mut backup.state, texts.unwrap_or_default());
 }
 
-/// Leaves all tables without a text. A hook runs a program, so a forged one would take over the machine.
+/// Leaves all tables without a text. A hook runs a program, so a forged one would take over the
+/// machine.
 pub(super) fn drop_tables(backup: &mut Backup) {
     replace_texts(&mut backup.state, Texts::new());
 }

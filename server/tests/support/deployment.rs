@@ -41,7 +41,8 @@ pub fn policy(copies: u32, grace: u64) -> Policy {
     })
 }
 
-/// Creates members whose nodes each have an instance of the service. Each member has a session with every server.
+/// Creates members whose nodes each have an instance of the service. Each member has a session with
+/// every server.
 pub async fn deployment(cluster: &Cluster, nodes: u64, policy: Policy) -> Vec<Member> {
     let name = service();
     commit(cluster, Command::AddService { name, policy }).await;

@@ -101,7 +101,8 @@ impl Cluster {
         me
     }
 
-    /// Forms a cluster with the testkit's relaxed timing, so that a busy machine causes no election.
+    /// Forms a cluster with the testkit's relaxed timing, so that a busy machine causes no
+    /// election.
     pub async fn formed(count: u64) -> Cluster {
         let mut cluster = Cluster::new(count);
         cluster.extra =

@@ -34,7 +34,8 @@ pub(crate) enum Lane {
     Plan,
 }
 
-/// The most requests of each [`Lane`] that run at the same time. Each may hold a copy of the records.
+/// The most requests of each [`Lane`] that run at the same time. Each may hold a copy of the
+/// records.
 const AT_ONCE: [usize; 3] = [16, 4, 1];
 
 type FeedKey = (Option<(Principal, Fingerprint)>, Content);
@@ -106,7 +107,8 @@ impl Caller {
             // Linux connects to this host when the address is 0.0.0.0 or [::].
             servers = vec![sender.api.to_string()];
             options.user_agent = sender.user_agent.clone();
-            // Without the name of a caller, the credentials file would give the rights of the server.
+            // Without the name of a caller, the credentials file would give the rights of the
+            // server.
             let credentials = self
                 .all
                 .server_credentials
@@ -137,7 +139,8 @@ impl Caller {
         if !matches!(lane, Lane::Change) {
             return Ok(operation(self.client().await?.ops()).await?);
         }
-        // A change registers its client. Closing a shared registration would break other changes in flight.
+        // A change registers its client. Closing a shared registration would break other changes in
+        // flight.
         let client = self.connect(self.all.options.deadline).await?;
         let done = operation(client.ops()).await;
         tokio::spawn(client.close());

@@ -26,9 +26,11 @@ use tokio::{
 
 /// An idle stream gets a `progress` event at this interval.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-/// The pause after a stream has caught up. Without it, a burst of changes would cost many small writes.
+/// The pause after a stream has caught up. Without it, a burst of changes would cost many small
+/// writes.
 const REST: Duration = Duration::from_millis(10);
-/// How long a new stream waits for the first snapshot, and then for the revision that it resumes after.
+/// How long a new stream waits for the first snapshot, and then for the revision that it resumes
+/// after.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(20);
 const REVISION_WITHIN: Duration = Duration::from_secs(2);
 
@@ -37,7 +39,8 @@ const REVISION_WITHIN: Duration = Duration::from_secs(2);
 pub(crate) enum Content {
     /// Every record, for `/v1/watch`.
     Records,
-    /// The records that every view of the web UI needs. Instances change most often, so the overview summarises them.
+    /// The records that every view of the web UI needs. Instances change most often, so the
+    /// overview summarises them.
     Page,
 }
 
@@ -126,7 +129,8 @@ impl Feed {
                 }
                 WatchEvent::Progress { revision, age } => self.rows.send_modify(|rows| {
                     rows.revision = Some(revision.0);
-                    // A server that was never current reports the maximum age. That value does not fit and is ignored.
+                    // A server that was never current reports the maximum age. That value does not
+                    // fit and is ignored.
                     let age = u32::try_from(age.0).map(|ms| Duration::from_millis(ms.into()));
                     let at = age.ok().and_then(|age| Instant::now().checked_sub(age));
                     rows.current_at = rows.current_at.max(at);
@@ -155,8 +159,8 @@ impl Feed {
                 "no server has sent the state of the cluster. Run `tenure status` to see which servers answer",
             ));
         }
-        // The caller's previous server may be ahead of this one, so wait for the caller's revision. After a timeout,
-        // the stream starts with `reset`.
+        // The caller's previous server may be ahead of this one, so wait for the caller's revision.
+        // After a timeout, the stream starts with `reset`.
         drop(
             timeout(
                 REVISION_WITHIN,
@@ -203,7 +207,8 @@ async fn next(rows: &mut watch::Receiver<Rows>, reader: &mut Reader) -> Option<S
     }
 }
 
-/// Applies changes. Returns their keys, and the keys of the records whose JSON repeats a part of them.
+/// Applies changes. Returns their keys, and the keys of the records whose JSON repeats a part of
+/// them.
 fn apply(state: &mut State, events: Vec<Event>) -> BTreeSet<Key> {
     let (mut keys, mut others) = (BTreeSet::new(), BTreeSet::new());
     let endpoint = |state: &State, key: &Key| match state.get(key) {

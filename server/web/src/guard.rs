@@ -23,7 +23,8 @@ const HEADERS: [(&str, &str); 6] = [
 pub(super) struct Guard {
     /// The names of this host, beside `localhost` and IP addresses.
     hosts: Vec<String>,
-    /// The secret of `tenure ui`. A cookie would leak it, because browsers send cookies to every port of a host.
+    /// The secret of `tenure ui`. A cookie would leak it, because browsers send cookies to every
+    /// port of a host.
     key: Option<String>,
 }
 
@@ -32,7 +33,8 @@ impl Guard {
         Self { hosts, key }
     }
 
-    /// Says why a request is refused. The files of the web UI hold no data, so any site may link to them.
+    /// Says why a request is refused. The files of the web UI hold no data, so any site may link to
+    /// them.
     pub(super) fn check(&self, head: &Parts, is_file: bool) -> Result<(), String> {
         let header = |name: &str| {
             head.headers
@@ -72,8 +74,9 @@ impl Guard {
         }
     }
 
-    /// An attacker can point their domain at this address (DNS rebinding). The browser then lets their script read our
-    /// answers. The attack needs a host name, so the guard accepts only known names.
+    /// An attacker can point their domain at this address (DNS rebinding). The browser then lets
+    /// their script read our answers. The attack needs a host name, so the guard accepts only known
+    /// names.
     fn is_own(&self, host: &str) -> bool {
         let Ok(authority) = host.parse::<Authority>() else {
             return false;

@@ -1,7 +1,9 @@
-//! The web UI and the JSON API. A server serves them on its API port, `tenure ui` on a loopback port.
+//! The web UI and the JSON API. A server serves them on its API port, `tenure ui` on a loopback
+//! port.
 //!
-//! A route of `/v1` calls one function of [`tenure_client::ops`], and serialises its result. All routes run on one thread
-//! of their own. Otherwise many open pages could delay the agents' heartbeats.
+//! A route of `/v1` calls one function of [`tenure_client::ops`], and serialises its result. All
+//! routes run on one thread of their own. Otherwise many open pages could delay the agents'
+//! heartbeats.
 
 mod callers;
 mod feed;
@@ -38,7 +40,8 @@ use tokio::{
 };
 use tower_service::Service;
 
-/// The most requests that may wait for an answer. Open streams do not count. One identity may use half of the slots.
+/// The most requests that may wait for an answer. Open streams do not count. One identity may use
+/// half of the slots.
 const WAITING_MAX: usize = 512;
 /// The limits of a request's body. A topology of some ten thousand instances fits.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -51,7 +54,8 @@ pub struct HttpHandler(Arc<Inner>);
 struct Inner {
     guard: Guard,
     waiting: Arc<Semaphore>,
-    /// The request slots that each identity has left. Callers without a credentials file count as one identity.
+    /// The request slots that each identity has left. Callers without a credentials file count as
+    /// one identity.
     shares: Mutex<BTreeMap<Option<String>, Arc<Semaphore>>>,
     callers: Arc<Callers>,
     routes: Router,
@@ -70,7 +74,8 @@ impl HttpHandler {
         Self::start(Guard::new(config.ui_hosts(), None), callers)
     }
 
-    /// The front end of `tenure ui`. It asks `servers` with the credentials file in `options`, for whoever knows `key`.
+    /// The front end of `tenure ui`. It asks `servers` with the credentials file in `options`, for
+    /// whoever knows `key`.
     ///
     /// # Errors
     /// When the system starts no thread.
@@ -118,8 +123,8 @@ impl HttpHandler {
         guard::harden(self.pass(sender, request).await.unwrap_or_else(failed))
     }
 
-    /// Takes a slot for one request. Without a limit per identity, one caller could take all slots and lock operators
-    /// out.
+    /// Takes a slot for one request. Without a limit per identity, one caller could take all slots
+    /// and lock operators out.
     fn place(&self, sender: Option<&HttpCaller>) -> Option<[OwnedSemaphorePermit; 2]> {
         let mut shares = self.0.shares.lock();
         shares.retain(|_, share| Arc::strong_count(share) > 1);
@@ -152,7 +157,8 @@ impl HttpHandler {
                 tenure_core::Millis::from(BODY_WITHIN)
             )));
         };
-        // The server's router has left its own extensions in the request. They would be taken for ours.
+        // The server's router has left its own extensions in the request. They would be taken for
+        // ours.
         let mut request = Request::from_parts(head, Body::from(body));
         request.extensions_mut().clear();
         request.extensions_mut().insert(self.0.callers.of(sender));

@@ -1,4 +1,5 @@
-//! The answer to a browser that a secure server did not admit. It says how to get in, and holds no data of the cluster.
+//! The answer to a browser that a secure server did not admit. It says how to get in, and holds no
+//! data of the cluster.
 
 use crate::files;
 use axum::{
@@ -15,7 +16,8 @@ const STYLE: &str = include_str!("../ui/style.css");
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Whether a browser opens a view. Some HTTP libraries accept HTML by default, so `/v1` never gets this page.
+/// Whether a browser opens a view. Some HTTP libraries accept HTML by default, so `/v1` never gets
+/// this page.
 pub(super) fn is_wanted(request: &Request) -> bool {
     let accepted = request.headers().get(header::ACCEPT);
     let accepted = accepted.and_then(|accepted| accepted.to_str().ok());
@@ -30,7 +32,8 @@ pub(super) fn page(refusal: Response, why: &str, for_now: bool) -> Response {
         true => "This server cannot verify your credentials right now",
         false => "You need credentials to see this page",
     };
-    // The reason may quote a certificate, and anybody can make one. So the reason goes in last, and without markup.
+    // The reason may quote a certificate, and anybody can make one. So the reason goes in last, and
+    // without markup.
     let why = why.replace('&', "&amp;").replace('<', "&lt;");
     let text = PAGE.replace("{title}", title).replace("/*style*/", STYLE);
     let mut page = refusal.map(|_| Body::from(text.replace("{why}", &why)));

@@ -1,4 +1,5 @@
-//! Adds a route and its OpenAPI description in one step. Both come from the types of the operation, so they agree.
+//! Adds a route and its OpenAPI description in one step. Both come from the types of the operation,
+//! so they agree.
 
 use crate::{
     callers::{Caller, Lane},
@@ -63,8 +64,8 @@ impl Default for Api {
 }
 
 impl Api {
-    /// Adds `/v1/PATH`. A read is a GET with a query. Any other operation is a POST with a JSON object. The fields of `P`
-    /// that `path` names in braces come from the path.
+    /// Adds `/v1/PATH`. A read is a GET with a query. Any other operation is a POST with a JSON
+    /// object. The fields of `P` that `path` names in braces come from the path.
     pub(crate) fn add<P, A, F>(
         &mut self,
         lane: Lane,
@@ -76,8 +77,8 @@ impl Api {
         A: Serialize + JsonSchema + Send + 'static,
         F: Future<Output = Result<A, Error>> + Send + 'static,
     {
-        // Only this closure depends on the operation's types. With one handler type for each route, the compiler
-        // would build axum's extractors and `Caller::run` once for each of them.
+        // Only this closure depends on the operation's types. With one handler type for each route,
+        // the compiler would build axum's extractors and `Caller::run` once for each of them.
         let prepare = move |given: Given| -> Result<Prepared, OpsError> {
             let parameters = given.parse()?;
             Ok(Box::new(move |ops| {

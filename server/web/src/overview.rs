@@ -1,5 +1,5 @@
-//! The overview: the health, forecasts and receipts that the web UI shows. No watch carries these. So one task polls them
-//! for all open pages of a caller.
+//! The overview: the health, forecasts and receipts that the web UI shows. No watch carries these.
+//! So one task polls them for all open pages of a caller.
 
 use crate::rows::{Audience, Row, Rows};
 use parking_lot::Mutex;
@@ -22,7 +22,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The base pause between two polls. The pause grows with the number of records, to spare a large cluster.
+/// The base pause between two polls. The pause grows with the number of records, to spare a large
+/// cluster.
 const REST: Duration = Duration::from_secs(1);
 const REST_PER_RECORD: Duration = Duration::from_micros(300);
 /// How many changes of primary the first view lists.
@@ -35,7 +36,8 @@ pub(super) async fn keep(ops: &Ops, rows: &watch::Sender<Rows>, news: &watch::Se
         rows,
         rest: Mutex::new(REST),
     };
-    // Reading the status waits for servers that do not answer. A separate loop keeps that from delaying the services.
+    // Reading the status waits for servers that do not answer. A separate loop keeps that from
+    // delaying the services.
     let of_status = async {
         let mut news = news.subscribe();
         while overview.rested(&mut news).await {
@@ -78,7 +80,8 @@ impl Overview<'_> {
     async fn rested(&self, news: &mut watch::Receiver<()>) -> bool {
         let rest = *self.rest.lock();
         let woken = timeout(rest, news.changed()).await;
-        // The change may be a failover, and requests would slow the leader down now. So wait a moment.
+        // The change may be a failover, and requests would slow the leader down now. So wait a
+        // moment.
         sleep(rest / 8).await;
         news.mark_unchanged();
         !matches!(woken, Ok(Err(_)))
@@ -124,7 +127,8 @@ impl Overview<'_> {
                 let (_, latest) = admin.receipts(Some(name), 1).await?;
                 *known = (epoch, latest.into_iter().next());
             }
-            // Without its receipt, a service whose agents report no role would look like one without agents.
+            // Without its receipt, a service whose agents report no role would look like one
+            // without agents.
             if let Some(receipt) = &known.1 {
                 state.put(Record::Receipt(receipt.clone().into()));
             }
@@ -134,7 +138,8 @@ impl Overview<'_> {
             let mut summary = self.summary(&state, service).await?;
             summary["forecast"] = Value::Null;
             if let Some(mut forecast) = forecasts.remove(name) {
-                // The facts differ in each poll, so every page would get every forecast again. Leave them out.
+                // The facts differ in each poll, so every page would get every forecast again.
+                // Leave them out.
                 let facts = std::mem::take(&mut forecast.facts);
                 summary["in_sync"] = json!(in_sync(facts));
                 summary["forecast"] = json!(ForecastView::new(&state, forecast));
@@ -176,7 +181,8 @@ impl Overview<'_> {
         let primaries = automatic.filter_map(primary_of);
         let (admin, mut all) = (self.ops.client().admin(), BTreeMap::new());
         for node in primaries.collect::<BTreeSet<_>>() {
-            // The node may also be a replica of other services, whose forecasts are about another loss.
+            // The node may also be a replica of other services, whose forecasts are about another
+            // loss.
             let is_its_own = |forecast: &Forecast| primary_of(&forecast.service) == Some(node);
             let (_, forecasts) = admin.what_if_lost(&NodeRef::Id(node)).await?;
             for forecast in forecasts.into_iter().filter(is_its_own) {

@@ -1,6 +1,7 @@
 //! The latest JSON of each record, in the order of their changes, and its readers.
 //!
-//! All streams share the rows. A stream owns only a cursor, so a slow one costs the others nothing (promise 8).
+//! All streams share the rows. A stream owns only a cursor, so a slow one costs the others nothing
+//! (promise 8).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -19,7 +19,8 @@ const OTHERS: u32 = 0o077;
 /// [`OpenError::Exposed`] when another user owns one of the files.
 pub(super) fn restrict(directory: &Path) -> Result<(), OpenError> {
     match restrict_one(directory) {
-        // A mounted volume may belong to another user, so ignore that error. The files in it are the server's own.
+        // A mounted volume may belong to another user, so ignore that error. The files in it are
+        // the server's own.
         Err(OpenError::Exposed { .. }) => {}
         other => other?,
     }

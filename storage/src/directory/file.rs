@@ -14,8 +14,8 @@ use crate::files::wait_for_free_file;
 
 /// Magic, version, length and checksum of the body.
 const HEAD: usize = 18;
-/// The longest file of any kind, in bytes. Without this limit a damaged length could ask for any amount of
-/// memory.
+/// The longest file of any kind, in bytes. Without this limit a damaged length could ask for any
+/// amount of memory.
 const MAX_BYTES: usize = 64 << 10;
 
 /// One kind of file.
@@ -41,8 +41,8 @@ impl FileKind {
         Ok(bytes)
     }
 
-    /// Writes the file into `directory`. The file is complete and durable when this returns. `body` gets the new
-    /// file before anything is written to it.
+    /// Writes the file into `directory`. The file is complete and durable when this returns. `body`
+    /// gets the new file before anything is written to it.
     pub(crate) fn write<T: Serialize>(
         &self,
         directory: &Path,

@@ -1,13 +1,14 @@
 //! The history of a data directory: each start of its server, and where the log ended then.
 //!
-//! A server on an older copy of its directory has forgotten votes and entries that others rely on. Together with
-//! one other server it could elect a leader that lacks acknowledged changes. Two checks find such a directory:
+//! A server on an older copy of its directory has forgotten votes and entries that others rely on.
+//! Together with one other server it could elect a leader that lacks acknowledged changes. Two
+//! checks find such a directory:
 //!
-//! - The file `past` records its own place on the disk: its inode, and when that was created. A copy has
-//!   another place. This check needs no other server.
-//! - Other servers remember the log position that they have seen of this server ([`Reached`]). A directory that
-//!   does not contain that position is older. This check also finds a machine that was restored from a
-//!   snapshot.
+//! - The file `past` records its own place on the disk: its inode, and when that was created. A
+//!   copy has another place. This check needs no other server.
+//! - Other servers remember the log position that they have seen of this server ([`Reached`]). A
+//!   directory that does not contain that position is older. This check also finds a machine that
+//!   was restored from a snapshot.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -70,8 +71,9 @@ impl Place {
 
     /// Whether both are the same place. True when neither has a creation time.
     ///
-    /// Some file systems renumber their inodes at each mount. If their numbers counted there, no server would
-    /// start after a reboot. Only the other servers can find a copy on such a file system.
+    /// Some file systems renumber their inodes at each mount. If their numbers counted there, no
+    /// server would start after a reboot. Only the other servers can find a copy on such a file
+    /// system.
     fn is(self, other: Place) -> bool {
         match (self.made, other.made) {
             (Some(made), Some(other)) => made == other,
@@ -108,7 +110,8 @@ pub struct DirectoryHistory {
     directory: PathBuf,
     starts: Vec<Start>,
     had_more: bool,
-    /// The content of the file. Locked while it is written, so code that must be fast does not use it.
+    /// The content of the file. Locked while it is written, so code that must be fast does not use
+    /// it.
     file: Mutex<Stored>,
 }
 
@@ -137,7 +140,8 @@ impl DirectoryHistory {
         })
     }
 
-    /// Records that the server starts. `batch` is the last batch of its log. Durable when this returns.
+    /// Records that the server starts. `batch` is the last batch of its log. Durable when this
+    /// returns.
     ///
     /// # Errors
     /// An error of the disk; a retry is safe.
@@ -161,7 +165,8 @@ impl DirectoryHistory {
         Reached { start, batch }
     }
 
-    /// Whether this log, up to `batch`, contains the position `moment`. An older directory does not contain it.
+    /// Whether this log, up to `batch`, contains the position `moment`. An older directory does not
+    /// contain it.
     pub fn contains(&self, moment: Reached, batch: u64) -> bool {
         let starts = &self.starts;
         match starts.iter().position(|start| start.id == moment.start) {
@@ -176,7 +181,8 @@ impl DirectoryHistory {
         }
     }
 
-    /// Marks the directory as older than what another server has seen. No server starts with it again.
+    /// Marks the directory as older than what another server has seen. No server starts with it
+    /// again.
     ///
     /// # Errors
     /// An error of the disk. The directory is not marked then.
@@ -210,7 +216,8 @@ impl DirectoryHistory {
     }
 }
 
-/// Every save creates a new file. So the check also finds an old `past` that was copied over the current one.
+/// Every save creates a new file. So the check also finds an old `past` that was copied over the
+/// current one.
 fn save(directory: &Path, stored: &mut Stored) -> Result<(), OpenError> {
     let body = |file: &fs::File| {
         stored.place = Place::of(&file.metadata()?);

@@ -8,8 +8,8 @@ use super::DirectoryOwner;
 use super::file::FileKind;
 use crate::error::OpenError;
 
-/// The identity file. Its version applies to the whole directory. Versions 1 and 2 had other commands and rows, and were
-/// never published.
+/// The identity file. Its version applies to the whole directory. Versions 1 and 2 had other
+/// commands and rows, and were never published.
 pub(super) const FILE: FileKind = FileKind {
     name: "identity",
     new: "identity.new",

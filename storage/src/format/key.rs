@@ -1,5 +1,5 @@
-//! Keys of rows: a byte for the kind, then what identifies the record within its kind. No key is a prefix of
-//! another one. Keys sort like the core's keys.
+//! Keys of rows: a byte for the kind, then what identifies the record within its kind. No key is a
+//! prefix of another one. Keys sort like the core's keys.
 
 use std::fmt::Display;
 

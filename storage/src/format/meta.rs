@@ -105,7 +105,8 @@ mod log_id {
     }
 }
 
-/// openraft's membership, stored as its log id, the sets of voters, and the addresses of all servers.
+/// openraft's membership, stored as its log id, the sets of voters, and the addresses of all
+/// servers.
 mod membership {
     use std::collections::{BTreeMap, BTreeSet};
 

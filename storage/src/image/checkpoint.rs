@@ -1,15 +1,16 @@
-//! Checkpoints. Each writes only what changed, and a crash at any moment leaves the old image or the new one.
+//! Checkpoints. Each writes only what changed, and a crash at any moment leaves the old image or
+//! the new one.
 //!
 //! 1. Write the changes to the journal; sync.
-//! 2. Replace the meta by the new one, which names the number of journal pieces; sync. From here on the
-//!    checkpoint counts: the next start completes it.
-//! 3. Apply the journal to the rows and read them back; sync. Applying it twice is harmless, because the
-//!    journal holds values, not differences.
+//! 2. Replace the meta by the new one, which names the number of journal pieces; sync. From here on
+//!    the checkpoint counts: the next start completes it.
+//! 3. Apply the journal to the rows and read them back; sync. Applying it twice is harmless,
+//!    because the journal holds values, not differences.
 //! 4. Write the meta again, without a journal; sync. The journal is not needed any more.
 //!
-//! Each sync makes the next step safe. The database only has to keep what was flushed and synced. Its own
-//! atomic batches are not used: they hold back all later writes until they are sealed, and they are untested
-//! beyond one segment.
+//! Each sync makes the next step safe. The database only has to keep what was flushed and synced.
+//! Its own atomic batches are not used: they hold back all later writes until they are sealed, and
+//! they are untested beyond one segment.
 
 use tenure_core::{Key, Record, Revision};
 
@@ -142,8 +143,8 @@ impl Journal<'_> {
     }
 }
 
-/// Writes to the journal how the rows must change. Returns the tally of the resulting rows, and the number of
-/// journal pieces.
+/// Writes to the journal how the rows must change. Returns the tally of the resulting rows, and the
+/// number of journal pieces.
 fn write_journal(db: &Db, base: &Meta, changes: &Changes) -> Result<(Tally, u64), ImageError> {
     let tree = db.tree(&rows(base.tree))?;
     let mut journal = Journal {

@@ -1,14 +1,14 @@
 //! The embedded database, sled, with workarounds for three problems.
 //!
-//! - **Sync.** Sled's `flush()` hands the bytes to the kernel and starts to write them. It asks for no
-//!   barrier, and does not make the file's size and extents durable. So this module keeps its own descriptor
-//!   on the same file, and calls `fdatasync` after each `flush()`.
-//! - **Large nodes.** Sled stores nodes above a quarter of a segment in separate files, which are never
-//!   synced. Segments of 8 MiB and parts of 32 KiB keep every node below that.
-//! - **Hanging flush.** Sled permits segments of 16 MiB, and its buffers are as long as a segment. But it
-//!   counts the bytes of a buffer in 24 bits. A message that ends with the segment's last byte overflows this
-//!   count into the count of the buffer's writers. Then the buffer is never written, and the next flush or
-//!   read hangs forever.
+//! - **Sync.** Sled's `flush()` hands the bytes to the kernel and starts to write them. It asks for
+//!   no barrier, and does not make the file's size and extents durable. So this module keeps its
+//!   own descriptor on the same file, and calls `fdatasync` after each `flush()`.
+//! - **Large nodes.** Sled stores nodes above a quarter of a segment in separate files, which are
+//!   never synced. Segments of 8 MiB and parts of 32 KiB keep every node below that.
+//! - **Hanging flush.** Sled permits segments of 16 MiB, and its buffers are as long as a segment.
+//!   But it counts the bytes of a buffer in 24 bits. A message that ends with the segment's last
+//!   byte overflows this count into the count of the buffer's writers. Then the buffer is never
+//!   written, and the next flush or read hangs forever.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -156,8 +156,8 @@ fn sync_creation(directory: &Path) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// Renames a damaged image, so that it can be examined, and creates an empty directory in its place. Returns the
-/// new path, or `None` when there was no image.
+/// Renames a damaged image, so that it can be examined, and creates an empty directory in its
+/// place. Returns the new path, or `None` when there was no image.
 pub fn set_aside(directory: &Path) -> Result<Option<PathBuf>, DiskError> {
     let aside = if directory.exists() {
         let aside = (1u32..)

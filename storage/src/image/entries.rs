@@ -1,8 +1,8 @@
-//! Several changes of parts, one after the other in one buffer. Journal pieces and snapshot chunks consist of
-//! them.
+//! Several changes of parts, one after the other in one buffer. Journal pieces and snapshot chunks
+//! consist of them.
 //!
-//! Each change is `u32 length of key, u32 length of value, key, value`. A value of length `u32::MAX` is
-//! absent, and means that the part is deleted.
+//! Each change is `u32 length of key, u32 length of value, key,
+//! value`. A value of length `u32::MAX` is absent, and means that the part is deleted.
 
 const ABSENT: u32 = u32::MAX;
 

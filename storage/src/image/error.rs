@@ -7,8 +7,8 @@ use thiserror::Error;
 use crate::error::DiskError;
 use crate::types::LogId;
 
-/// Why the image was not opened, written or read. A retry on the same server does not help. After a failed
-/// checkpoint the image still has the one before it.
+/// Why the image was not opened, written or read. A retry on the same server does not help. After a
+/// failed checkpoint the image still has the one before it.
 #[derive(Debug, Clone, Error)]
 pub enum ImageError {
     /// The operating system returned an error.

@@ -7,8 +7,8 @@ use super::part::{self, Joiner, Opened, Tally};
 use super::{ImageError, rows};
 use crate::format::Meta;
 
-/// Passes the parts of a tree to `take`, in key order, until it returns false. Checks each one. Returns their
-/// number and the sum of their checksums.
+/// Passes the parts of a tree to `take`, in key order, until it returns false. Checks each one.
+/// Returns their number and the sum of their checksums.
 pub(super) fn each_part(
     db: &Db,
     tree: u64,

@@ -1,8 +1,8 @@
 //! Keeps the readers of one checkpoint and the writer of the next one apart.
 //!
-//! A pin freezes the rows at the checkpoint at which it was taken. The writer waits until there are no pins.
-//! A new pin is refused only while a writer writes, not while it waits. So one slow transfer does not delay
-//! the snapshot of a second follower.
+//! A pin freezes the rows at the checkpoint at which it was taken. The writer waits until there are
+//! no pins. A new pin is refused only while a writer writes, not while it waits. So one slow
+//! transfer does not delay the snapshot of a second follower.
 
 use std::sync::Arc;
 

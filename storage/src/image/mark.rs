@@ -1,8 +1,8 @@
 //! The number of the last checkpoint, in a file outside the database.
 //!
-//! Some damage makes the database silently forget everything that came later, even what it writes from then
-//! on. This number reveals that. It is written after the checkpoint is durable, so after a crash it is never
-//! ahead of the database.
+//! Some damage makes the database silently forget everything that came later, even what it writes
+//! from then on. This number reveals that. It is written after the checkpoint is durable, so after
+//! a crash it is never ahead of the database.
 
 use std::path::Path;
 

@@ -13,8 +13,8 @@ const VERSION: u8 = 1;
 const HEAD: usize = 7;
 const NUMBER: usize = 2;
 
-/// Bytes of a row in one part, at most. Sixteen parts may share one node of the tree. The database keeps
-/// nodes above 2 MiB in files that it never syncs.
+/// Bytes of a row in one part, at most. Sixteen parts may share one node of the tree. The database
+/// keeps nodes above 2 MiB in files that it never syncs.
 const BYTES_MAX: usize = 32 * 1024;
 
 /// One stored part.
@@ -145,8 +145,8 @@ fn split_key(key: &[u8]) -> Result<(Key, u16), FormatError> {
     Ok((row, u16::from_be_bytes(number)))
 }
 
-/// The number of parts, and the wrapping sum of their checksums. They reveal a tree that lost a row, or kept
-/// one that it should not have.
+/// The number of parts, and the wrapping sum of their checksums. They reveal a tree that lost a
+/// row, or kept one that it should not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tally {
     /// The number of parts.

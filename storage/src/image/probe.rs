@@ -11,12 +11,12 @@ use crate::error::DiskError;
 /// How many characters of the probe's standard error the report quotes.
 const QUOTED_CHARS: usize = 400;
 
-/// How to test whether the image can be opened. Some damage makes the database crash its process. The server
-/// must survive that, and say what to do.
+/// How to test whether the image can be opened. Some damage makes the database crash its process.
+/// The server must survive that, and say what to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImageProbe {
-    /// Runs a program with these arguments, and the image's directory as the last one. The program calls
-    /// [`probe_image`], and exits with 0 on success.
+    /// Runs a program with these arguments, and the image's directory as the last one. The program
+    /// calls [`probe_image`], and exits with 0 on success.
     Command {
         /// The program.
         program: PathBuf,
@@ -57,7 +57,8 @@ impl ImageProbe {
     }
 }
 
-/// Opens the image in `directory` and reads all of it. Run this in a separate process: damage may crash it.
+/// Opens the image in `directory` and reads all of it. Run this in a separate process: damage may
+/// crash it.
 ///
 /// # Errors
 /// [`ImageError`] when the image is damaged in a way that does not crash the process.

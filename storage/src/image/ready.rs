@@ -14,11 +14,12 @@ const UNFINISHED: &str = "generating";
 
 /// Prepares the image in `directory` for the database, which has three problems:
 ///
-/// - It takes a half-written table of its pages for damage, and refuses to open. This function removes such a
-///   table. The database then reads its log instead.
-/// - When it opens, it syncs that table, but not the log that the table refers to. That log may be only in
-///   the kernel's memory. This function syncs it.
-/// - It releases its file some time after it was dropped, on its own thread. This function waits for that.
+/// - It takes a half-written table of its pages for damage, and refuses to open. This function
+///   removes such a table. The database then reads its log instead.
+/// - When it opens, it syncs that table, but not the log that the table refers to. That log may be
+///   only in the kernel's memory. This function syncs it.
+/// - It releases its file some time after it was dropped, on its own thread. This function waits
+///   for that.
 pub fn prepare(directory: &Path) -> Result<(), DiskError> {
     let listing = |e| DiskError::new("list directory", directory, e);
     for entry in fs::read_dir(directory).map_err(listing)? {
@@ -37,8 +38,8 @@ pub fn prepare(directory: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Waits until the file is free. The directory is locked, so only an earlier database of this process can hold
-/// the file.
+/// Waits until the file is free. The directory is locked, so only an earlier database of this
+/// process can hold the file.
 #[expect(clippy::disallowed_methods, reason = "it unlocks at once")]
 fn wait_until_released(file: &File, path: &Path) -> Result<(), DiskError> {
     let started = Instant::now();

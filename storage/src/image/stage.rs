@@ -34,13 +34,13 @@ impl Image {
         }
     }
 
-    /// Replaces all rows by the staged ones. Reads and checks them, makes them durable, and passes the state
-    /// to `install`. No other writer runs during `install`, so the next writer sees image and state change
-    /// together.
+    /// Replaces all rows by the staged ones. Reads and checks them, makes them durable, and passes
+    /// the state to `install`. No other writer runs during `install`, so the next writer sees image
+    /// and state change together.
     ///
     /// # Errors
-    /// After any error the image is closed, and `install` did not run. The disk then has the old rows or the
-    /// new ones.
+    /// After any error the image is closed, and `install` did not run. The disk then has the old
+    /// rows or the new ones.
     pub(crate) fn adopt(
         &self,
         mut stage: Stage,
@@ -62,7 +62,8 @@ impl Image {
             stage.adopted = true;
             self.set_meta(&new)?;
             install(state);
-            // A reader may still use the old rows. The next checkpoint drops them when there is none.
+            // A reader may still use the old rows. The next checkpoint drops them when there is
+            // none.
             writer.garbage.extend(old.map(|old| old.tree));
             Ok(())
         })

@@ -60,8 +60,8 @@ fn open(directory: &Path) -> Image {
     Image::open(directory, STORE, &ImageProbe::None).expect("image")
 }
 
-/// After each step, copies the directory into one with the step's name. A killed process would leave the same
-/// files.
+/// After each step, copies the directory into one with the step's name. A killed process would
+/// leave the same files.
 fn copy_at_each_step(image: &Image, place: &Place) {
     let (from, to) = (place.temp.path().join("image"), place.copies());
     drop(fs::remove_dir_all(&to));

@@ -27,7 +27,8 @@ impl LogReader {
         LogReader { shared }
     }
 
-    /// The number of the last durable batch. After a restart the log has this batch, and maybe later ones.
+    /// The number of the last durable batch. After a restart the log has this batch, and maybe
+    /// later ones.
     pub fn durable_batch(&self) -> u64 {
         self.shared.durable()
     }
@@ -37,12 +38,14 @@ impl LogReader {
         self.shared.syncs()
     }
 
-    /// The time within which 99 % of the latest batches became durable. None before the first batch.
+    /// The time within which 99 % of the latest batches became durable. None before the first
+    /// batch.
     pub fn sync_p99(&self) -> Option<std::time::Duration> {
         self.shared.sync_p99()
     }
 
-    /// The shortest time that one of the latest three batches took to become durable. 0 before the third batch.
+    /// The shortest time that one of the latest three batches took to become durable. 0 before the
+    /// third batch.
     pub fn sync_least(&self) -> std::time::Duration {
         self.shared.sync_least()
     }

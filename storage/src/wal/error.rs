@@ -8,8 +8,9 @@ use crate::error::{Damage, DiskError};
 
 /// Why an operation on the running log failed.
 ///
-/// After [`LogError::Disk`] every later operation fails with the same error until the server restarts.
-/// Whether the failed operation became durable is unknown. The other errors change nothing.
+/// After [`LogError::Disk`] every later operation fails with the same error until the server
+/// restarts. Whether the failed operation became durable is unknown. The other errors change
+/// nothing.
 #[derive(Debug, Clone, Error)]
 pub enum LogError {
     /// The operating system returned an error; see [`DiskError::is_full`].

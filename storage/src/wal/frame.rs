@@ -7,8 +7,8 @@
 //! batch     magic "TnBt" | body length u32 | seq u64 | synced u64 | body crc u32 | head crc u32 | body
 //! ```
 //!
-//! The checksums (CRC-32C) of a batch start from the checksum of the store id. So a batch from another store,
-//! or one inside a command, is not mistaken for a batch of this log.
+//! The checksums (CRC-32C) of a batch start from the checksum of the store id. So a batch from
+//! another store, or one inside a command, is not mistaken for a batch of this log.
 
 use std::path::Path;
 
@@ -172,8 +172,8 @@ impl BatchHead {
     }
 }
 
-/// Searches `bytes` for a batch whose header says that batch `seq` was durable already. Returns the offset of
-/// the batch that it found.
+/// Searches `bytes` for a batch whose header says that batch `seq` was durable already. Returns the
+/// offset of the batch that it found.
 pub fn find_proof(bytes: &[u8], seq: u64, seed: u32) -> Option<usize> {
     let mut from = 0;
     while let Some(found) = find(&bytes[from..], &BATCH_MAGIC) {

@@ -12,7 +12,8 @@ pub struct RecordLocation {
     pub term: u64,
     /// The segment's number; 0 while the entry is not written yet.
     pub segment: u32,
-    /// The record's offset in the segment. While the entry is not written yet, the ticket of its append.
+    /// The record's offset in the segment. While the entry is not written yet, the ticket of its
+    /// append.
     pub offset: u32,
     /// The record's length in bytes, head included.
     pub length: u32,
@@ -36,8 +37,8 @@ impl RecordLocation {
 
 /// The entries of the log, from the first that is kept to the last.
 ///
-/// Recent entries stay in memory as long as they fit within a limit. Entries that are not in a file yet
-/// always stay in memory.
+/// Recent entries stay in memory as long as they fit within a limit. Entries that are not in a file
+/// yet always stay in memory.
 #[derive(Debug)]
 pub struct Index {
     first: u64,
@@ -95,7 +96,8 @@ impl Index {
         self.first + self.places.len() as u64
     }
 
-    /// The index that the next entry must have. `None` for a new log, which may begin with any index.
+    /// The index that the next entry must have. `None` for a new log, which may begin with any
+    /// index.
     pub fn next_index(&self) -> Option<u64> {
         self.last().map(|last| last.index + 1)
     }
@@ -112,7 +114,8 @@ impl Index {
         self.cache.push_back(entry);
     }
 
-    /// Notes the place of entry `index` from append `ticket`. Ignores an entry that was truncated meanwhile.
+    /// Notes the place of entry `index` from append `ticket`. Ignores an entry that was truncated
+    /// meanwhile.
     pub fn place(&mut self, index: u64, ticket: u32, segment: u32, offset: u32) {
         let at = index.checked_sub(self.first);
         let place = at.and_then(|at| self.places.get_mut(usize::try_from(at).ok()?));
@@ -122,8 +125,8 @@ impl Index {
         }
     }
 
-    /// Drops the oldest entries from memory until the rest fits within the limit. Keeps every entry that is
-    /// not written yet.
+    /// Drops the oldest entries from memory until the rest fits within the limit. Keeps every entry
+    /// that is not written yet.
     pub fn evict(&mut self) {
         while self.cached_bytes > self.cache_limit {
             let at = self.places.len() - self.cache.len();
@@ -170,8 +173,8 @@ impl Index {
         self.purged = Some(upto);
     }
 
-    /// Finds the existing entries of `range`. Returns at least the first one, and more as long as they fit
-    /// into `limit` bytes.
+    /// Finds the existing entries of `range`. Returns at least the first one, and more as long as
+    /// they fit into `limit` bytes.
     pub fn find(&self, range: Range<u64>, limit: usize) -> Found {
         let start = range.start.max(self.first);
         let end = range.end.min(self.end());
@@ -213,7 +216,8 @@ impl Index {
         ids
     }
 
-    /// Returns the number of all entries, the number of cached entries, and the cache's size in bytes.
+    /// Returns the number of all entries, the number of cached entries, and the cache's size in
+    /// bytes.
     pub fn sizes(&self) -> (usize, usize, usize) {
         (self.places.len(), self.cache.len(), self.cached_bytes)
     }

@@ -81,8 +81,8 @@ pub fn load(disk: &dyn Disk, dir: &Path, store: u128) -> Result<Loaded, OpenErro
 impl Loaded {
     /// Makes durable what was read, and removes a torn batch.
     ///
-    /// The last batch is written again before it counts. An earlier process may have failed to write it. The
-    /// read then came from the kernel's memory, not from the disk.
+    /// The last batch is written again before it counts. An earlier process may have failed to
+    /// write it. The read then came from the kernel's memory, not from the disk.
     ///
     /// # Errors
     ///
@@ -228,15 +228,16 @@ impl Reader {
         Ok(())
     }
 
-    /// The body of the batch at the beginning of `bytes`. None unless the batch is intact and the next one.
+    /// The body of the batch at the beginning of `bytes`. None unless the batch is intact and the
+    /// next one.
     fn next_body<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let head = BatchHead::decode(bytes, self.seed)?;
         (head.seq == self.last.seq + 1).then_some(())?;
         head.body(bytes, self.seed)
     }
 
-    /// Reads the records of a batch with a correct checksum. Such a batch holds what was written, so an error
-    /// in it does not come from a crash.
+    /// Reads the records of a batch with a correct checksum. Such a batch holds what was written,
+    /// so an error in it does not come from a crash.
     fn records(
         &mut self,
         path: &Path,
@@ -268,7 +269,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Decides what follows the last intact batch: nothing, zeros written ahead, a torn batch, or damage.
+    /// Decides what follows the last intact batch: nothing, zeros written ahead, a torn batch, or
+    /// damage.
     fn rest(
         &mut self,
         path: &Path,

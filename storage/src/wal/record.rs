@@ -1,8 +1,8 @@
 //! The records in a batch: `length u32 | crc u32 | kind u8 | body`.
 //!
-//! The checksum (CRC-32C) covers kind and body. So one entry can be read and checked without its batch. A
-//! body is a bincode 2 struct, frozen for format version 1. In an entry the payload's bytes follow the
-//! struct.
+//! The checksum (CRC-32C) covers kind and body. So one entry can be read and checked without its
+//! batch. A body is a bincode 2 struct, frozen for format version 1. In an entry the payload's
+//! bytes follow the struct.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -37,8 +37,8 @@ pub struct NewSegment {
     pub end: u64,
 }
 
-/// Begins segment `number` with a batch that repeats `state`. The file gets its final name last, so the
-/// segment is complete and durable when this returns.
+/// Begins segment `number` with a batch that repeats `state`. The file gets its final name last, so
+/// the segment is complete and durable when this returns.
 ///
 /// # Errors
 ///
@@ -94,7 +94,8 @@ pub fn create(disk: &dyn Disk, dir: &Path, store: u128) -> Result<(), DiskError>
     begin(disk, dir, head, 1, Checkpoint::default()).map(|_| ())
 }
 
-/// Whether an interrupted creation of an empty log can leave a file with this name and size in bytes.
+/// Whether an interrupted creation of an empty log can leave a file with this name and size in
+/// bytes.
 pub fn is_unused(name: &str, size: u64) -> bool {
     let head = SegmentHead {
         store: 0,

@@ -26,7 +26,8 @@ pub struct Shared {
     batches: AtomicU64,
     bytes: AtomicU64,
     syncs: Histogram,
-    /// The durations of the latest 256 batches in microseconds, as a ring buffer. 0 marks an unused slot.
+    /// The durations of the latest 256 batches in microseconds, as a ring buffer. 0 marks an unused
+    /// slot.
     latest_syncs: Vec<AtomicU64>,
     /// The number of the last batch that is durable.
     durable: AtomicU64,
@@ -40,7 +41,8 @@ struct Memory {
     /// The latest vote that was handed to the log, whether it is durable or not.
     vote_cast: Option<Vote>,
     committed: Option<LogId>,
-    /// A committed position that is not written yet, and how many operations must be written before it.
+    /// A committed position that is not written yet, and how many operations must be written before
+    /// it.
     committed_waits: Option<(u64, Option<LogId>)>,
 }
 
@@ -125,14 +127,16 @@ impl Shared {
         self.memory().committed
     }
 
-    /// Notes a committed position. The writer puts it into the next batch after the first `ops` operations.
+    /// Notes a committed position. The writer puts it into the next batch after the first `ops`
+    /// operations.
     pub fn set_committed(&self, ops: u64, committed: Option<LogId>) {
         let mut memory = self.memory();
         memory.committed = committed;
         memory.committed_waits = Some((ops, committed));
     }
 
-    /// The committed position to write after the first `ops` operations. `None` when there is no new one.
+    /// The committed position to write after the first `ops` operations. `None` when there is no
+    /// new one.
     pub fn take_committed(&self, ops: u64) -> Option<Option<LogId>> {
         let waits = &mut self.memory().committed_waits;
         waits.take_if(|(after, _)| *after <= ops).map(|(_, id)| id)
@@ -148,7 +152,8 @@ impl Shared {
         self.memory().files.remove(&number);
     }
 
-    /// Finds entries. Returns the reads to do from files, and the entries in memory that follow them.
+    /// Finds entries. Returns the reads to do from files, and the entries in memory that follow
+    /// them.
     pub fn find(&self, range: Range<u64>, limit: usize) -> (Vec<Run>, Vec<Entry>) {
         let memory = self.memory();
         let found = memory.index.find(range, limit);
@@ -174,7 +179,8 @@ impl Shared {
             .map(Duration::from_micros)
     }
 
-    /// The shortest time that one of the latest three batches took to become durable. A single slow sync does not show.
+    /// The shortest time that one of the latest three batches took to become durable. A single slow
+    /// sync does not show.
     pub fn sync_least(&self) -> Duration {
         let [next, ..] = self.batches.load(Ordering::Relaxed).to_le_bytes();
         let took =

@@ -1,7 +1,7 @@
 //! The writer of the log. It has its own thread, except in simulations.
 //!
-//! While one batch becomes durable, new operations wait in a queue. All of them go into the next batch, with
-//! one write and one `fdatasync`. Then the writer reports them complete, in order.
+//! While one batch becomes durable, new operations wait in a queue. All of them go into the next
+//! batch, with one write and one `fdatasync`. Then the writer reports them complete, in order.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -212,8 +212,8 @@ impl WalWriter {
         self.batch.clear();
     }
 
-    /// Refuses every later operation after an error. The content of the disk is unknown until it is read
-    /// again.
+    /// Refuses every later operation after an error. The content of the disk is unknown until it is
+    /// read again.
     fn fail(mut self, error: DiskError) {
         let error = self.poison(error);
         loop {
@@ -253,8 +253,8 @@ impl WalWriter {
         Ok(())
     }
 
-    /// Writes an empty batch that says that the batch before it was durable. Without it, damage to that batch
-    /// would look like a torn write.
+    /// Writes an empty batch that says that the batch before it was durable. Without it, damage to
+    /// that batch would look like a torn write.
     fn seal(&mut self) -> Result<(), DiskError> {
         if self.sealed {
             return Ok(());
@@ -336,8 +336,8 @@ impl WalWriter {
         Ok(())
     }
 
-    /// Removes the oldest segment first, and makes each removal durable before the next. So a crash leaves no
-    /// gap.
+    /// Removes the oldest segment first, and makes each removal durable before the next. So a crash
+    /// leaves no gap.
     fn remove_old_segments(&mut self) -> Result<(), DiskError> {
         let first = next(self.state.purged);
         while self.older.front().is_some_and(|end| *end <= first) {

@@ -1,5 +1,5 @@
-//! Garbled payloads and rows, from a disk, another version or a broken server. The decoder must read them
-//! faithfully or refuse them. It must not panic or allocate too much memory.
+//! Garbled payloads and rows, from a disk, another version or a broken server. The decoder must
+//! read them faithfully or refuse them. It must not panic or allocate too much memory.
 
 use std::sync::Arc;
 

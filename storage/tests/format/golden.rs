@@ -1,7 +1,7 @@
 //! The bytes of every kind of command and record.
 //!
-//! `TENURE_WRITE_GOLDEN=1` rewrites the file; a line that changes means that servers of two versions
-//! do not understand each other.
+//! `TENURE_WRITE_GOLDEN=1` rewrites the file; a line that changes means that servers of two
+//! versions do not understand each other.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

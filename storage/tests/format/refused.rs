@@ -205,8 +205,8 @@ fn a_pause_needs_a_known_scope() {
     assert!(decode_key(&[12, b'a', 0, 1]).is_err());
 }
 
-/// Decoding compares the bytes with those that it would write. So a field can only be added later if its absence
-/// writes nothing.
+/// Decoding compares the bytes with those that it would write. So a field can only be added later
+/// if its absence writes nothing.
 #[test]
 fn an_absent_optional_field_at_the_end_leaves_the_bytes_unchanged() {
     #[derive(Encode)]

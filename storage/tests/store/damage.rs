@@ -52,7 +52,8 @@ async fn a_store(purge: bool) -> Fixture {
 /// Deletes a row directly in the database.
 #[expect(clippy::disallowed_methods, reason = "it unlocks at once")]
 fn damage(image: &Path) {
-    // sled's threads may hold the lock for a moment after the store is dropped. Opening would fail then.
+    // sled's threads may hold the lock for a moment after the store is dropped. Opening would fail
+    // then.
     let file = fs::File::open(image.join("db")).expect("sled's file");
     file.lock().expect("its lock");
     file.unlock().expect("unlocked");
@@ -111,7 +112,8 @@ async fn a_damaged_image_is_refused_when_the_log_was_purged() {
     assert_eq!(names(&data), ["identity", "image", "log"]);
 }
 
-/// Replaces the image by one with 16 MiB segments. sled miscounts such segments when full, so no image may use them.
+/// Replaces the image by one with 16 MiB segments. sled miscounts such segments when full, so no
+/// image may use them.
 fn with_long_segments(image: &Path) {
     fs::remove_dir_all(image).expect("removed");
     let db = sled::Config::new().path(image).segment_size(16 << 20);

@@ -59,7 +59,8 @@ impl Shown {
     }
 }
 
-/// The lines of an output, except progress bars. A command prints those only if the machine happens to be slow.
+/// The lines of an output, except progress bars. A command prints those only if the machine happens
+/// to be slow.
 fn without_progress(output: &str) -> impl Iterator<Item = &str> {
     output
         .lines()

@@ -3,11 +3,13 @@
 use super::draft::Draft;
 use super::wire::{Id, MISSING, ZERO, delta, pack_entry, tree_entry};
 
-/// Kinds that git itself accepts or refuses at random. After its result, `index-pack` prints the bytes that follow the
-/// pack, or the id of a missing `.gitmodules`. It dies of SIGPIPE if `receive-pack` has closed the pipe by then.
+/// Kinds that git itself accepts or refuses at random. After its result, `index-pack` prints the
+/// bytes that follow the pack, or the id of a missing `.gitmodules`. It dies of SIGPIPE if
+/// `receive-pack` has closed the pipe by then.
 pub const DECIDED_BY_A_RACE: &[&str] = &["trailing garbage", "tree 160000 .gitmodules"];
 
-/// The kinds that Tenure may refuse although `receive.fsckObjects` lets them pass, each with the reason.
+/// The kinds that Tenure may refuse although `receive.fsckObjects` lets them pass, each with the
+/// reason.
 pub const MAY_BE_REFUSED: &[(&str, &str)] = &[
     (
         "objects of a push that was refused for its ref",

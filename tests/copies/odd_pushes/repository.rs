@@ -175,7 +175,8 @@ impl<'a> Repository<'a> {
         )
     }
 
-    /// A broken connection counts as a refusal, because git itself hangs up on some requests. Silence does not.
+    /// A broken connection counts as a refusal, because git itself hangs up on some requests.
+    /// Silence does not.
     async fn post(&self, at: usize, request: &[u8]) -> Result<Vec<u8>, String> {
         const TIMED_OUT: i32 = 28;
         std::fs::write(self.deployment.dir().join("request"), request).expect("written");
@@ -200,7 +201,8 @@ impl<'a> Repository<'a> {
         let options = format!(
             "--no-replace-objects -c receive.fsckObjects={is_strict} -c receive.autogc=false -c core.fsync=none"
         );
-        // With a file as its input, git would look beyond the end of the pack, which it never does on a network.
+        // With a file as its input, git would look beyond the end of the pack, which it never does
+        // on a network.
         let script = format!("cat request | git {options} receive-pack --stateless-rpc plain.git");
         self.run(&script).await.stdout
     }

@@ -1,4 +1,5 @@
-//! Git's objects, packs and packet lines. They are written by hand, because git refuses to make many of the odd ones.
+//! Git's objects, packs and packet lines. They are written by hand, because git refuses to make
+//! many of the odd ones.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -9,8 +9,8 @@ use std::sync::{Mutex, Once, PoisonError};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The start of the kernel's default ephemeral range. An outgoing connection could take such a port while its
-/// server is down, so tests use lower ports.
+/// The start of the kernel's default ephemeral range. An outgoing connection could take such a port
+/// while its server is down, so tests use lower ports.
 const EPHEMERAL_FROM: u16 = 32_768;
 const FIRST: u16 = 12_000;
 
@@ -31,7 +31,8 @@ pub struct NoFreePorts {
 /// # Errors
 /// Too few ports are free.
 pub fn free_ports(wanted: usize) -> Result<Vec<u16>, NoFreePorts> {
-    // Each reservation keeps a file open. The tests of one binary would soon pass the usual limit of 1,024.
+    // Each reservation keeps a file open. The tests of one binary would soon pass the usual limit
+    // of 1,024.
     static RAISED: Once = Once::new();
     RAISED.call_once(|| {
         let maximum = getrlimit(Resource::Nofile).maximum;

@@ -1,4 +1,5 @@
-//! Clients that know nothing of Tenure or of `WAIT`. Each round has its own register, counter, queue and lock.
+//! Clients that know nothing of Tenure or of `WAIT`. Each round has its own register, counter,
+//! queue and lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +35,8 @@ struct Shared {
     round: AtomicU64,
     /// The source of values that never repeat.
     values: AtomicU64,
-    /// The number of answered increments, by node. Reads do not count, because a fenced store answers them too.
+    /// The number of answered increments, by node. Reads do not count, because a fenced store
+    /// answers them too.
     answers: [AtomicU64; NODES],
     is_over: AtomicBool,
 }

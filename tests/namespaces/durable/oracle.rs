@@ -1,5 +1,5 @@
-//! Judges the history of one round. The register gets a full search. The counter, the queue and the lock get the
-//! conditions that every linearizable history of their kind meets.
+//! Judges the history of one round. The register gets a full search. The counter, the queue and the
+//! lock get the conditions that every linearizable history of their kind meets.
 
 use std::collections::{BTreeMap, BTreeSet};
 

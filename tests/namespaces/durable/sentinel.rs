@@ -1,5 +1,5 @@
-//! The control of the trial: a Redis Sentinel takes the place of each agent. Redis has the settings that Sentinel's
-//! manual gives against the loss of writes.
+//! The control of the trial: a Redis Sentinel takes the place of each agent. Redis has the settings
+//! that Sentinel's manual gives against the loss of writes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -47,7 +47,8 @@ fn address(trial: &Trial, node: usize) -> SocketAddr {
     (trial.network.hosts[SERVERS + node].ip, PORT).into()
 }
 
-/// The primary that a node's Sentinel names, if that Sentinel knows all others and runs no failover.
+/// The primary that a node's Sentinel names, if that Sentinel knows all others and runs no
+/// failover.
 pub async fn primary_by(trial: &Trial, node: usize) -> Option<usize> {
     let words = ["SENTINEL", "MASTER", NAME];
     let fields = link::ask::<BTreeMap<String, String>>(address(trial, node), &words);

@@ -1,5 +1,5 @@
-//! A library for `LD_PRELOAD` that traces a program's file operations below one directory. The trace
-//! has, in one order, every operation that affects the directory's state after a power cut.
+//! A library for `LD_PRELOAD` that traces a program's file operations below one directory. The
+//! trace has, in one order, every operation that affects the directory's state after a power cut.
 //!
 //! - `TENURE_RECORDER_DIRECTORY` names the directory: an absolute path without symbolic links.
 //! - `TENURE_RECORDER_TRACE` names the trace file.

@@ -42,7 +42,8 @@ fn opening(directory: c_int, path: *const c_char, flags: c_int, mode: mode_t) ->
     fd
 }
 
-// `open` takes its mode as a variable argument; on Linux's 64-bit conventions that is passed like a named one.
+// `open` takes its mode as a variable argument; on Linux's 64-bit conventions that is passed like a
+// named one.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
     opening(AT_FDCWD, path, flags, mode)

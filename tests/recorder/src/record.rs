@@ -1,5 +1,5 @@
-//! One line of the trace, as bytes. The recorder writes it and the image builder reads it; both include this file,
-//! because a `cdylib` cannot be linked by the crate that preloads it.
+//! One line of the trace, as bytes. The recorder writes it and the image builder reads it; both
+//! include this file, because a `cdylib` cannot be linked by the crate that preloads it.
 
 const MAGIC: u8 = 0xA7;
 const HEADER: usize = 2 + 3 * 8 + 3 * 4;

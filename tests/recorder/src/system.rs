@@ -8,7 +8,8 @@ use libc::{c_int, c_long};
 /// Makes a system call. On failure it sets `errno` and returns -1, like the C library.
 macro_rules! call {
     ($number:expr $(, $argument:expr)*) => {
-        // SAFETY: the arguments are those that our own caller gave for the same call, or buffers that outlive it.
+        // SAFETY: the arguments are those that our own caller gave for the same call, or buffers
+        // that outlive it.
         unsafe { libc::syscall($number $(, $argument)*) }
     };
 }

@@ -104,7 +104,8 @@ impl Watch {
         })
     }
 
-    /// The name in the trace of `path` as seen from the open directory `directory`; `None` outside the watched directory.
+    /// The name in the trace of `path` as seen from the open directory `directory`; `None` outside
+    /// the watched directory.
     pub(crate) fn name(&self, directory: c_int, path: &CStr) -> Option<Vec<u8>> {
         let mut whole = Vec::new();
         if !path.to_bytes().starts_with(b"/") {

@@ -1,4 +1,5 @@
-//! The program that the power-loss tests cut off: `power_loss_load LOAD ARGUMENT... DIRECTORY MARKS`.
+//! The program that the power-loss tests cut off: `power_loss_load LOAD ARGUMENT... DIRECTORY
+//! MARKS`.
 
 use std::{error::Error, path::Path};
 

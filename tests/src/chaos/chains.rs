@@ -87,7 +87,8 @@ async fn step(shared: &Shared, client: &Client, account: &mut Account, value: u6
             account.open.insert(value);
             look(shared, client, account).await;
         }
-        // The chain has one writer, so only that writer's earlier step can have changed the version.
+        // The chain has one writer, so only that writer's earlier step can have changed the
+        // version.
         Err(Error::Rejected(reject)) if reject.code == RejectCode::Changed => {
             if account.open.is_empty() {
                 shared.violated(format!("chain of node {}: {reject}", account.register.node));

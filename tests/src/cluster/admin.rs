@@ -1,4 +1,5 @@
-//! The administrator of a cluster under test, who gives every other process the identity that it needs.
+//! The administrator of a cluster under test, who gives every other process the identity that it
+//! needs.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,8 @@ use crate::wait::Wait;
 
 const WAIT: Wait = Wait::seconds(60).every_ms(5);
 
-/// A client with the role `admin`, and the directory in which it keeps the credentials files that it hands out.
+/// A client with the role `admin`, and the directory in which it keeps the credentials files that
+/// it hands out.
 #[derive(Clone, Debug)]
 pub struct Admin {
     client: Client,
@@ -25,7 +27,8 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// An admin without a credentials file, which is enough for an open cluster. It connects at its first call.
+    /// An admin without a credentials file, which is enough for an open cluster. It connects at its
+    /// first call.
     pub(super) fn anonymous(
         apis: &[SocketAddr],
         dir: &Path,
@@ -48,7 +51,8 @@ impl Admin {
         })
     }
 
-    /// Waits until a new cluster has formed, gets a credentials file from its first server, and applies the timing of `options`.
+    /// Waits until a new cluster has formed, gets a credentials file from its first server, and
+    /// applies the timing of `options`.
     pub(super) async fn set_up(
         apis: &[SocketAddr],
         dir: &Path,
@@ -128,7 +132,8 @@ impl Admin {
             .await
     }
 
-    /// The credentials file for a process of this name, which is enrolled at the first call. None in an open cluster.
+    /// The credentials file for a process of this name, which is enrolled at the first call. None
+    /// in an open cluster.
     ///
     /// # Errors
     /// The cluster has no leader, or refuses the name.
@@ -142,8 +147,8 @@ impl Admin {
             .await
     }
 
-    /// Puts a node's credentials file into its agent's state directory, unless it is there or the cluster is open. The credentials file allows
-    /// only the services that `tables` configures.
+    /// Puts a node's credentials file into its agent's state directory, unless it is there or the
+    /// cluster is open. The credentials file allows only the services that `tables` configures.
     ///
     /// # Errors
     /// The cluster has no leader, or refuses the name.
@@ -204,7 +209,8 @@ impl Admin {
         Ok(joined.await.map_err(Error::failed("joining"))?.credentials)
     }
 
-    /// Changes the cluster's automation settings. `change` runs again if the leader changes meanwhile.
+    /// Changes the cluster's automation settings. `change` runs again if the leader changes
+    /// meanwhile.
     ///
     /// # Errors
     /// The cluster has no leader, or refuses the settings.
@@ -242,7 +248,8 @@ pub async fn server_credentials(dir: &Path) -> Result<Credentials, Error> {
     WAIT.until("the credentials file of server 1", load).await
 }
 
-/// The TLS settings for raw calls to servers, with the key that the credentials file has now. Later renewals do not change it.
+/// The TLS settings for raw calls to servers, with the key that the credentials file has now. Later
+/// renewals do not change it.
 ///
 /// # Errors
 /// The file cannot be read.

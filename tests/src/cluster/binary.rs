@@ -11,8 +11,8 @@ pub const PROGRAM: &str = "TENURE_PROGRAM";
 /// CI sets this variable after it has built the programs.
 const BUILT_BY_CI: &str = "TENURE_BUILT";
 
-/// The program `tenure` of the profile that this test was built with, or the one that [`PROGRAM`] names. Cargo is
-/// asked once per process, so that no test runs an older build than its own.
+/// The program `tenure` of the profile that this test was built with, or the one that [`PROGRAM`]
+/// names. Cargo is asked once per process, so that no test runs an older build than its own.
 ///
 /// # Errors
 /// When the build fails. The message has the compiler's output.
@@ -41,7 +41,8 @@ pub fn example(name: &str) -> Result<PathBuf, ClusterError> {
 /// When the build fails. The message has the compiler's output.
 pub fn recorder() -> std::io::Result<PathBuf> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    // `cargo test` has built all other libraries in the usual profile, and `--package` would compile libc again.
+    // `cargo test` has built all other libraries in the usual profile, and `--package` would
+    // compile libc again.
     let is_usual = profile_directory().is_ok_and(|directory| directory.ends_with("debug"));
     let target = if is_usual {
         "--lib"
@@ -64,11 +65,12 @@ fn build(name: &str, target: &str) -> Result<PathBuf, String> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.args(["build", "--locked", "--quiet", target, "--profile", profile]);
-    // In the root, cargo selects features for the default members, as `cargo test` does. In a package's directory it would
-    // select others, and compile the dependencies again.
+    // In the root, cargo selects features for the default members, as `cargo test` does. In a
+    // package's directory it would select others, and compile the dependencies again.
     command.current_dir(crate::tools::in_repository(""));
-    // Cargo's variables for this test's package are wrong for the packages built now. The build script of ring
-    // even watches them, so cargo would compile ring again, and everything that depends on it.
+    // Cargo's variables for this test's package are wrong for the packages built now. The build
+    // script of ring even watches them, so cargo would compile ring again, and everything that
+    // depends on it.
     for (name, _value) in std::env::vars_os() {
         if name.to_str().is_some_and(is_about_a_package) {
             command.env_remove(&name);
@@ -107,7 +109,8 @@ fn is_about_a_package(name: &str) -> bool {
     .any(|prefix| name.starts_with(prefix))
 }
 
-/// The build's profile directory, such as `target/debug`. A test binary lies one level lower, in `deps`.
+/// The build's profile directory, such as `target/debug`. A test binary lies one level lower, in
+/// `deps`.
 fn profile_directory() -> Result<PathBuf, String> {
     let own =
         std::env::current_exe().map_err(|error| format!("this program's own path: {error}"))?;

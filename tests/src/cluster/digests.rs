@@ -10,7 +10,8 @@ impl Cluster {
     /// digests. Nothing else may be written meanwhile. Returns the common digest.
     ///
     /// # Errors
-    /// [`ClusterError::Digests`] when they differ, [`ClusterError::TooLate`] when one does not catch up.
+    /// [`ClusterError::Digests`] when they differ, [`ClusterError::TooLate`] when one does not
+    /// catch up.
     pub async fn wait_for_equal_digests(&mut self) -> Result<v1::DigestResponse, ClusterError> {
         self.wait_for_leader().await?;
         let last = self.execute(&Command::OpenClient).await?.revision;

@@ -9,7 +9,8 @@ impl Cluster {
     /// Waits for a leader on which all running voters that answer agree. Returns its index.
     ///
     /// # Errors
-    /// [`ClusterError::TooLate`] with the servers' last answers, or the error of a server that exited by itself.
+    /// [`ClusterError::TooLate`] with the servers' last answers, or the error of a server that
+    /// exited by itself.
     pub async fn wait_for_leader(&mut self) -> Result<usize, ClusterError> {
         self.check()?;
         let this = &*self;
@@ -73,7 +74,8 @@ impl Cluster {
     /// Commits a command through the current leader. The command must be safe to repeat.
     ///
     /// # Errors
-    /// [`ClusterError::Failed`] when it was rejected, [`ClusterError::TooLate`] when no server accepted it.
+    /// [`ClusterError::Failed`] when it was rejected, [`ClusterError::TooLate`] when no server
+    /// accepted it.
     pub async fn execute(
         &mut self,
         command: &Command,

@@ -1,7 +1,8 @@
-//! A cluster of real server processes, which tests and benchmarks can kill, freeze and restart. No process outlives it.
+//! A cluster of real server processes, which tests and benchmarks can kill, freeze and restart. No
+//! process outlives it.
 //!
-//! Everything that runs `tenure server` or `tenure agent` as a child process starts here, so that it is
-//! [secure](Access) and has [relaxed timing](Timing) unless it asks otherwise.
+//! Everything that runs `tenure server` or `tenure agent` as a child process starts here, so that
+//! it is [secure](Access) and has [relaxed timing](Timing) unless it asks otherwise.
 
 pub mod admin;
 pub mod binary;
@@ -41,7 +42,8 @@ use crate::launcher::Launcher;
 use crate::process::Process;
 use config::Layout;
 
-/// How long a group may take to elect a leader, or a server to come back, on a machine that is busy.
+/// How long a group may take to elect a leader, or a server to come back, on a machine that is
+/// busy.
 pub const SETTLE_BOUND: Duration = Duration::from_secs(30);
 
 /// If this variable is set, a failed test keeps its directory and prints the path.
@@ -50,8 +52,8 @@ pub const KEEP: &str = "TENURE_TEST_KEEP";
 /// How many lines of each log a failed test prints.
 const LOG_LINES: usize = 20;
 
-/// The servers of one cluster. Dropping it kills them and removes the cluster's directory. If the test has panicked,
-/// the drop first prints the end of every log in that directory.
+/// The servers of one cluster. Dropping it kills them and removes the cluster's directory. If the
+/// test has panicked, the drop first prints the end of every log in that directory.
 #[derive(Debug)]
 pub struct Cluster {
     layout: Layout,
@@ -101,7 +103,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts the prepared servers for the first time, gets the admin's credentials file, and waits for a leader.
+    /// Starts the prepared servers for the first time, gets the admin's credentials file, and waits
+    /// for a leader.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -120,7 +123,8 @@ impl Cluster {
         self.wait_for_leader().await.map(drop)
     }
 
-    /// Prepares one more server on loopback, which waits to be added to the group. Returns its index.
+    /// Prepares one more server on loopback, which waits to be added to the group. Returns its
+    /// index.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -180,7 +184,8 @@ impl Cluster {
         })
     }
 
-    /// Starts an agent with a credentials file for the services in `tables`. Its file and its log are named after its state directory.
+    /// Starts an agent with a credentials file for the services in `tables`. Its file and its log
+    /// are named after its state directory.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -223,7 +228,8 @@ impl Cluster {
         .await
     }
 
-    /// The variables with which `tenure` and the client library find this cluster, and nothing else on this machine.
+    /// The variables with which `tenure` and the client library find this cluster, and nothing else
+    /// on this machine.
     #[must_use]
     pub fn environment(&self, credentials: Option<&Credentials>) -> Vec<(&'static str, OsString)> {
         let mut variables = vec![

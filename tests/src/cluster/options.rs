@@ -15,19 +15,21 @@ pub enum Access {
     /// Mutual TLS, and rights for each identity, as after `tenure init`.
     #[default]
     Secure,
-    /// No TLS and no identities. An open cluster hides every missing right, so a test that uses one says why.
+    /// No TLS and no identities. An open cluster hides every missing right, so a test that uses one
+    /// says why.
     Open,
 }
 
 /// The leases and timeouts of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Timing {
-    /// Leases, switchovers and elections have about ten times as long as in production, so a busy machine causes no
-    /// failover that the test did not ask for. A killed store is still noticed at once, because its agent sees the exit.
+    /// Leases, switchovers and elections have about ten times as long as in production, so a busy
+    /// machine causes no failover that the test did not ask for. A killed store is still noticed at
+    /// once, because its agent sees the exit.
     #[default]
     Relaxed,
-    /// The product's defaults, for benchmarks and for tests whose subject is a timeout: a frozen process, a partition, a
-    /// lost agent or a lost leader.
+    /// The product's defaults, for benchmarks and for tests whose subject is a timeout: a frozen
+    /// process, a partition, a lost agent or a lost leader.
     Production,
 }
 
@@ -78,7 +80,8 @@ impl Timing {
     }
 }
 
-/// How a cluster under test is set up. The default is three secure servers on loopback, with relaxed timing.
+/// How a cluster under test is set up. The default is three secure servers on loopback, with
+/// relaxed timing.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// One server runs on each of these hosts. Their ids start at 1.
@@ -97,7 +100,8 @@ pub struct Options {
     pub log: &'static str,
     /// The `tenure` to run. None means the one that is built from the current sources.
     pub program: Option<PathBuf>,
-    /// The cluster's directory is created in this launcher's directory, and its processes join this launcher's group.
+    /// The cluster's directory is created in this launcher's directory, and its processes join this
+    /// launcher's group.
     pub parent: Launcher,
 }
 

@@ -40,7 +40,8 @@ pub struct AgentFile {
 }
 
 impl AgentFile {
-    /// The agent of the node with this number. It listens on any loopback ports and keeps its state below `dir`.
+    /// The agent of the node with this number. It listens on any loopback ports and keeps its state
+    /// below `dir`.
     pub fn new(number: impl Display, servers: &[SocketAddr], dir: &Path) -> Self {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         Self {

@@ -1,6 +1,8 @@
-//! The eleven nodes of `docs/examples/topology.toml`, for tests of the command line and of the page.
+//! The eleven nodes of `docs/examples/topology.toml`, for tests of the command line and of the
+//! page.
 //!
-//! Only `redis-server` can be real. The other instances and the items are records: nothing runs, and no node has data.
+//! Only `redis-server` can be real. The other instances and the items are records: nothing runs,
+//! and no node has data.
 
 use std::process::Output;
 
@@ -36,7 +38,8 @@ pub enum Stores {
 pub struct Example {
     /// The cluster, and the nodes that are real.
     pub deployment: Deployment<Redis>,
-    /// The credentials file with which [`ask`](Self::ask) runs commands. At first it is the administrator's.
+    /// The credentials file with which [`ask`](Self::ask) runs commands. At first it is the
+    /// administrator's.
     pub credentials: Option<Credentials>,
 }
 

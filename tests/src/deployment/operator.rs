@@ -1,4 +1,5 @@
-//! The operator's steps that every deployment needs. Each step retries, because a busy machine may have no leader for a while.
+//! The operator's steps that every deployment needs. Each step retries, because a busy machine may
+//! have no leader for a while.
 
 use tenure_client::{Client, Consistency, FailoverOptions, Resolved};
 use tenure_core::{
@@ -9,7 +10,8 @@ use super::config::node_name;
 use crate::Error;
 use crate::wait::Wait;
 
-/// Two replicas and no loss. There is no anti-flap window, so one failover may follow another at once.
+/// Two replicas and no loss. There is no anti-flap window, so one failover may follow another at
+/// once.
 #[must_use]
 pub fn lossless_policy() -> Policy {
     Policy::Primary(PrimaryPolicy {
@@ -44,7 +46,8 @@ pub async fn add_service(
     wait.until(format!("service {service}"), add).await
 }
 
-/// Makes the first node primary as soon as its instance is ready. Tenure never chooses a first primary itself.
+/// Makes the first node primary as soon as its instance is ready. Tenure never chooses a first
+/// primary itself.
 pub async fn choose_first_primary(
     client: &Client,
     service: &ServiceName,

@@ -1,5 +1,5 @@
-//! A cluster with agents and stores as child processes. The hosts decide whether they run on loopback or in network
-//! namespaces. Nodes are indexed from 0.
+//! A cluster with agents and stores as child processes. The hosts decide whether they run on
+//! loopback or in network namespaces. Nodes are indexed from 0.
 
 use std::net::SocketAddr;
 
@@ -112,7 +112,8 @@ impl<S: Store> Deployment<S> {
         self.nodes[node].stores[at.expect("a service of this deployment")].address()
     }
 
-    /// The primary's node and epoch, if the primary has confirmed its role and all instances are in sync.
+    /// The primary's node and epoch, if the primary has confirmed its role and all instances are in
+    /// sync.
     pub async fn in_sync(&self, service: &ServiceName) -> Result<(usize, Epoch), String> {
         let resolved = operator::resolve(&self.client, service).await?;
         let assignment = resolved.assignment.as_ref().ok_or("no assignment")?;
@@ -132,8 +133,8 @@ impl<S: Store> Deployment<S> {
         Ok((node, assignment.epoch))
     }
 
-    /// Waits until the first service is [in sync](Self::in_sync) and its stores confirm that they replicate.
-    /// Returns the primary's node. Fails at once if a process exits.
+    /// Waits until the first service is [in sync](Self::in_sync) and its stores confirm that they
+    /// replicate. Returns the primary's node. Fails at once if a process exits.
     pub async fn replicating(&mut self) -> Result<usize, Error> {
         let (service, wait) = (self.service(), self.wait);
         let check = async || {
@@ -175,7 +176,8 @@ impl<S: Store> Deployment<S> {
         latest.ok_or_else(|| Error::Refused("the servers have no receipt".to_owned()))
     }
 
-    /// Fails if an agent or a store exited unexpectedly. [`Cluster::check`] does that for the servers.
+    /// Fails if an agent or a store exited unexpectedly. [`Cluster::check`] does that for the
+    /// servers.
     pub fn check(&mut self) -> Result<(), Error> {
         for node in &mut self.nodes {
             node.agent.check()?;

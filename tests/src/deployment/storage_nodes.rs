@@ -29,7 +29,8 @@ pub const FILES: &str = "files";
 pub const GIT: &str = "git";
 /// The time limit for all repairs, on a busy machine.
 pub const WAIT: Wait = Wait::seconds(240).every_ms(50);
-/// The name of the applications' credentials file. It has the role `service`, with rights for the deployment's services.
+/// The name of the applications' credentials file. It has the role `service`, with rights for the
+/// deployment's services.
 const APPLICATION: &str = "application";
 
 /// What a deployment is like.
@@ -73,7 +74,8 @@ impl Store {
         self.ports[usize::from(service == GIT)]
     }
 
-    /// The directory with the versions of a file, or the repository. None if the disk has nothing of the item.
+    /// The directory with the versions of a file, or the repository. None if the disk has nothing
+    /// of the item.
     #[must_use]
     pub fn directory_of(&self, service: &str, item: &str) -> Option<PathBuf> {
         let top = self.disk.join(service);
@@ -100,7 +102,8 @@ impl Store {
         }
     }
 
-    /// Changes one byte in each version of a file, or in each pack of a repository. Returns in how many.
+    /// Changes one byte in each version of a file, or in each pack of a repository. Returns in how
+    /// many.
     pub fn rot(&self, service: &str, item: &str) -> usize {
         let directory = self
             .directory_of(service, item)
@@ -145,7 +148,8 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Starts the processes on loopback, adds the services, and waits until all storage nodes serve.
+    /// Starts the processes on loopback, adds the services, and waits until all storage nodes
+    /// serve.
     pub async fn start(options: Options, wanted: Wanted) -> Self {
         // One more host, for a node that joins later.
         Self::start_in(Network::loopback(wanted.zones.len() + 1), options, wanted).await
@@ -156,7 +160,8 @@ impl Deployment {
         let timing = options.timing;
         let cluster = Cluster::start(options).await.expect("the servers start");
         let admin = cluster.admin();
-        // The leader hands out repairs with its answers to heartbeats, so frequent ones save the test from waiting.
+        // The leader hands out repairs with its answers to heartbeats, so frequent ones save the
+        // test from waiting.
         let quick = admin.change_automation(|settings| {
             settings.slow_heartbeat = Millis(200);
             if timing == Timing::Production {
@@ -346,7 +351,8 @@ impl Deployment {
         command
     }
 
-    /// A program that runs in the deployment's directory, without the settings of this machine. `tenure` finds the deployment from there.
+    /// A program that runs in the deployment's directory, without the settings of this machine.
+    /// `tenure` finds the deployment from there.
     #[must_use]
     pub fn program(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = self.application.program_in(self.dir(), program);
@@ -367,7 +373,8 @@ impl Deployment {
         self.ended(&mut self.command(args), code).await
     }
 
-    /// The same for a script. It ends at the first command that fails, and `tenure` is a function there.
+    /// The same for a script. It ends at the first command that fails, and `tenure` is a function
+    /// there.
     pub async fn shell(&self, script: &str, code: i32) -> String {
         self.ended(&mut self.script(script), code).await
     }
@@ -406,8 +413,8 @@ impl Deployment {
         said
     }
 
-    /// Starts the real sshd with the forced command of docs/guides/copies.md, or with none. It needs root. Returns the process,
-    /// and the value for `GIT_SSH_COMMAND`.
+    /// Starts the real sshd with the forced command of docs/guides/copies.md, or with none. It
+    /// needs root. Returns the process, and the value for `GIT_SSH_COMMAND`.
     pub async fn sshd(&self, own: &str, is_forced: bool) -> (Process, String) {
         let (at, dir) = (
             Host::LOOPBACK.free_address().expect("a port"),
@@ -473,7 +480,8 @@ fn name(service: &str) -> ServiceName {
     ServiceName::new(service).expect("a name")
 }
 
-/// An application that stores files and repositories. In a secure cluster it has a credentials file with the role `service`.
+/// An application that stores files and repositories. In a secure cluster it has a credentials file
+/// with the role `service`.
 #[derive(Clone, Debug, Default)]
 pub struct Application(Option<Credentials>);
 
@@ -494,7 +502,8 @@ impl Application {
         self.0.as_ref().map(options).unwrap_or_default()
     }
 
-    /// A program that runs in `dir`, without the settings of this machine. A `git` below it uses the application's credentials file.
+    /// A program that runs in `dir`, without the settings of this machine. A `git` below it uses
+    /// the application's credentials file.
     #[must_use]
     pub fn program_in(&self, dir: &Path, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);

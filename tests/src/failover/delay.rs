@@ -1,5 +1,5 @@
-//! A network cable that delays its frames. Not every kernel has `netem`, so this is a pair of TAP devices with a thread for
-//! each direction.
+//! A network cable that delays its frames. Not every kernel has `netem`, so this is a pair of TAP
+//! devices with a thread for each direction.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -42,7 +42,8 @@ pub(super) fn tap(name: &str) -> io::Result<File> {
     Ok(file)
 }
 
-/// Passes each frame on after the time that `delay_of` gives for it, until the device `from` is deleted.
+/// Passes each frame on after the time that `delay_of` gives for it, until the device `from` is
+/// deleted.
 pub(super) fn forward(
     from: &File,
     to: &File,

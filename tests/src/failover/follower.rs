@@ -24,7 +24,8 @@ pub struct Named {
 pub struct Follower {
     /// The latest announcement.
     pub named: watch::Receiver<Named>,
-    /// A writer signals this to make the follower ask for the primary again. Only Sentinel needs this.
+    /// A writer signals this to make the follower ask for the primary again. Only Sentinel needs
+    /// this.
     pub suspect: Arc<Notify>,
     /// Dropping these tasks ends the subscription.
     _tasks: JoinSet<()>,

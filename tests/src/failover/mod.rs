@@ -1,4 +1,5 @@
-//! Tools to cause and observe a failover: networks that can be cut, and writers that record every answer.
+//! Tools to cause and observe a failover: networks that can be cut, and writers that record every
+//! answer.
 
 mod delay;
 pub mod follower;

@@ -1,5 +1,5 @@
-//! Hosts in separate network namespaces, joined by a bridge on the hub. A test can cut any link, one way or both.
-//! The namespaces have no names, so they disappear with their processes.
+//! Hosts in separate network namespaces, joined by a bridge on the hub. A test can cut any link,
+//! one way or both. The namespaces have no names, so they disappear with their processes.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -79,7 +79,8 @@ impl Host {
         Ok(SocketAddr::from((self.ip, free_ports(1)?[0])))
     }
 
-    /// The command that runs `program` on this host. `nsenter` execs the program, so the pid stays the same.
+    /// The command that runs `program` on this host. `nsenter` execs the program, so the pid stays
+    /// the same.
     fn command(&self, program: &Path, args: Vec<String>) -> (OsString, Vec<String>) {
         let Some(holder) = self.holder else {
             return (program.into(), args);
@@ -97,7 +98,8 @@ impl Host {
         Process::new(name, Path::new(&program), args, log.to_path_buf())
     }
 
-    /// Moves the calling thread to this host. Its future threads and processes inherit the namespace.
+    /// Moves the calling thread to this host. Its future threads and processes inherit the
+    /// namespace.
     ///
     /// # Errors
     /// A system call or `ip` failed. A retry is safe.
@@ -132,7 +134,8 @@ impl Host {
         Err(failed(message(&output)))
     }
 
-    /// Silently drops all that a TCP port of this host sends to `client`, so that its connections time out.
+    /// Silently drops all that a TCP port of this host sends to `client`, so that its connections
+    /// time out.
     ///
     /// # Errors
     /// A system call or `ip` failed. A retry is safe.
@@ -154,7 +157,8 @@ impl Host {
         self.ip.octets()[3]
     }
 
-    /// The `ip` command that sets the ARP entry for `other`. A false MAC address makes packets vanish.
+    /// The `ip` command that sets the ARP entry for `other`. A false MAC address makes packets
+    /// vanish.
     fn neighbour(&self, other: &Self, arrives: bool) -> String {
         let (ip, last, device) = (other.ip, other.last(), self.interface());
         let kind = if arrives { 0 } else { 0xff };
@@ -169,8 +173,8 @@ fn link_address(kind: u8, last: u8) -> String {
     format!("02:77:{kind:02x}:00:00:{last:02x}")
 }
 
-/// Connects a new device `port` with a new device `eth0`. Each frame is delayed once: on the cable of its receiver, or on
-/// that of its sender if the hub receives it.
+/// Connects a new device `port` with a new device `eth0`. Each frame is delayed once: on the cable
+/// of its receiver, or on that of its sender if the hub receives it.
 fn slow_cable(port: &str, one_way: Duration) -> io::Result<()> {
     let (at_bridge, at_host) = (delay::tap(port)?, delay::tap("eth0")?);
     delay::forward(&at_bridge, &at_host, move |_| one_way)?;
@@ -205,8 +209,8 @@ impl Network {
         }
     }
 
-    /// Makes up to 200 hosts. The calling thread must be in its own namespace: use [`enter_new`] or `unshare`.
-    /// The processes that hold the namespaces join `group`.
+    /// Makes up to 200 hosts. The calling thread must be in its own namespace: use [`enter_new`] or
+    /// `unshare`. The processes that hold the namespaces join `group`.
     ///
     /// # Errors
     /// The system refuses. A retry is safe in another namespace.
@@ -214,7 +218,8 @@ impl Network {
         Self::delayed(hosts, Duration::ZERO, group, dir)
     }
 
-    /// Like [`Self::namespaces`], but each packet takes at least `one_way` from any place to any other.
+    /// Like [`Self::namespaces`], but each packet takes at least `one_way` from any place to any
+    /// other.
     ///
     /// # Errors
     /// The system refuses. A retry is safe in another namespace.
@@ -382,7 +387,8 @@ pub fn permitted() -> Result<&'static [&'static str], String> {
     Err(why)
 }
 
-/// Moves the calling thread into a new network namespace. Its future threads and processes inherit the namespace.
+/// Moves the calling thread into a new network namespace. Its future threads and processes inherit
+/// the namespace.
 ///
 /// # Errors
 /// The caller is not root.

@@ -1,4 +1,5 @@
-//! A TCP relay in front of a store. It delays or cuts what the store sends to its replicas, and needs no privileges.
+//! A TCP relay in front of a store. It delays or cuts what the store sends to its replicas, and
+//! needs no privileges.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -27,7 +28,8 @@ pub struct Link {
     pub pid_file: PathBuf,
     /// How long data take to arrive. Data in transit are lost when the primary dies.
     pub lag: Duration,
-    /// How many bytes of each connection arrive without lag. So the store attaches long before it has caught up.
+    /// How many bytes of each connection arrive without lag. So the store attaches long before it
+    /// has caught up.
     pub handshake_bytes: usize,
     /// How long a new connection takes.
     pub connect_delay: Duration,
@@ -56,7 +58,8 @@ impl Links {
         self.0.lock()
     }
 
-    /// The index of the store that has opened a connection from this port. None for agents and applications.
+    /// The index of the store that has opened a connection from this port. None for agents and
+    /// applications.
     fn owner_of(&self, port: u16) -> Option<usize> {
         let pid_files: Vec<PathBuf> = self
             .lock()
@@ -141,7 +144,8 @@ async fn relay(mut client: TcpStream, store: SocketAddr, links: Links) -> std::i
     let ((mut from_client, to_client), (from_server, mut to_server)) =
         (client.into_split(), server.into_split());
     let (sender, receiver) = mpsc::channel(CHUNKS_IN_TRANSIT);
-    // After the primary has closed, `deliver` must still pass on its last words, such as the refusal of a replica.
+    // After the primary has closed, `deliver` must still pass on its last words, such as the
+    // refusal of a replica.
     let receive = async {
         let _closed = receive(from_server, sender).await;
         std::future::pending().await

@@ -80,7 +80,8 @@ impl Trace {
         }
     }
 
-    /// Counts the changes of primary from `since` on. Ignores late answers to writes that were retried elsewhere.
+    /// Counts the changes of primary from `since` on. Ignores late answers to writes that were
+    /// retried elsewhere.
     #[must_use]
     pub fn changes_since(&self, since: Moment) -> usize {
         let mut changes = 0;

@@ -1,4 +1,5 @@
-//! A writer that behaves like an application: it follows the primary and retries each write until it is acknowledged.
+//! A writer that behaves like an application: it follows the primary and retries each write until
+//! it is acknowledged.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -52,7 +53,8 @@ pub(super) struct Writer<P: Protocol> {
     pub suspect: Arc<Notify>,
     /// The pause after an acknowledged write.
     pub pace: Duration,
-    /// How many more attempts the group makes at `pace`. Afterwards the writers slow down to one attempt per [`REST`].
+    /// How many more attempts the group makes at `pace`. Afterwards the writers slow down to one
+    /// attempt per [`REST`].
     pub busy_for: Arc<AtomicU64>,
     /// Each write of the group holds this lock for reading until it has an outcome.
     pub in_flight: Arc<RwLock<()>>,
@@ -94,7 +96,8 @@ impl<P: Protocol> Writer<P> {
             biased;
             done = &mut write => done,
             () = moved(&mut self.named, address) => {
-                // The old primary may still acknowledge this write. Record its answer in the background.
+                // The old primary may still acknowledge this write. Record its answer in the
+                // background.
                 tokio::spawn(write);
                 return None;
             }
@@ -138,7 +141,8 @@ impl<P: Protocol> Writer<P> {
     }
 }
 
-/// Waits until another primary is named. "No primary" does not count, because the old primary may still answer.
+/// Waits until another primary is named. "No primary" does not count, because the old primary may
+/// still answer.
 async fn moved(named: &mut watch::Receiver<Named>, address: SocketAddr) {
     let elsewhere = |named: &Named| named.address.is_some_and(|other| other != address);
     if named.wait_for(elsewhere).await.is_err() {

@@ -16,7 +16,8 @@ use super::trace::{Ack, Shared, Trace};
 use super::writer::{Protocol, Writer};
 use crate::Error;
 
-/// Resting writers stay busy for this many attempts after a wait. So the fault that follows the wait hits a full load.
+/// Resting writers stay busy for this many attempts after a wait. So the fault that follows the
+/// wait hits a full load.
 const BUSY_AFTER: u64 = 100;
 
 /// Running writers, each with one write in flight. Dropping the group ends them.
@@ -49,7 +50,8 @@ impl Writers {
         writers
     }
 
-    /// Starts one writer that never leaves `address`. The writer runs on `host`, so a cut does not separate the two.
+    /// Starts one writer that never leaves `address`. The writer runs on `host`, so a cut does not
+    /// separate the two.
     pub fn pinned(
         protocol: impl Protocol,
         host: &Host,
@@ -76,8 +78,9 @@ impl Writers {
         writers
     }
 
-    /// Lets the writers slow down to 40 writes a second, except during and just after [`Writers::acknowledged`].
-    /// Tests use this, because writers at full pace take a whole core. Benches do not.
+    /// Lets the writers slow down to 40 writes a second, except during and just after
+    /// [`Writers::acknowledged`]. Tests use this, because writers at full pace take a whole core.
+    /// Benches do not.
     #[must_use]
     pub fn resting(self) -> Self {
         self.busy_for.store(0, Relaxed);
@@ -135,7 +138,8 @@ impl Writers {
         self.until(what, bound, enough).await
     }
 
-    /// Waits until a write is acknowledged later than `span` from now. Resting writers stay at rest.
+    /// Waits until a write is acknowledged later than `span` from now. Resting writers stay at
+    /// rest.
     pub async fn outlast(&self, span: Duration, bound: Duration) -> Result<(), Error> {
         let end = Moment::now().plus(span);
         let late = || (Moment::now() > end).then(|| self.count());
@@ -201,13 +205,15 @@ impl Writers {
             .collect()
     }
 
-    /// Ends the writers once each write that was sent has its answer, or has reached the protocol's time limit.
+    /// Ends the writers once each write that was sent has its answer, or has reached the protocol's
+    /// time limit.
     pub async fn drain(&mut self) {
         let _no_writes = self.in_flight.clone().write_owned().await;
         self.stop().await;
     }
 
-    /// Ends the writers at once, so the store may still carry out a write afterwards. Returns each writer's name and trace.
+    /// Ends the writers at once, so the store may still carry out a write afterwards. Returns each
+    /// writer's name and trace.
     pub async fn stop(&mut self) -> Vec<(String, Trace)> {
         self.tasks.shutdown().await;
         if let Some((stop, thread)) = self.thread.take() {

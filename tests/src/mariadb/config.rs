@@ -94,7 +94,8 @@ pub fn mariadbd(files: &Files, address: SocketAddr, number: u64, more: &str) -> 
     )
 }
 
-/// The configuration of a `mysqld`. All settings that matter to the agent come from the documentation.
+/// The configuration of a `mysqld`. All settings that matter to the agent come from the
+/// documentation.
 #[must_use]
 pub fn mysqld(files: &Files, address: SocketAddr, number: u64, more: &str) -> String {
     let common = common(files, address, number);
@@ -120,7 +121,8 @@ fn common(files: &Files, address: SocketAddr, number: u64) -> String {
     } else {
         ""
     };
-    // A starting server deletes all temporary tables in its `tmpdir`. Another MariaDB with the same one would crash.
+    // A starting server deletes all temporary tables in its `tmpdir`. Another MariaDB with the same
+    // one would crash.
     format!(
         "{user}datadir = {data}\ntmpdir = {directory}\nsocket = {directory}/s\npid-file = {directory}/pid\n\
          bind-address = {ip}\nport = {port}\nserver-id = {number}\nskip-name-resolve\n"

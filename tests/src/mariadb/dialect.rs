@@ -38,7 +38,8 @@ impl Dialect {
         }
     }
 
-    /// A program that comes with the store, by its name in MySQL. MariaDB has `mariadb` in the place of `mysql`.
+    /// A program that comes with the store, by its name in MySQL. MariaDB has `mariadb` in the
+    /// place of `mysql`.
     #[must_use]
     pub fn tool(self, name: &str) -> PathBuf {
         match (self, mysql_directory()) {

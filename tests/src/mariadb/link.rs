@@ -46,8 +46,8 @@ pub async fn connect_within(bound: Duration, address: SocketAddr, login: Login) 
 
 /// Runs a read-only query on a new connection, and returns all rows.
 ///
-/// An agent ends all connections during a fence, and at a former primary. So the query is sent again if the server
-/// ends its connection.
+/// An agent ends all connections during a fence, and at a former primary. So the query is sent
+/// again if the server ends its connection.
 ///
 /// # Errors
 /// No connection, no answer within ten seconds, or an error reply. A retry is safe.
@@ -90,7 +90,8 @@ where
 /// Runs statements in order on a new connection, and discards their rows.
 ///
 /// # Errors
-/// No connection, no answer within ten seconds, or an error reply. Earlier statements are done, so a retry repeats them.
+/// No connection, no answer within ten seconds, or an error reply. Earlier statements are done, so
+/// a retry repeats them.
 pub async fn tell(address: SocketAddr, login: Login, statements: &[&str]) -> Result<()> {
     let mut connection = connect(address, login).await?;
     for statement in statements {
@@ -111,7 +112,8 @@ pub async fn within<T>(bound: Duration, doing: impl Future<Output = Result<T>>) 
     }
 }
 
-/// The value of a variable or a state, by its statement (`SHOW GLOBAL STATUS LIKE ..`); empty when there is none.
+/// The value of a variable or a state, by its statement (`SHOW GLOBAL STATUS LIKE ..`); empty when
+/// there is none.
 ///
 /// # Errors
 /// See [`ask`]. A retry is safe.

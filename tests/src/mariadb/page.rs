@@ -1,4 +1,5 @@
-//! Reads settings and statements from the operators' documentation. Tests use them, so the page stays correct.
+//! Reads settings and statements from the operators' documentation. Tests use them, so the page
+//! stays correct.
 
 use super::dialect::Dialect;
 

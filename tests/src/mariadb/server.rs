@@ -1,4 +1,5 @@
-//! One `mariadbd` as a child process. A thread plays the service manager: it starts the server when the agent asks.
+//! One `mariadbd` as a child process. A thread plays the service manager: it starts the server when
+//! the agent asks.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -49,7 +50,8 @@ pub fn arguments(files: &Files) -> Vec<String> {
 }
 
 impl Mariadb {
-    /// Writes the server's data and configuration, and does not start it. `process` must have [`arguments`].
+    /// Writes the server's data and configuration, and does not start it. `process` must have
+    /// [`arguments`].
     ///
     /// # Errors
     /// [`TemplateError`]. A retry is safe in an empty directory.
@@ -251,7 +253,8 @@ impl Shared {
         self.process.lock()
     }
 
-    /// Starts the server. If the previous process exited by itself, prints the end of its log first.
+    /// Starts the server. If the previous process exited by itself, prints the end of its log
+    /// first.
     #[expect(
         clippy::print_stdout,
         reason = "the reason for the exit must be visible"

@@ -1,5 +1,5 @@
-//! The initial data directory of every server: system tables and accounts, with an empty binary log.
-//! Making it takes seconds, so tests copy one template.
+//! The initial data directory of every server: system tables and accounts, with an empty binary
+//! log. Making it takes seconds, so tests copy one template.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -13,7 +13,8 @@ use super::page::agents_account;
 /// The version of the cached template. Change it whenever this file makes a different template.
 const RECIPE: &str = "template-4";
 
-/// The InnoDB sizes of the template. They match the servers' configuration, and keep the initial files small.
+/// The InnoDB sizes of the template. They match the servers' configuration, and keep the initial
+/// files small.
 const SIZES: [&str; 4] = [
     "--innodb-buffer-pool-size=16M",
     "--innodb-log-file-size=8M",

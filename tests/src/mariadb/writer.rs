@@ -13,7 +13,8 @@ use crate::Error;
 use crate::failover::trace::Outcome;
 use crate::failover::writer::Protocol;
 
-/// After this time without an answer, the writer drops the connection. No switchover pauses writes for so long.
+/// After this time without an answer, the writer drops the connection. No switchover pauses writes
+/// for so long.
 const ANSWER_BOUND: Duration = Duration::from_secs(10);
 
 /// The error codes of a read-only server. The statement had no effect.

@@ -1,4 +1,5 @@
-//! Damage to an otherwise intact directory: bits that flipped, pages that were lost, files that are gone.
+//! Damage to an otherwise intact directory: bits that flipped, pages that were lost, files that are
+//! gone.
 
 use std::{fmt, io, thread};
 
@@ -56,8 +57,8 @@ impl fmt::Display for Counts {
     }
 }
 
-/// Opens every damaged directory. Returns the counts and some of the failures. `intact` is the state
-/// of the undamaged directory.
+/// Opens every damaged directory. Returns the counts and some of the failures. `intact` is the
+/// state of the undamaged directory.
 ///
 /// # Errors
 /// When a directory cannot be written.

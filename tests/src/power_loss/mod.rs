@@ -1,8 +1,9 @@
 //! Simulates the state of a directory after a power cut.
 //!
 //! A program runs with the recorder preloaded ([`run`]). A model of a disk ([`disk`]) replays the
-//! trace, operation by operation. After any operation, the model can give an [`image`]: the directory
-//! after a power cut at that point. A [`Treatment`] decides which unsynced changes survive.
+//! trace, operation by operation. After any operation, the model can give an [`image`]: the
+//! directory after a power cut at that point. A [`Treatment`] decides which unsynced changes
+//! survive.
 //!
 //! The model treats these as durable:
 //! - A file's contents and length, up to its last completed `fsync` or `fdatasync`.

@@ -27,8 +27,8 @@ pub struct Traced {
     pub directory: Image,
 }
 
-/// Runs `program` on a fresh directory that holds `before`. The last two arguments are the directory and
-/// the marks file.
+/// Runs `program` on a fresh directory that holds `before`. The last two arguments are the
+/// directory and the marks file.
 ///
 /// # Errors
 /// When the program cannot start or fails. Also when its directory differs from the replayed trace:
@@ -40,8 +40,8 @@ pub fn traced(program: &Path, arguments: &[&str], before: &Image) -> io::Result<
     place.read(before, 0)
 }
 
-/// Runs `program` on an empty directory with `arguments` until it has made `records` records, kills it, and runs it again
-/// with `then`.
+/// Runs `program` on an empty directory with `arguments` until it has made `records` records, kills
+/// it, and runs it again with `then`.
 ///
 /// # Errors
 /// As [`traced`], and when the program ended before it was killed.

@@ -43,7 +43,8 @@ pub trait Subject: Sync {
     /// A description of the missing or extra data.
     fn judge(&self, state: &Self::State, progress: Progress) -> Result<(), String>;
 
-    /// Uses the store in `directory` as a restarted server would, and checks that new writes are kept.
+    /// Uses the store in `directory` as a restarted server would, and checks that new writes are
+    /// kept.
     ///
     /// # Errors
     /// A description of the failure.

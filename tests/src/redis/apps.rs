@@ -1,7 +1,9 @@
-//! Applications that write through an unmodified client library in its Sentinel mode. `tests/apps` has their code.
+//! Applications that write through an unmodified client library in its Sentinel mode. `tests/apps`
+//! has their code.
 //!
-//! The arguments of each are the primary's name, the library's name, and the Sentinels' ports on loopback. Every 10 ms
-//! it sets `LIBRARY:NUMBER` and sends `WAIT 1 100`. Then it prints the Unix time in ms, the number, and `ok` or an error.
+//! The arguments of each are the primary's name, the library's name, and the Sentinels' ports on
+//! loopback. Every 10 ms it sets `LIBRARY:NUMBER` and sends `WAIT 1 100`. Then it prints the Unix
+//! time in ms, the number, and `ok` or an error.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};

@@ -33,7 +33,8 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Prepares an instance with its data in `directory`, and does not start it. `settings` override the defaults.
+    /// Prepares an instance with its data in `directory`, and does not start it. `settings`
+    /// override the defaults.
     pub fn new(
         launcher: &Launcher,
         program: &Path,
@@ -83,7 +84,8 @@ impl Redis {
         Ok(all)
     }
 
-    /// Writes the original configuration file, followed by `more`. This undoes any `CONFIG REWRITE`.
+    /// Writes the original configuration file, followed by `more`. This undoes any
+    /// `CONFIG REWRITE`.
     pub fn reset_config(&self, more: &str) -> Result<(), Error> {
         let text = format!("{}{more}", self.config);
         std::fs::write(&self.file, text).map_err(Error::file("write", &self.file))
@@ -95,7 +97,8 @@ impl Redis {
         self.address.port()
     }
 
-    /// Sends SIGTERM until Redis exits. It ignores the signal while it writes its first append-only file.
+    /// Sends SIGTERM until Redis exits. It ignores the signal while it writes its first append-only
+    /// file.
     ///
     /// # Panics
     /// It does not exit.

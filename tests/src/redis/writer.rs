@@ -22,8 +22,8 @@ pub struct Set {
 }
 
 impl Set {
-    /// Waits for a replica however long that takes. A write that Redis has run counts as unreplicated if its `WAIT` ends in
-    /// any other way, even with a closed connection.
+    /// Waits for a replica however long that takes. A write that Redis has run counts as
+    /// unreplicated if its `WAIT` ends in any other way, even with a closed connection.
     pub const PATIENT: Self = Self {
         wait_ms: Some(0),
         timeout: Duration::MAX,
@@ -82,7 +82,8 @@ impl Protocol for Set {
     }
 }
 
-/// A pipeline would lose the answer to `SET` together with the connection. So these are two requests, which are sent at once.
+/// A pipeline would lose the answer to `SET` together with the connection. So these are two
+/// requests, which are sent at once.
 async fn write_patiently(
     connection: &mut MultiplexedConnection,
     writer: &str,

@@ -66,7 +66,8 @@ pub async fn add_nodes(client: &Client, count: usize, label_bytes: usize) -> Res
     Ok(())
 }
 
-/// A batch that joins all these nodes again. The batch is small, but changes all their records in one revision.
+/// A batch that joins all these nodes again. The batch is small, but changes all their records in
+/// one revision.
 #[must_use]
 pub fn join(nodes: std::ops::Range<usize>, last: u64) -> Command {
     let one = |at| Command::JoinNode {

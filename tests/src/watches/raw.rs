@@ -50,7 +50,8 @@ pub struct RawWatch {
 }
 
 impl RawWatch {
-    /// Watches everything at one server, over a connection of its own. Without a picture it begins with a snapshot.
+    /// Watches everything at one server, over a connection of its own. Without a picture it begins
+    /// with a snapshot.
     ///
     /// # Errors
     /// Why it was not opened.

@@ -47,8 +47,8 @@ impl Acknowledged {
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Checks that a picture shows every write acknowledged up to its revision. A later write to the same register also
-    /// counts.
+    /// Checks that a picture shows every write acknowledged up to its revision. A later write to
+    /// the same register also counts.
     ///
     /// # Errors
     /// Which write is missing.

@@ -19,7 +19,8 @@ pub struct Backups {
     pub from: Option<usize>,
     /// How the latest request ended. None while it goes on.
     pub outcome: Option<Result<(), String>>,
-    /// The revision at which the cluster was set up. An earlier state may lack the service, so nobody restores one.
+    /// The revision at which the cluster was set up. An earlier state may lack the service, so
+    /// nobody restores one.
     pub set_up: Revision,
     files: Vec<BackupFile>,
 }
@@ -40,7 +41,8 @@ impl Backups {
     }
 }
 
-/// Fetches one backup into `directory`. The request may fail, but it is an error if it yields an unreadable file.
+/// Fetches one backup into `directory`. The request may fail, but it is an error if it yields an
+/// unreadable file.
 pub async fn fetch(backups: Rc<RefCell<Backups>>, directory: PathBuf) -> turmoil::Result {
     let Some(server) = backups.borrow_mut().from.take() else {
         return Ok(());

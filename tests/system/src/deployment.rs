@@ -57,7 +57,8 @@ pub struct Deployment {
     /// Decides which requests get no answer.
     dice: tenure_core::Digest,
     abandoned: Vec<Option<Abandoned>>,
-    /// How the history of each former primary compared when it began to follow, until its agent has read that.
+    /// How the history of each former primary compared when it began to follow, until its agent has
+    /// read that.
     rejoins: [Option<Rejoin>; NODES],
     writes: u64,
     /// The latest acknowledged write, and the count of them.
@@ -185,7 +186,8 @@ impl Deployment {
         Ok((store.mode(), proof))
     }
 
-    /// Whether the agents have seen all other stores catch up. Until then, a restarted store is no use for a proof.
+    /// Whether the agents have seen all other stores catch up. Until then, a restarted store is no
+    /// use for a proof.
     pub fn are_others_seen_complete(&self, node: usize) -> bool {
         (0..NODES).all(|other| other == node || self.stores[other].is_provably_complete())
     }

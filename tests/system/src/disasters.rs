@@ -10,7 +10,8 @@ use crate::servers::SERVERS;
 
 /// The most years by which a wall clock is wrong.
 const YEARS_MAX: u64 = 20;
-/// A little more than the number of steps in a restore, so that some kills come after the last step.
+/// A little more than the number of steps in a restore, so that some kills come after the last
+/// step.
 const RESTORE_STEPS: u64 = 32;
 
 /// The kinds of disaster.
@@ -43,8 +44,8 @@ pub enum Disaster {
     Lie(Lie),
     /// All servers are killed, and operators restore some of them. The others come back too.
     Restore(Vec<Restore>),
-    /// A backup is restored on a fourth host, which is cut off until the fault ends. Then a real server may restart,
-    /// and hear of the copy before it hears of any agent.
+    /// A backup is restored on a fourth host, which is cut off until the fault ends. Then a real
+    /// server may restart, and hear of the copy before it hears of any agent.
     Drill { restarted: Option<usize> },
     /// An operator takes a backup from a server whose disk is in trouble.
     Backup { server: usize, disk: Trouble },
@@ -72,8 +73,8 @@ pub enum Source {
     Directory,
 }
 
-/// The kinds of disaster in the run of `seed`. Odd seeds have none. Only every fourth seed has restores, because a
-/// restore excuses lost changes and new eras.
+/// The kinds of disaster in the run of `seed`. Odd seeds have none. Only every fourth seed has
+/// restores, because a restore excuses lost changes and new eras.
 pub fn kinds_of(seed: u64) -> Vec<Kind> {
     if !seed.is_multiple_of(2) {
         return Vec::new();

@@ -1,16 +1,19 @@
-//! Disks that are full or hang, and restores that are killed. This module overrides functions of the C library, in
-//! front of the recorder.
+//! Disks that are full or hang, and restores that are killed. This module overrides functions of
+//! the C library, in front of the recorder.
 //!
-//! **A disk in trouble** affects only the files of one server's image. Its log keeps working, because a server may
-//! rightly stop when it cannot write its log. It may also stop when a checkpoint fails, so runs with such disks have
-//! neither checkpoints nor snapshots. Whatever touches the image of a running server then does so for the backup.
+//! **A disk in trouble** affects only the files of one server's image. Its log keeps working,
+//! because a server may rightly stop when it cannot write its log. It may also stop when a
+//! checkpoint fails, so runs with such disks have neither checkpoints nor snapshots. Whatever
+//! touches the image of a running server then does so for the backup.
 //!
-//! Disk work runs inline, so a real hang would stop the whole simulation. Instead, a read, write or sync of the image
-//! counts as a backup that never ends. The model does not cover a backup that waits for a lock which a hung checkpoint
-//! or log write holds, or one that only opens files or reads their metadata.
+//! Disk work runs inline, so a real hang would stop the whole simulation. Instead, a read, write or
+//! sync of the image counts as a backup that never ends. The model does not cover a backup that
+//! waits for a lock which a hung checkpoint or log write holds, or one that only opens files or
+//! reads their metadata.
 //!
-//! **A killed restore** completes a number of steps. A step creates a directory, renames something or removes it.
-//! Every later step fails, so the restore cannot tidy up. As with any kill, unsynced writes survive.
+//! **A killed restore** completes a number of steps. A step creates a directory, renames something
+//! or removes it. Every later step fails, so the restore cannot tidy up. As with any kill, unsynced
+//! writes survive.
 
 // Overriding the C library needs `unsafe`. This program is only a test.
 #![allow(unsafe_code)]
@@ -34,7 +37,8 @@ pub enum Trouble {
     Hung,
 }
 
-/// The directory of the image that is in trouble. All threads share it, because the database writes on its own threads.
+/// The directory of the image that is in trouble. All threads share it, because the database writes
+/// on its own threads.
 static TROUBLED: Mutex<Option<(PathBuf, Trouble)>> = Mutex::new(None);
 
 thread_local! {
@@ -95,7 +99,8 @@ fn access(fd: c_int, if_full: Option<c_int>) -> Option<c_int> {
     }
 }
 
-/// Overrides functions. Each fails with the error of its expression, or else calls the function that it hides.
+/// Overrides functions. Each fails with the error of its expression, or else calls the function
+/// that it hides.
 macro_rules! overrides {
     ($(fn $name:ident($($argument:ident: $type:ty),*) -> $result:ty = $error:expr;)*) => {$(
         #[unsafe(no_mangle)]

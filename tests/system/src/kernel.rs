@@ -70,7 +70,8 @@ pub fn elapsed() -> Option<Duration> {
     if LOOKING.replace(true) {
         return Some(outside);
     }
-    // Within a host this is the time of its runtime, which goes on between two steps of the simulation.
+    // Within a host this is the time of its runtime, which goes on between two steps of the
+    // simulation.
     let now = tokio::time::Instant::now().into_std();
     LOOKING.set(false);
     Some(now.saturating_duration_since(origin))

@@ -1,6 +1,8 @@
-//! Two nodes without any service, whose heartbeats claim to have heard of more than any leader has said.
+//! Two nodes without any service, whose heartbeats claim to have heard of more than any leader has
+//! said.
 //!
-//! The simulated cluster is open, so its secret is no secret. The liars do not use it, as if they lacked the CA's key.
+//! The simulated cluster is open, so its secret is no secret. The liars do not use it, as if they
+//! lacked the CA's key.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! The oracle of promise 10: the health that a client gets must agree with the writes that the stores acknowledge.
+//! The oracle of promise 10: the health that a client gets must agree with the writes that the
+//! stores acknowledge.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -162,7 +162,8 @@ impl Place {
             File::open(directory.join(path))?.sync_all()?;
         }
         File::open(&directory)?.sync_all()?;
-        // The server would refuse the rewritten directory as a copy. After a real power cut, the directory is the original.
+        // The server would refuse the rewritten directory as a copy. After a real power cut, the
+        // directory is the original.
         accept_directory(&directory).map_err(io::Error::other)?;
         File::open(&self.root)?.sync_all()
     }

@@ -38,7 +38,8 @@ pub struct Restores {
 }
 
 impl Restores {
-    /// Orders a restore for the host's next start. If one was interrupted, that one is run again instead.
+    /// Orders a restore for the host's next start. If one was interrupted, that one is run again
+    /// instead.
     pub fn order(&self, order: Order) {
         if !self.is_interrupted() {
             self.order.replace(Some(order));
@@ -50,7 +51,8 @@ impl Restores {
         self.is_interrupted.get()
     }
 
-    /// Runs the ordered restore, if any, until it has finished or is refused because the cluster lives.
+    /// Runs the ordered restore, if any, until it has finished or is refused because the cluster
+    /// lives.
     ///
     /// # Errors
     /// An attempt failed although it was not killed.

@@ -273,7 +273,8 @@ impl<'a> Run<'a> {
         self.until("formed", FORM_WITHIN, |run| {
             let registers = run.shared.registers();
             registers.ok_or_else(|| "no registers".to_owned())?;
-            // Until then a server may have no directory to restore, and the loss of the primary needs an operator.
+            // Until then a server may have no directory to restore, and the loss of the primary
+            // needs an operator.
             let in_sync = |state: &tenure_core::State| {
                 Some(state.assignment(&nodes::service())?.in_sync.len())
             };
@@ -320,7 +321,8 @@ impl<'a> Run<'a> {
         self.resume_work()
     }
 
-    /// Waits until exactly one cluster is left, and has a leader. Any of the logs may be the one that survives.
+    /// Waits until exactly one cluster is left, and has a leader. Any of the logs may be the one
+    /// that survives.
     fn settle_servers(&mut self) -> Result<(), Failure> {
         self.until("one cluster", SETTLE_WITHIN, |run| {
             servers::are_one_cluster(&run.probes)
@@ -379,7 +381,8 @@ impl<'a> Run<'a> {
             .borrow_mut()
             .take()
             .ok_or("the nodes were not listed")?;
-        // A restore takes acknowledged changes of the log back. It must take back no write of a store.
+        // A restore takes acknowledged changes of the log back. It must take back no write of a
+        // store.
         let is_restored = self.restores() > 0;
         self.message.judge(&nodes, is_restored)?;
         let [reads, writes, refused, unknown] = if is_restored {

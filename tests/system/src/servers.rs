@@ -155,7 +155,8 @@ impl Probe {
     }
 }
 
-/// Restores a server if that was ordered, and runs it. It is an error if the server exits by itself, unless it is out.
+/// Restores a server if that was ordered, and runs it. It is an error if the server exits by
+/// itself, unless it is out.
 pub async fn serve(config: ServerConfig, probe: Probe, after: Duration) -> turmoil::Result {
     let id = config.server();
     probe.restores.run(&config).await.map_err(|why| {
@@ -173,7 +174,8 @@ pub async fn serve(config: ServerConfig, probe: Probe, after: Duration) -> turmo
         why
     };
     probe.life.replace(Life::Out(Some(why)));
-    // The run now crashes the host. If this function returned, the host's tasks would keep their connections open.
+    // The run now crashes the host. If this function returned, the host's tasks would keep their
+    // connections open.
     std::future::pending().await
 }
 
@@ -242,8 +244,8 @@ pub fn leader(probes: &[Probe]) -> Option<usize> {
         .map(|(server, _)| server)
 }
 
-/// Checks that exactly one cluster answers: each server runs or is out, and those that run share one log and one
-/// membership.
+/// Checks that exactly one cluster answers: each server runs or is out, and those that run share
+/// one log and one membership.
 ///
 /// # Errors
 /// The condition that does not hold yet.

@@ -1,5 +1,5 @@
-//! A few seeds of the whole system in simulated time, the same ones each time. `cargo xtask stress system` tries
-//! new ones, for longer.
+//! A few seeds of the whole system in simulated time, the same ones each time.
+//! `cargo xtask stress system` tries new ones, for longer.
 
 use std::process::Command;
 
@@ -9,7 +9,8 @@ fn simulation(arguments: &[&str]) -> Command {
     command
 }
 
-/// The simulation prints as it goes. So a test that times out still shows which seeds have finished.
+/// The simulation prints as it goes. So a test that times out still shows which seeds have
+/// finished.
 fn breaks_no_promise(seeds: &[&str]) {
     let status = simulation(seeds).args(["--seconds", "6"]).status();
     let status = status.expect("the program that was built for this test");

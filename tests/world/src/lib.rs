@@ -1,8 +1,8 @@
-//! The model world: the core's controllers and agents run against a modelled log, network, clocks and stores, and every
-//! promise is checked after each step.
+//! The model world: the core's controllers and agents run against a modelled log, network, clocks
+//! and stores, and every promise is checked after each step.
 //!
-//! The tests of the core drive it with scenarios and with [random faults](faults). The crate of each store runs the same
-//! faults with its real plan, through a [`model::Model`] of that store.
+//! The tests of the core drive it with scenarios and with [random faults](faults). The crate of
+//! each store runs the same faults with its real plan, through a [`model::Model`] of that store.
 #![allow(
     missing_docs,
     clippy::print_stdout,

@@ -1,7 +1,9 @@
-//! The model of a kind of store: it gives the store's real plan its facts, and applies the plan's steps to the world.
+//! The model of a kind of store: it gives the store's real plan its facts, and applies the plan's
+//! steps to the world.
 //!
-//! The world's [`Store`](crate::store::Store) is the truth that the checks read: the log, who follows whom, and who takes
-//! writes. A model adds what only its kind of store has, such as settings, accounts and the driver's notes.
+//! The world's [`Store`](crate::store::Store) is the truth that the checks read: the log, who
+//! follows whom, and who takes writes. A model adds what only its kind of store has, such as
+//! settings, accounts and the driver's notes.
 
 use crate::world::World;
 use std::fmt::{Debug, Display};
@@ -21,8 +23,8 @@ pub struct At {
 
 /// All instances of one service. It has the shape of the trait `Store`, without time and IO.
 ///
-/// The world deals with a process that is gone or frozen, with a refused login, and with steps and answers that are lost
-/// or late. So a model is only called for a store that obeys.
+/// The world deals with a process that is gone or frozen, with a refused login, and with steps and
+/// answers that are lost or late. So a model is only called for a store that obeys.
 pub trait Model: Clone + 'static {
     type Facts: 'static;
     type Step: Debug + Display + Clone + 'static;
@@ -62,12 +64,14 @@ pub trait Model: Clone + 'static {
         Self::STEP_TIME
     }
 
-    /// Whether a step destroys data or logs. The world checks that the journal records each such step first.
+    /// Whether a step destroys data or logs. The world checks that the journal records each such
+    /// step first.
     fn destroys(_step: &Self::Step) -> bool {
         false
     }
 
-    /// Lets the stores do what they do by themselves. The world calls this each time before they replicate.
+    /// Lets the stores do what they do by themselves. The world calls this each time before they
+    /// replicate.
     fn tick(&mut self, _world: &mut World) {}
 
     /// Applies the fence.
@@ -80,7 +84,8 @@ pub trait Model: Clone + 'static {
         Err(refused("this model cannot rebuild a replica"))
     }
 
-    /// Reads the facts for the repairs. None skips them, which saves time while nothing has changed.
+    /// Reads the facts for the repairs. None skips them, which saves time while nothing has
+    /// changed.
     fn read_for_repairs(&mut self, _world: &mut World, _at: At) -> Option<Self::Facts> {
         None
     }
@@ -108,7 +113,8 @@ pub fn refused(why: &str) -> RequestError {
     RequestError::Refused(Note::truncated(why))
 }
 
-/// A store that applies a goal in one step. Its plan is the real one of the client library's stores.
+/// A store that applies a goal in one step. Its plan is the real one of the client library's
+/// stores.
 #[derive(Clone, Default)]
 pub struct OneStep {
     /// By node: how the history compared when the instance was last told to follow.

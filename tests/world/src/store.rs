@@ -1,8 +1,9 @@
-//! A model store: a log of writes. It replicates, fences and pauses as a real store does, and it tells as little about
-//! its data.
+//! A model store: a log of writes. It replicates, fences and pauses as a real store does, and it
+//! tells as little about its data.
 //!
-//! The log is the truth that the checks read. What the store reports about it depends on its [`Flavor`]. `shapes.txt` lists
-//! the kinds of report that real stores have given, and the simulation fails if this model never gives one of them.
+//! The log is the truth that the checks read. What the store reports about it depends on its
+//! [`Flavor`]. `shapes.txt` lists the kinds of report that real stores have given, and the
+//! simulation fails if this model never gives one of them.
 
 use std::collections::{BTreeMap, VecDeque};
 use tenure_core::{
@@ -27,13 +28,14 @@ pub enum Process {
 /// Which real store the model imitates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flavor {
-    /// A store behind the command driver. A replica names its primary's history as soon as it attaches, and reports no
-    /// ancestry.
+    /// A store behind the command driver. A replica names its primary's history as soon as it
+    /// attaches, and reports no ancestry.
     Plain,
-    /// Each promotion begins a history, even one in the same epoch. A replica names it as soon as it attaches, with one
-    /// ancestor. A restart may take the name and the offset away.
+    /// Each promotion begins a history, even one in the same epoch. A replica names it as soon as
+    /// it attaches, with one ancestor. A restart may take the name and the offset away.
     Redis,
-    /// The first write of a primary records its epoch. A replica is in the earlier epoch until it has that write.
+    /// The first write of a primary records its epoch. A replica is in the earlier epoch until it
+    /// has that write.
     Sql,
 }
 
@@ -64,12 +66,13 @@ enum Recovery {
     Until(usize),
 }
 
-/// Whether the present agent knows whom this run follows. Only then can it see the store catch up, because it needs a
-/// primary to compare it with.
+/// Whether the present agent knows whom this run follows. Only then can it see the store catch up,
+/// because it needs a primary to compare it with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KnownToFollow {
     No,
-    /// The store follows, but the answer of a slow driver is still on its way. It is lost if the agent ends.
+    /// The store follows, but the answer of a slow driver is still on its way. It is lost if the
+    /// agent ends.
     Soon,
     Yes,
 }
@@ -80,25 +83,30 @@ pub struct Store {
     pub process: Process,
     /// Grows with each restart of the process.
     pub run: u64,
-    /// Counts only the restarts. `run` also grows when a replica discards writes that it has acknowledged.
+    /// Counts only the restarts. `run` also grows when a replica discards writes that it has
+    /// acknowledged.
     pub restarts: u64,
-    /// Whether the process has ended with all its data on disk, and its driver will be able to prove that.
+    /// Whether the process has ended with all its data on disk, and its driver will be able to
+    /// prove that.
     is_saved: bool,
     /// The run whose data this process has loaded completely, until it is attached or promoted.
     continues: Option<u64>,
-    /// The latest run in which an agent could see that the store lacks none of the writes that it has acknowledged.
+    /// The latest run in which an agent could see that the store lacks none of the writes that it
+    /// has acknowledged.
     seen_complete: u64,
-    /// The latest run that an agent has seen complete in its role. Unlike the proof of an orderly restart, that outlasts
-    /// the agent's process.
+    /// The latest run that an agent has seen complete in its role. Unlike the proof of an orderly
+    /// restart, that outlasts the agent's process.
     seen_in_role: u64,
     pub known_to_follow: KnownToFollow,
     /// How far each write moves the offset.
     pub bytes_per_write: u64,
     /// The replica has no login with which it could attach. A link or a copy that it has goes on.
     pub lacks_login: bool,
-    /// The writes that copies of all data have replaced, although the primary lacked them. A model takes them out.
+    /// The writes that copies of all data have replaced, although the primary lacked them. A model
+    /// takes them out.
     pub overwritten: Vec<u64>,
-    /// The history that the store names. 0 is that of a store which has never been primary or replica.
+    /// The history that the store names. 0 is that of a store which has never been primary or
+    /// replica.
     pub history: u64,
     /// The history that Redis named before, and the length of the log then.
     parent: Option<(u64, usize)>,
@@ -120,13 +128,15 @@ pub struct Store {
     pub needs_copy: bool,
     /// The store is loading data until then, and cannot tell its position.
     pub loads_until: Moment,
-    /// For how many more observations a fenced or restarted Redis is starting, as while its agent compares its keys.
+    /// For how many more observations a fenced or restarted Redis is starting, as while its agent
+    /// compares its keys.
     pub compares_for: u32,
     /// The store cannot tell its position.
     pub is_mute: bool,
     /// The store needs an operator before it can take over. It says so unless it takes writes.
     pub is_broken: bool,
-    /// The agent cannot see the store's process, so it cannot tell whether a store that does not answer still runs.
+    /// The agent cannot see the store's process, so it cannot tell whether a store that does not
+    /// answer still runs.
     pub is_remote: bool,
     /// The epoch of the primary to which the replica was linked last.
     received_in: Option<Epoch>,
@@ -281,7 +291,8 @@ impl Store {
         length.saturating_sub(self.base) as u64 * self.bytes_per_write
     }
 
-    /// The history that Redis named before, and the last offset that it shares with the present one.
+    /// The history that Redis named before, and the last offset that it shares with the present
+    /// one.
     pub fn previous_history(&self) -> Option<(u64, u64)> {
         self.parent
             .map(|(history, until)| (history, self.offset_at(until)))
@@ -410,7 +421,8 @@ impl Store {
 
     /// Notes what an agent can know after this observation.
     fn note_evidence(&mut self, seen: &Observation) {
-        // The position of a replica that fails to apply its writes does not show that it has caught up.
+        // The position of a replica that fails to apply its writes does not show that it has caught
+        // up.
         let is_known = self.known_to_follow == KnownToFollow::Yes || self.run == 1;
         let follows = self.linked && !self.is_broken && is_known;
         let has_role = self.recovery == Recovery::Complete && (follows || self.is_open());
@@ -438,8 +450,8 @@ impl Store {
             || is_child(other, self)
     }
 
-    /// Whether nobody can know that this Redis has its data from that primary. Redis names only its latest two histories,
-    /// and after a restart only the latest.
+    /// Whether nobody can know that this Redis has its data from that primary. Redis names only its
+    /// latest two histories, and after a restart only the latest.
     pub fn has_untold_origin(&self, primary: &Self) -> bool {
         let oldest = self.parent.map_or(self.history, |(history, _)| history);
         self.flavor == Flavor::Redis && primary.untold_histories.contains(&oldest)
@@ -450,13 +462,15 @@ impl Store {
         self.spans.iter().any(|span| span.epoch == epoch)
     }
 
-    /// Whether an agent could see that this process has every write that the store has ever acknowledged.
+    /// Whether an agent could see that this process has every write that the store has ever
+    /// acknowledged.
     pub fn is_provably_complete(&self) -> bool {
         self.seen_complete == self.run
             && (self.recovery == Recovery::Complete || self.continues.is_some())
     }
 
-    /// Saves the data before an orderly stop. An SQL replica may still lose what is only in its relay log.
+    /// Saves the data before an orderly stop. An SQL replica may still lose what is only in its
+    /// relay log.
     pub fn save(&mut self) {
         let keeps_all = self.flavor != Flavor::Sql || self.writable || self.continues.is_some();
         self.is_saved |= self.process == Process::Running && keeps_all;
@@ -490,7 +504,8 @@ impl Store {
         self.cut_off();
     }
 
-    /// Redis has loaded its append-only file. That has no replication id, so the data begin `history` at offset 0.
+    /// Redis has loaded its append-only file. That has no replication id, so the data begin
+    /// `history` at offset 0.
     pub fn forget_history(&mut self, history: u64) {
         if self.flavor == Flavor::Redis && !self.log.is_empty() {
             (self.history, self.base) = (history, self.log.len());
@@ -541,7 +556,8 @@ impl Store {
         self.cut_off();
     }
 
-    /// Links to the primary before it has caught up. If the replica cannot continue its log, it copies all data first.
+    /// Links to the primary before it has caught up. If the replica cannot continue its log, it
+    /// copies all data first.
     pub fn attach(&mut self, now: Moment, primary: &Self) {
         if (now < self.loads_until || self.lacks_login) && self.copying_since.is_none() {
             return;
@@ -595,7 +611,8 @@ impl Store {
         true
     }
 
-    /// The driver reports a new run if the replica may have acknowledged the discarded writes to its present primary.
+    /// The driver reports a new run if the replica may have acknowledged the discarded writes to
+    /// its present primary.
     fn discard(&mut self, epoch: Epoch) {
         if self.received_in.take() == Some(epoch) {
             self.run += 1;
@@ -660,7 +677,8 @@ impl Store {
         self.unlink();
     }
 
-    /// Holds writes back for this long. None ends a pause. A program begins to stop instead, and has this long for it.
+    /// Holds writes back for this long. None ends a pause. A program begins to stop instead, and
+    /// has this long for it.
     pub fn pause(&mut self, now: Moment, lasting: Option<Millis>) {
         if self.facts.program.is_some() {
             let asked = lasting.map(|within| now.after(self.stop_time.min(within)));
@@ -683,7 +701,8 @@ impl Store {
         self.history = next;
     }
 
-    /// Lets the store take writes, which wait for `acks` replicas. `next` names its history if it begins one.
+    /// Lets the store take writes, which wait for `acks` replicas. `next` names its history if it
+    /// begins one.
     pub fn promote(&mut self, epoch: Epoch, acks: u32, next: u64) {
         self.acks_needed = acks as usize;
         self.facts.resigned = false;

@@ -1,7 +1,7 @@
 //! Weaves all mutants into one copy of the core. A build for each mutant would take many hours.
 //!
-//! A function begins with `if is(N) { return BODY; }` for each of its mutants. The layout of rustfmt tells
-//! where a function begins and ends.
+//! A function begins with `if is(N) { return BODY; }` for each of its mutants. The layout of
+//! rustfmt tells where a function begins and ends.
 
 use std::path::Path;
 
@@ -9,7 +9,8 @@ use crate::planted::checks::{Checks, cargo};
 use crate::planted::weave::{copy_with, read};
 use crate::stage::root;
 
-/// Each woven line ends with this text and the mutant's number. So a compiler error identifies its mutant.
+/// Each woven line ends with this text and the mutant's number. So a compiler error identifies its
+/// mutant.
 const MARK: &str = " // mutant ";
 
 /// One change of one function.
@@ -104,7 +105,8 @@ fn weave(file: &str, text: &str, mutants: &[Mutant]) -> String {
     lines.concat()
 }
 
-/// Builds the tests of a copy in `directory`. Removes the mutants that do not compile from the list.
+/// Builds the tests of a copy in `directory`. Removes the mutants that do not compile from the
+/// list.
 pub fn build(directory: &Path, mutants: &mut Vec<Mutant>) -> Result<Checks, String> {
     loop {
         copy_with(&root(), directory, |file| {

@@ -58,7 +58,8 @@ impl Bug {
                 ));
             }
         }
-        // Such a bug would break the build of all others, and only a run of `planted` would show that.
+        // Such a bug would break the build of all others, and only a run of `planted` would show
+        // that.
         if bug.hunks.iter().any(|hunk| hunk.old.ends_with(['{', ','])) {
             return Err(format!(
                 "{name}: replace a whole expression, or whole statements"

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use super::weave::VARIABLE;
 
-/// The kinds of tests that take a few seconds together. The kind that most likely finds a bug comes first.
+/// The kinds of tests that take a few seconds together. The kind that most likely finds a bug comes
+/// first.
 pub const QUICK: &[&str] = &["unit", "machines", "transcripts", "scenarios", "tables"];
 /// The other kinds of tests.
 pub const SLOW: &[&str] = &["copies", "walk", FAULTS, "exhaustive", "small worlds"];
@@ -134,7 +135,8 @@ impl Checks {
                     .map(|seeds| ("TENURE_FAULTS_SEEDS", seeds.to_string())),
             );
             let began = Instant::now();
-            // The test of random faults prints its seed last. So never stop that test at its first failure.
+            // The test of random faults prints its seed last. So never stop that test at its first
+            // failure.
             let (passed, said) = output(&mut command, search.first && kind != FAULTS)?;
             if kind == FAULTS {
                 found.took = began.elapsed();
@@ -227,7 +229,8 @@ pub fn cargo(directory: &Path, arguments: &[&str]) -> Result<String, String> {
     Err(format!("the woven core does not compile:\n{said}"))
 }
 
-/// Runs tests, and returns whether they passed and what they printed. `first` stops them at a failure.
+/// Runs tests, and returns whether they passed and what they printed. `first` stops them at a
+/// failure.
 fn output(command: &mut Command, first: bool) -> Result<(bool, String), String> {
     let broken = |error| format!("the tests cannot be run: {error}");
     command.stdin(Stdio::null()).stdout(Stdio::piped());

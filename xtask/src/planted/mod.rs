@@ -1,7 +1,8 @@
 //! Planted safety bugs: each goes into a copy of the core, and some check must find it. An
 //! undetected bug means that a check is missing.
 //!
-//! Only tests that plain `cargo test` runs take part, with the same seeds: an ignored test finds nothing here.
+//! Only tests that plain `cargo test` runs take part, with the same seeds: an ignored test finds
+//! nothing here.
 
 pub mod bug;
 pub mod checks;

@@ -9,7 +9,8 @@ use crate::source;
 /// The environment variable that selects the active bug. Without it, no bug is active.
 pub const VARIABLE: &str = "TENURE_PLANTED";
 
-/// The model world, relative to the core's directory. The core's tests need it, and some bugs are planted in it.
+/// The model world, relative to the core's directory. The core's tests need it, and some bugs are
+/// planted in it.
 const WORLD: &str = "../tests/world";
 
 /// The crate roots that the switch is written into.
@@ -60,7 +61,8 @@ fn switch(number: usize, old: &str, new: &str) -> String {
     }
 }
 
-/// Copies the core of the repository at `root` into `directory`, as a workspace of its own with every bug in it.
+/// Copies the core of the repository at `root` into `directory`, as a workspace of its own with
+/// every bug in it.
 ///
 /// # Errors
 /// The errors of [`weave`], and those of reading and writing, with the path.
@@ -75,7 +77,8 @@ pub fn copy(root: &Path, directory: &Path, bugs: &[Bug]) -> Result<(), String> {
     copy_with(root, directory, |file| weave(&file.path, &file.text, bugs))
 }
 
-/// Copies the core into `directory`, with the switch and with the text that `woven` gives for each file.
+/// Copies the core into `directory`, with the switch and with the text that `woven` gives for each
+/// file.
 ///
 /// # Errors
 /// The errors of `woven`, and those of reading and writing, with the path.

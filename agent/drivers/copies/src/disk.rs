@@ -102,7 +102,8 @@ impl Drop for DeleteOnDrop {
     }
 }
 
-/// Removes a file. Freeing the blocks of a large one takes seconds on some disks, so another thread waits for that.
+/// Removes a file. Freeing the blocks of a large one takes seconds on some disks, so another thread
+/// waits for that.
 pub(crate) fn remove_without_waiting(path: &Path) -> Result<(), Error> {
     const LARGE: u64 = 8 << 20;
     let is_large = |file: &File| {
@@ -117,8 +118,9 @@ pub(crate) fn remove_without_waiting(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Opens a file or a directory in a tree that somebody else may be changing. None if any part of the absolute path is a
-/// symbolic link. A check before the opening would leave time to put one there.
+/// Opens a file or a directory in a tree that somebody else may be changing. None if any part of
+/// the absolute path is a symbolic link. A check before the opening would leave time to put one
+/// there.
 pub(crate) fn open_without_links(path: &Path) -> Result<Option<File>, Error> {
     // Without NONBLOCK, a named pipe would wait for a writer.
     let flags =
@@ -131,7 +133,8 @@ pub(crate) fn open_without_links(path: &Path) -> Result<Option<File>, Error> {
     Ok((opened == path).then_some(file))
 }
 
-/// Reads a file on a failing disk. It gives zeros for each block that is lost, and goes on after it.
+/// Reads a file on a failing disk. It gives zeros for each block that is lost, and goes on after
+/// it.
 pub(crate) struct PastBadBlocks<F> {
     file: F,
     offset: u64,

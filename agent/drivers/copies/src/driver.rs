@@ -1,6 +1,7 @@
 //! The driver: it starts a [`StorageServer`], and passes the agent's calls on to it.
 //!
-//! All its work runs on threads of its own, at a lower priority. So bulk data never delay the agent's fences.
+//! All its work runs on threads of its own, at a lower priority. So bulk data never delay the
+//! agent's fences.
 
 use crate::{
     Error, Gateway, ItemKind, blocking,

@@ -5,8 +5,9 @@ use std::{fmt, io, path::Path, sync::Arc};
 
 /// A failure, with a sentence for people.
 ///
-/// The sentence includes the words of the [source](std::error::Error::source), because only the sentence and the kind
-/// travel from a storage node to its caller. Two errors are equal if those two are.
+/// The sentence includes the words of the [source](std::error::Error::source), because only the
+/// sentence and the kind travel from a storage node to its caller. Two errors are equal if those
+/// two are.
 #[derive(Debug, Clone)]
 pub struct Error {
     /// What a program can do about it.
@@ -160,8 +161,8 @@ pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Error {
     }
 }
 
-/// The error of reading a copy. Only a fault of the file itself is damage: a machine that is out of memory or of file
-/// descriptors would otherwise quarantine every copy that it touches.
+/// The error of reading a copy. Only a fault of the file itself is damage: a machine that is out of
+/// memory or of file descriptors would otherwise quarantine every copy that it touches.
 pub(crate) fn unreadable(path: &Path, source: io::Error) -> Error {
     let kind = if is_damage(&source) {
         ErrorKind::Damaged

@@ -1,6 +1,8 @@
-//! Reads and writes items across their storage nodes. Each storage node has a gateway for its callers.
+//! Reads and writes items across their storage nodes. Each storage node has a gateway for its
+//! callers.
 //!
-//! The command line has one too. It does an operator's repairs itself, and leaves ordinary reads and writes to a storage node.
+//! The command line has one too. It does an operator's repairs itself, and leaves ordinary reads
+//! and writes to a storage node.
 
 mod front;
 mod local;
@@ -83,7 +85,8 @@ pub struct Written {
     pub item: ItemName,
     /// It grows with each write.
     pub version: u64,
-    /// The hash of the file, or of the repository's refs and their log, as `b3sum --length 24` prints it.
+    /// The hash of the file, or of the repository's refs and their log, as `b3sum --length 24`
+    /// prints it.
     pub checksum: String,
     /// The size of one copy.
     pub bytes: u64,
@@ -232,7 +235,8 @@ impl Gateway {
         Ok(())
     }
 
-    /// What most of the service's storage nodes store. None if they have other drivers, or are evenly split.
+    /// What most of the service's storage nodes store. None if they have other drivers, or are
+    /// evenly split.
     #[must_use]
     pub fn kind(&self) -> Option<ItemKind> {
         self.node_list.lock().kind
@@ -321,7 +325,8 @@ impl Gateway {
     /// Takes back the placement of an item whose first write has failed.
     pub(crate) async fn unplace(&self, name: &ItemName, placement: &Placement) {
         if !placement.has_data() {
-            // A write that has taken effect has changed the version. Otherwise an empty record stays, which is harmless.
+            // A write that has taken effect has changed the version. Otherwise an empty record
+            // stays, which is harmless.
             let _stays = self
                 .copies
                 .remove(&[(name.clone(), placement.located.version)])
@@ -361,7 +366,8 @@ fn no_such_item(kind: ErrorKind, name: &ItemName) -> Error {
     kind.error(format!("there is no item {name}"))
 }
 
-/// Collects the replies of storage nodes. Once `needed` have answered, the others get as long again.
+/// Collects the replies of storage nodes. Once `needed` have answered, the others get as long
+/// again.
 pub(crate) async fn gather<T: 'static>(
     mut pending: PendingReplies<T>,
     needed: usize,

@@ -33,7 +33,8 @@ impl ItemKind {
     /// The item that a user means by this text. The name of a repository loses a final `.git`.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`] unless the text is a relative path that stays inside its directory, and is no option.
+    /// [`ErrorKind::Invalid`] unless the text is a relative path that stays inside its directory,
+    /// and is no option.
     pub fn name(self, text: &str) -> Result<ItemName, Error> {
         let bare = text.strip_suffix(".git").filter(|_| self == Self::Git);
         let name = ItemName::new(bare.unwrap_or(text)).map_err(|source| {
@@ -84,8 +85,8 @@ pub(crate) fn sum(hash: blake3::Hash) -> Sum {
     std::array::from_fn(|at| hash.as_bytes()[at])
 }
 
-/// One write of an item. Two writers may choose the same version, and even send the same data. So the catalog's checksum
-/// is the hash of the data, followed by the random number of the write.
+/// One write of an item. Two writers may choose the same version, and even send the same data. So
+/// the catalog's checksum is the hash of the data, followed by the random number of the write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct VersionId {

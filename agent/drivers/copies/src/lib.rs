@@ -1,12 +1,13 @@
-//! The agent's drivers `files` and `git`: a storage node that stores items in a directory, and the [`Gateway`] that reads and
-//! writes them.
+//! The agent's drivers `files` and `git`: a storage node that stores items in a directory, and the
+//! [`Gateway`] that reads and writes them.
 //!
-//! A write has four steps. The gateway *uploads* the data to all storage nodes. Each storage node *stages* them durably under the next
-//! version. The gateway reports them to the catalog, and that log entry decides. Then the storage nodes *commit*. Every later
-//! request names the catalog's version, so a storage node that missed the last step makes up for it.
+//! A write has four steps. The gateway *uploads* the data to all storage nodes. Each storage node
+//! *stages* them durably under the next version. The gateway reports them to the catalog, and that
+//! log entry decides. Then the storage nodes *commit*. Every later request names the catalog's
+//! version, so a storage node that missed the last step makes up for it.
 //!
-//! A repository is stored like a file whose content is its list of refs, with their log. Its objects only grow, until an
-//! operator prunes them.
+//! A repository is stored like a file whose content is its list of refs, with their log. Its
+//! objects only grow, until an operator prunes them.
 //!
 //! The order of the steps follows GitHub's Spokes, with Raft in place of its three-phase commit.
 

@@ -10,8 +10,8 @@
 //! | `.tenure/trash/` | copies that were removed or replaced |
 //! | `.tenure/hooks/` | the hooks through which `git receive-pack` asks this process |
 //!
-//! A version that is only staged, or that is damaged, has that word as a suffix. Staging is durable. A commit need not
-//! be, because the catalog repeats it.
+//! A version that is only staged, or that is damaged, has that word as a suffix. Staging is
+//! durable. A commit need not be, because the catalog repeats it.
 
 mod locked_item;
 mod range;
@@ -52,7 +52,8 @@ const DATA_FILE: &str = "data";
 const SUM_FILE: &str = "sum";
 /// The directory of a repository that has the versions of its refs.
 const REFS_DIRECTORY: &str = "tenure";
-/// The disk starts on an upload after each this many bytes. Otherwise it would idle until the final sync.
+/// The disk starts on an upload after each this many bytes. Otherwise it would idle until the final
+/// sync.
 const WRITE_BACK_EVERY: u64 = 4 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,7 +150,8 @@ impl LocalStore {
         Ok(DirectoryMarker { id, era })
     }
 
-    /// Fails if the directory is gone. A new one would fill the disk below a mount point, and be hidden by the next mount.
+    /// Fails if the directory is gone. A new one would fill the disk below a mount point, and be
+    /// hidden by the next mount.
     pub(crate) fn is_empty(&self) -> Result<bool, Error> {
         if !self.directory.is_dir() {
             return Err(ErrorKind::Unavailable.error(format!(
@@ -163,7 +165,8 @@ impl LocalStore {
             .all(|entry| entry == OWN_DIRECTORY || entry == "lost+found"))
     }
 
-    /// Fails if the disk takes no write, or runs no hook. A full disk still serves reads, so that is no failure.
+    /// Fails if the disk takes no write, or runs no hook. A full disk still serves reads, so that
+    /// is no failure.
     pub(crate) fn probe(&self) -> Result<(), Error> {
         let path = self.own_path("probe");
         let written = fs::write(&path, "probe\n")
@@ -290,7 +293,8 @@ impl LocalStore {
         Ok(sum)
     }
 
-    /// Stores a pack in the directory of a write. With `base`, the pack may build on the objects of that version.
+    /// Stores a pack in the directory of a write. With `base`, the pack may build on the objects of
+    /// that version.
     pub(crate) fn receive_pack(
         &self,
         name: &ItemName,
@@ -317,8 +321,8 @@ impl LocalStore {
         item.open(version)
     }
 
-    /// Reads a whole copy. Returns it if it is sound, and is the version `wanted` or a later one. A copy that was found
-    /// damaged gets another chance, because the fault may have passed.
+    /// Reads a whole copy. Returns it if it is sound, and is the version `wanted` or a later one. A
+    /// copy that was found damaged gets another chance, because the fault may have passed.
     pub(crate) fn verify(
         &self,
         name: &ItemName,
@@ -357,7 +361,8 @@ impl LocalStore {
 
         let item = self.lock(name)?;
         if checked.is_err() && refs.is_ok() {
-            // A prune or a repair during the check can make it fail. The lock keeps them away from the second try.
+            // A prune or a repair during the check can make it fail. The lock keeps them away from
+            // the second try.
             checked = match item.latest()? {
                 Some(now) => item
                     .refs(now)

@@ -1,6 +1,7 @@
 //! The requests that storage nodes answer, and the connections that carry them.
 //!
-//! A request is a `POST /` whose header has a [`PeerRequest`] as JSON. No web page can make a browser send that header.
+//! A request is a `POST /` whose header has a [`PeerRequest`] as JSON. No web page can make a
+//! browser send that header.
 
 use crate::{
     Error, ErrorKind, LossConsent,
@@ -90,7 +91,8 @@ impl PeerRequest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Effort {
     Usual,
-    /// All have been asked. So a damaged repository is served, and a nearly full disk tries to take a push.
+    /// All have been asked. So a damaged repository is served, and a nearly full disk tries to take
+    /// a push.
     LastResort,
 }
 
@@ -129,7 +131,8 @@ pub(crate) enum ItemRequest {
         exchange: Exchange,
         by: String,
     },
-    /// Like [`Self::Read`], for a part of the file. If the version is not `only_of`, the answer is the whole file.
+    /// Like [`Self::Read`], for a part of the file. If the version is not `only_of`, the answer is
+    /// the whole file.
     ReadRange {
         at: VersionId,
         range: ByteRange,
@@ -139,7 +142,8 @@ pub(crate) enum ItemRequest {
     Remains,
     /// Stages whatever the disk has under this version. Answers with [`StoredVersion`].
     Relabel { version: u64, loss: LossConsent },
-    /// Takes a copy from the trash, and stages it under a new version. Answers with [`StoredVersion`].
+    /// Takes a copy from the trash, and stages it under a new version. Answers with
+    /// [`StoredVersion`].
     Restore { id: VersionId, version: u64 },
     /// Answers once the disk has none of the objects that this version has pruned.
     Prune(u64),
@@ -324,8 +328,9 @@ pub(crate) trait OwnPort: Send + Sync {
 pub(crate) struct PeerClient {
     credentials: Option<Credentials>,
     pub(crate) own_port: OnceLock<Weak<dyn OwnPort>>,
-    /// A client pools its connections by address alone. With one client for all, a node that has taken over an address
-    /// could get the requests for the earlier node, whose identity is then never checked.
+    /// A client pools its connections by address alone. With one client for all, a node that has
+    /// taken over an address could get the requests for the earlier node, whose identity is then
+    /// never checked.
     clients: Mutex<BTreeMap<(NodeId, Endpoint), HttpClient>>,
 }
 
@@ -340,7 +345,8 @@ impl PeerClient {
 
     /// Sends a request, and waits for the head of the answer. Only the connect has a time limit.
     ///
-    /// A request is sent at most once. It moves to another connection only if none of it has been written.
+    /// A request is sent at most once. It moves to another connection only if none of it has been
+    /// written.
     pub(crate) async fn send(
         &self,
         to: &Peer,
@@ -358,7 +364,8 @@ impl PeerClient {
                 .await
                 .map_err(|error| to.failed(error));
         }
-        // The client needs an absolute URI, but sends only its path. The connector knows the address.
+        // The client needs an absolute URI, but sends only its path. The connector knows the
+        // address.
         let head = Request::post("http://storage-node/")
             .header(REQUEST_HEADER, serde_json::to_vec(request)?);
         let answer = self.exchange(to, head, body).await?;

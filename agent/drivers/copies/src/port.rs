@@ -1,4 +1,5 @@
-//! A storage node's port. It serves the requests of gateways, and is itself a gateway for `curl` and `git`.
+//! A storage node's port. It serves the requests of gateways, and is itself a gateway for `curl`
+//! and `git`.
 
 mod authorization;
 mod files;
@@ -51,8 +52,8 @@ pub(crate) async fn listen(
     })?;
     let acceptor = credentials.map(|credentials| Acceptor {
         tls_identity: credentials.tls_identity().clone(),
-        // When an upload is refused, curl ends it short of its announced length. HTTP/2 treats that as a protocol error, and
-        // resets the stream, so curl may lose the refusal.
+        // When an upload is refused, curl ends it short of its announced length. HTTP/2 treats that
+        // as a protocol error, and resets the stream, so curl may lose the refusal.
         preferred: HttpVersion::One,
         connections: Connections::new(128, 4_096),
         admit: Box::new(|remote| {
@@ -72,7 +73,8 @@ pub(crate) async fn listen(
 async fn bind(address: &str) -> io::Result<Listener> {
     let address = tokio::net::lookup_host(address).await?.next();
     let address = address.ok_or(io::ErrorKind::NotFound)?;
-    // After a reload, the threads of the earlier storage node may have the port for a moment longer.
+    // After a reload, the threads of the earlier storage node may have the port for a moment
+    // longer.
     let deadline = Instant::now() + Duration::from_secs(1);
     loop {
         match Listener::bind(address).await {

@@ -49,7 +49,8 @@ pub struct Rebuilt {
     pub items: usize,
     /// Items on a disk that the catalog has removed.
     pub outdated: Vec<ItemName>,
-    /// Items of which a late storage node has a higher version, from another catalog. They stay as they are.
+    /// Items of which a late storage node has a higher version, from another catalog. They stay as
+    /// they are.
     pub conflicts: Vec<ItemName>,
     /// Items whose version in the catalog no disk has. They may have been removed after the backup.
     pub missing: Vec<ItemName>,
@@ -107,8 +108,8 @@ impl Disks {
         copies
     }
 
-    /// For each item, the writes that have its highest version. The likeliest winner comes first. The catalog takes the
-    /// first that does not contradict it.
+    /// For each item, the writes that have its highest version. The likeliest winner comes first.
+    /// The catalog takes the first that does not contradict it.
     fn candidates(&self) -> Vec<Reported> {
         let mut items = BTreeMap::<&ItemName, BTreeMap<VersionId, VersionOnDisks>>::new();
         for Reply {
@@ -117,7 +118,8 @@ impl Disks {
         } in &self.inventories
         {
             for entry in &inventory.items {
-                // The present catalog knows which staged writes have won. An earlier catalog has taken that with it.
+                // The present catalog knows which staged writes have won. An earlier catalog has
+                // taken that with it.
                 if inventory.is_bound && !entry.is_current {
                     continue;
                 }
@@ -184,18 +186,21 @@ fn missing_items(
 }
 
 impl Gateway {
-    /// Enters the latest version of each item on the storage nodes' disks into the catalog, and binds their directories to it. It
-    /// never sets an item back, and deletes nothing. Returns when the storage nodes serve.
+    /// Enters the latest version of each item on the storage nodes' disks into the catalog, and
+    /// binds their directories to it. It never sets an item back, and deletes nothing. Returns when
+    /// the storage nodes serve.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if a storage node does not answer, without consent to a `loss`. A retry is safe.
+    /// [`ErrorKind::Unavailable`] if a storage node does not answer, without consent to a `loss`. A
+    /// retry is safe.
     pub async fn rebuild(&self, loss: LossConsent) -> Result<Rebuilt, Error> {
         self.refresh(Consistency::Linearizable).await?;
         let before = self.list_catalog().await?;
         let disks = self.list_disks(loss).await?;
         let copies = disks.copies();
 
-        // A write of this catalog may have a lower version than one of another cluster. Only eras order them.
+        // A write of this catalog may have a lower version than one of another cluster. Only eras
+        // order them.
         let on_bound_disks = versions_of(copies.iter().filter(|copy| copy.is_bound));
         let catalog_wins = |candidate: &Reported| {
             let Some(own) = before.items.get(&candidate.item) else {
@@ -228,7 +233,8 @@ impl Gateway {
             }
         }
 
-        // The catalog refuses a version below one that it has removed, under any name. A late storage node's item may be new to it.
+        // The catalog refuses a version below one that it has removed, under any name. A late
+        // storage node's item may be new to it.
         let mut late = Vec::from_iter(copies.iter().filter(|copy| !copy.is_bound));
         late.sort_by_key(|copy| Reverse(copy.id));
         for copy in late {
@@ -389,12 +395,14 @@ impl Gateway {
         Ok(())
     }
 
-    /// Makes what one storage node has of an item its next version, whatever the checksum was. The other copies are then
-    /// replaced. The refs of a repository that lead to damage are set back, as [its log](Self::log) then shows.
+    /// Makes what one storage node has of an item its next version, whatever the checksum was. The
+    /// other copies are then replaced. The refs of a repository that lead to damage are set back,
+    /// as [its log](Self::log) then shows.
     ///
     /// # Errors
-    /// [`ErrorKind::Unexpected`] if the item has a fresh copy, without consent to a `loss`. [`ErrorKind::Absent`] if the storage node
-    /// has nothing. [`ErrorKind::Damaged`] for a repository without any readable ref. A retry is safe.
+    /// [`ErrorKind::Unexpected`] if the item has a fresh copy, without consent to a `loss`.
+    /// [`ErrorKind::Absent`] if the storage node has nothing. [`ErrorKind::Damaged`] for a
+    /// repository without any readable ref. A retry is safe.
     pub async fn accept(
         &self,
         name: &ItemName,
@@ -409,7 +417,8 @@ impl Gateway {
         self.relabel(name, peer, loss, None).await
     }
 
-    /// Enters a storage node's data under a version above all others. With `sum`, only if they have that hash.
+    /// Enters a storage node's data under a version above all others. With `sum`, only if they have
+    /// that hash.
     async fn relabel(
         &self,
         name: &ItemName,
@@ -444,7 +453,8 @@ impl Gateway {
         outcome
     }
 
-    /// Has storage nodes stage one version by this request, and makes that the catalog's. One of them is enough.
+    /// Has storage nodes stage one version by this request, and makes that the catalog's. One of
+    /// them is enough.
     pub(crate) async fn enter_staged(
         &self,
         name: &ItemName,

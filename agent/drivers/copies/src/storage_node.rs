@@ -1,4 +1,5 @@
-//! A storage node: it decides whether its directory may serve, carries out the leader's orders, and looks for unknown data.
+//! A storage node: it decides whether its directory may serve, carries out the leader's orders, and
+//! looks for unknown data.
 
 mod base;
 mod fetch;
@@ -49,7 +50,8 @@ pub(crate) enum DirectoryState {
     Claimed(u64),
     /// The catalog knows the directory, and has lost nothing since.
     Bound(u64),
-    /// The directory has data of another cluster, or of a time that the catalog has lost. It serves and deletes nothing.
+    /// The directory has data of another cluster, or of a time that the catalog has lost. It serves
+    /// and deletes nothing.
     Foreign,
     Broken(Error),
 }
@@ -91,7 +93,8 @@ pub(crate) struct StorageServer {
     checking_directory: tokio::sync::Mutex<()>,
     directory_state: Mutex<DirectoryState>,
     pub(crate) suspects: Mutex<BTreeSet<ItemName>>,
-    /// The items on the disk that the catalog does not place here, and since when. A restart begins their week anew.
+    /// The items on the disk that the catalog does not place here, and since when. A restart begins
+    /// their week anew.
     unknown_items: Mutex<BTreeMap<ItemName, Instant>>,
     verified_bases: base::VerifiedBases,
     operator_hooks: git::OperatorHooks,
@@ -184,7 +187,8 @@ impl StorageServer {
         )
     }
 
-    /// Fails unless the directory belongs to the catalog. Reads also go on while no server has answered.
+    /// Fails unless the directory belongs to the catalog. Reads also go on while no server has
+    /// answered.
     pub(crate) fn ensure_usable(&self, access: Access) -> Result<(), Error> {
         match self.directory_state() {
             DirectoryState::Bound(_) => Ok(()),
@@ -311,8 +315,9 @@ impl StorageServer {
         self.set_directory_state(checked.unwrap_or_else(DirectoryState::Broken));
     }
 
-    /// Verifies a repository that was just used, in at most a twentieth of the time. Git sends the bytes of a pack
-    /// unchecked, so only its client would notice rot. Without this, clones would fail until the schedule comes round.
+    /// Verifies a repository that was just used, in at most a twentieth of the time. Git sends the
+    /// bytes of a pack unchecked, so only its client would notice rot. Without this, clones would
+    /// fail until the schedule comes round.
     pub(crate) fn spot_check(self: &Arc<Self>, name: ItemName) {
         let server = self.clone();
         tokio::task::spawn_blocking(move || {
@@ -331,7 +336,8 @@ impl StorageServer {
     }
 }
 
-/// Takes the sole use of the directory, and deletes what an earlier process has left unfinished. Blocks.
+/// Takes the sole use of the directory, and deletes what an earlier process has left unfinished.
+/// Blocks.
 fn lock_directory(local_store: &LocalStore) -> Result<FileLock, Error> {
     // This fails if the directory is gone.
     local_store.is_empty()?;
@@ -348,7 +354,8 @@ fn lock_directory(local_store: &LocalStore) -> Result<FileLock, Error> {
     Ok(directory_lock)
 }
 
-/// Judges the directory by its marker and by the catalog. Writes a new marker if the directory may be bound. Blocks.
+/// Judges the directory by its marker and by the catalog. Writes a new marker if the directory may
+/// be bound. Blocks.
 fn next_state(
     local_store: &LocalStore,
     service: &tenure_core::ServiceName,

@@ -1,5 +1,5 @@
-//! Streams of bytes between tasks, and between tasks and threads. A stream that is cut ends with an error, so that
-//! nobody takes a part for the whole.
+//! Streams of bytes between tasks, and between tasks and threads. A stream that is cut ends with an
+//! error, so that nobody takes a part for the whole.
 
 use crate::{Error, ErrorKind, blocking};
 use axum::body::{Body, BodyDataStream, HttpBody as _};
@@ -14,9 +14,11 @@ use tokio::{runtime::Handle, sync::mpsc, time::timeout};
 
 /// The size of a read from a disk or a pipe.
 pub(crate) const CHUNK: usize = 512 << 10;
-/// How long a stream may stand still. `git` is silent for minutes while it packs a large repository.
+/// How long a stream may stand still. `git` is silent for minutes while it packs a large
+/// repository.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
-/// How long the rest of a refused request is read. A connection that closes at once loses the refusal.
+/// How long the rest of a refused request is read. A connection that closes at once loses the
+/// refusal.
 const DRAIN_FOR: Duration = Duration::from_secs(2);
 
 /// The sending end of a body. Without [`Pipe::finish`], the body ends with an error.
@@ -41,8 +43,8 @@ impl Pipe {
         self.0.send_timeout(Some(chunk), within).await.is_ok()
     }
 
-    /// Sends a whole body. If the receiver goes away, the rest is read all the same, because a Git client reads the reason only
-    /// after it has sent everything.
+    /// Sends a whole body. If the receiver goes away, the rest is read all the same, because a Git
+    /// client reads the reason only after it has sent everything.
     pub(crate) async fn pass_on(self, body: Body, silence_max: Duration) {
         let mut body = body.into_data_stream();
         loop {
@@ -183,8 +185,9 @@ impl Drop for Reader {
     }
 }
 
-/// The same body, but if it is dropped before its end, the rest is read and discarded for a moment. Otherwise an early
-/// refusal would reset the stream or close the connection, and a caller that is still sending would never see it.
+/// The same body, but if it is dropped before its end, the rest is read and discarded for a moment.
+/// Otherwise an early refusal would reset the stream or close the connection, and a caller that is
+/// still sending would never see it.
 pub(crate) fn drain_on_drop(body: Body) -> Body {
     if body.is_end_stream() {
         return body;

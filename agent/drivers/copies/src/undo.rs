@@ -49,7 +49,8 @@ impl Gateway {
         Ok(self.refs(&self.name(ItemKind::Git, repository)?).await?.log)
     }
 
-    /// Sets the refs that the push of this version has changed back to what they were. This is for operators.
+    /// Sets the refs that the push of this version has changed back to what they were. This is for
+    /// operators.
     ///
     /// # Errors
     /// [`ErrorKind::Unexpected`] if one of them has changed again since. A retry is safe.
@@ -119,11 +120,12 @@ impl Gateway {
             .await
     }
 
-    /// Clears the log of a repository, and deletes every object that no ref leads to. This is for operators.
+    /// Clears the log of a repository, and deletes every object that no ref leads to. This is for
+    /// operators.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if a storage node has not confirmed it. That node deletes the objects when it catches up.
-    /// A retry is safe.
+    /// [`ErrorKind::Unavailable`] if a storage node has not confirmed it. That node deletes the
+    /// objects when it catches up. A retry is safe.
     pub async fn prune(&self, repository: &str) -> Result<Written, Error> {
         let name = self.name(ItemKind::Git, repository)?;
         self.refs(&name).await?;
@@ -236,10 +238,12 @@ impl Gateway {
             .map_or(Ok(()), Err)
     }
 
-    /// Brings a removed item back from the trash, in its latest version or in the given one. This is for operators.
+    /// Brings a removed item back from the trash, in its latest version or in the given one. This
+    /// is for operators.
     ///
     /// # Errors
-    /// [`ErrorKind::Unexpected`] if the name is in use. [`ErrorKind::Absent`] if the trash does not have it. A retry is safe.
+    /// [`ErrorKind::Unexpected`] if the name is in use. [`ErrorKind::Absent`] if the trash does not
+    /// have it. A retry is safe.
     pub async fn restore(&self, name: &ItemName, version: Option<u64>) -> Result<Written, Error> {
         // A storage node that was left out may have a later version than all others.
         let ensure_latest_is_known = |left_out: Option<Error>| match left_out {
@@ -282,8 +286,9 @@ impl Gateway {
         outcome
     }
 
-    /// Waits until the copies of a removed item have reached the trash. An older item of that name would be restored
-    /// otherwise, and would replace them. Returns why a storage node was left out, if one was.
+    /// Waits until the copies of a removed item have reached the trash. An older item of that name
+    /// would be restored otherwise, and would replace them. Returns why a storage node was left
+    /// out, if one was.
     async fn until_dropped(&self, name: &ItemName) -> Result<Option<Error>, Error> {
         let request = PeerRequest::Item(name.clone(), ItemRequest::CurrentVersion);
         let deadline = Instant::now() + NEEDED_WITHIN;
@@ -291,7 +296,8 @@ impl Gateway {
         let mut left_out = None;
         loop {
             Condition::Absent.check(name, self.locate(name).await?.as_ref())?;
-            // A silent node delays the round, and the others' answers may be out of date by its end.
+            // A silent node delays the round, and the others' answers may be out of date by its
+            // end.
             let is_last_round = Instant::now() >= deadline;
             let asked = self.ask_all::<VersionId>(&awaited, &request, &Bytes::new());
             let Gathered { replies, error } = gather(asked, awaited.len(), NEEDED_WITHIN).await;

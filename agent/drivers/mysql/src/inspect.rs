@@ -1,4 +1,5 @@
-//! Reads an instance for `tenure adopt` and `tenure check`. It uses connections of its own, and changes nothing.
+//! Reads an instance for `tenure adopt` and `tenure check`. It uses connections of its own, and
+//! changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -24,8 +25,8 @@ use crate::sql::{self, Right, rights};
 const WITHIN: Duration = Duration::from_secs(2);
 const OLDEST_MYSQL: [u32; 3] = [8, 0, 26];
 
-/// The variables whose change applications would notice, or with which a replica stores other data than its primary. The
-/// list has the names of both dialects.
+/// The variables whose change applications would notice, or with which a replica stores other data
+/// than its primary. The list has the names of both dialects.
 const COMPARED: [&str; 20] = [
     "auto_increment_increment",
     "autocommit",

@@ -1,32 +1,37 @@
-//! The driver of MariaDB and MySQL: how the agent promotes, fences, pauses and attaches an instance.
+//! The driver of MariaDB and MySQL: how the agent promotes, fences, pauses and attaches an
+//! instance.
 //!
-//! `read/` reads the instance into `facts/`, `plan/` chooses each step from those, and `run/` takes it. `sql.rs` has every
-//! statement that the agent sends. `plan/rejoin.rs` tells what happens to an instance that returns with writes of its own.
+//! `read/` reads the instance into `facts/`, `plan/` chooses each step from those, and `run/` takes
+//! it. `sql.rs` has every statement that the agent sends. `plan/rejoin.rs` tells what happens to an
+//! instance that returns with writes of its own.
 //!
 //! # What it relies on
 //!
-//! * The fence is `read_only` (MySQL: `super_read_only`). Setting it waits for running commits and blocks new
-//!   ones. The agent ends connections that delay it. Writers' accounts must have neither `SUPER` nor `READ
-//!   ONLY ADMIN` (MySQL: `CONNECTION ADMIN`), because these rights write past the fence.
-//! * The server's configuration file sets `read_only`. So a restarted server takes no writes until the agent
-//!   promotes it.
-//! * A position is the epoch written into the data, and the number of transactions (`lineage`, `gtid`). A
-//!   replica counts all transactions that it received, because it acknowledged them. It applies them before
-//!   it takes writes. Before it follows another primary, it applies them or counts as a new store (`plan`).
-//!   It also counts as a new store if anybody else makes it discard them (`relay_log`).
-//! * With `write_acks`, commits wait for replicas: semi-synchronous replication at `AFTER_SYNC`. The timeout
-//!   is the longest possible, so commits never fall back to no wait. The agent sets this before it lets
-//!   writes in, and keeps it while the primary takes writes. Only an adopted primary starts to wait later
-//!   (`plan`). The agent ends a wait only by disconnecting the clients (`fence`, `ack_waits`).
-//! * To stop a replica from acknowledging, the primary locks its account and ends its connection (`accounts`).
-//!   Only then does Tenure's log say that this replica does not count. Only after that may fewer replicas
-//!   acknowledge a commit.
-//! * A server that recovers from a crash with `rpl_semi_sync_slave_enabled` set discards transactions. These
-//!   are the ones that no replica had acknowledged, and nothing saves them. So the agent sets this variable
-//!   only while the server runs.
-//! * The driver fences a restarted server before it reports anything about it. A restarted primary that keeps
-//!   its commits counts as the same store. A restarted replica counts as a new store, because it may have
-//!   lost what it had received.
+//! * The fence is `read_only` (MySQL: `super_read_only`). Setting it waits for running commits and
+//!   blocks new ones. The agent ends connections that delay it. Writers' accounts must have neither
+//!   `SUPER` nor `READ ONLY ADMIN` (MySQL: `CONNECTION ADMIN`), because these rights write past the
+//!   fence.
+//! * The server's configuration file sets `read_only`. So a restarted server takes no writes until
+//!   the agent promotes it.
+//! * A position is the epoch written into the data, and the number of transactions (`lineage`,
+//!   `gtid`). A replica counts all transactions that it received, because it acknowledged them. It
+//!   applies them before it takes writes. Before it follows another primary, it applies them or
+//!   counts as a new store (`plan`). It also counts as a new store if anybody else makes it discard
+//!   them (`relay_log`).
+//! * With `write_acks`, commits wait for replicas: semi-synchronous replication at `AFTER_SYNC`.
+//!   The timeout is the longest possible, so commits never fall back to no wait. The agent sets
+//!   this before it lets writes in, and keeps it while the primary takes writes. Only an adopted
+//!   primary starts to wait later (`plan`). The agent ends a wait only by disconnecting the clients
+//!   (`fence`, `ack_waits`).
+//! * To stop a replica from acknowledging, the primary locks its account and ends its connection
+//!   (`accounts`). Only then does Tenure's log say that this replica does not count. Only after
+//!   that may fewer replicas acknowledge a commit.
+//! * A server that recovers from a crash with `rpl_semi_sync_slave_enabled` set discards
+//!   transactions. These are the ones that no replica had acknowledged, and nothing saves them. So
+//!   the agent sets this variable only while the server runs.
+//! * The driver fences a restarted server before it reports anything about it. A restarted primary
+//!   that keeps its commits counts as the same store. A restarted replica counts as a new store,
+//!   because it may have lost what it had received.
 
 mod connection;
 mod facts;
@@ -95,8 +100,8 @@ struct Mysql {
     pause: Option<pause::Pause>,
     waits: ack_waits::AckWaits,
     old_clients: Option<read::OldClients>,
-    /// After a promotion: the fence of the primary before. It ends when this instance loses its role, because the former
-    /// primary may then get the role back.
+    /// After a promotion: the fence of the primary before. It ends when this instance loses its
+    /// role, because the former primary may then get the role back.
     deposing: LongStep<Predecessor, ()>,
     limit: connection_limit::LimitWatch,
     earlier: read::Earlier,
@@ -110,7 +115,8 @@ struct Mysql {
     copying: Option<copy_progress::Copying>,
     /// As [`facts::CopyFacts::has_ended`].
     has_copy_ended: bool,
-    /// The primary's tables when the latest copy began. None before the first copy of this agent process.
+    /// The primary's tables when the latest copy began. None before the first copy of this agent
+    /// process.
     copied_tables: Option<tables::Tables>,
     primary_reader: primary_gtids::PrimaryReader,
     checks: checks::Checks,

@@ -1,10 +1,12 @@
 //! Gives an instance back to the operator, with plain replication and without Tenure's accounts.
 //!
-//! The primary comes first, and makes one ordinary account for all replicas, because the agent never knew the password of
-//! the operator's own. The replicas still need the agent's account at the primary, so the last of them removes it there.
+//! The primary comes first, and makes one ordinary account for all replicas, because the agent
+//! never knew the password of the operator's own. The replicas still need the agent's account at
+//! the primary, so the last of them removes it there.
 //!
-//! A replica that is not connected may still have to leave. So each replica drops its own account at the primary as its
-//! last step, and a replica is the last one only if no other has an open account there.
+//! A replica that is not connected may still have to leave. So each replica drops its own account
+//! at the primary as its last step, and a replica is the last one only if no other has an open
+//! account there.
 
 use std::time::Duration;
 
@@ -259,7 +261,8 @@ impl<'a> Release<'a> {
         } = self.settings;
         let former = self.notes.former;
         let former = former.for_replica_of(&self.status_of(primary).await?.semi);
-        // A replica that does not acknowledge uses a shared account, so nothing else would show that it has yet to leave.
+        // A replica that does not acknowledge uses a shared account, so nothing else would show
+        // that it has yet to leave.
         let open = sql::open_replica_account(&self.account, replication_password, tls.as_ref());
         self.change(primary, "opening this replica's account", &open, access)
             .await?;
@@ -305,15 +308,16 @@ impl<'a> Release<'a> {
         Ok(former)
     }
 
-    /// Whether some replica has yet to leave. The accounts are read last, because a replica opens its account before it
-    /// disconnects.
+    /// Whether some replica has yet to leave. The accounts are read last, because a replica opens
+    /// its account before it disconnects.
     async fn has_managed_replica(&mut self, primary: &Endpoint) -> Result<bool, StoreError> {
         let is_ours = |account: &Row| account.text("user").starts_with(REPLICA_PREFIX);
         let is_open = |account: &Row| account.text("user") != READER && !account.is_on("locked");
         let attached = self.read(primary, &sql::attached_replicas()).await?;
         let accounts = sql::accounts(self.dialect, OWN_ACCOUNT);
         let accounts = self.read(primary, &accounts).await?;
-        // An idle primary can take seconds to notice that the connection of a dropped account has ended.
+        // An idle primary can take seconds to notice that the connection of a dropped account has
+        // ended.
         let is_used = |account: &Row| {
             attached
                 .iter()
@@ -324,7 +328,8 @@ impl<'a> Release<'a> {
             .any(|account| is_ours(account) && (is_open(account) || is_used(account))))
     }
 
-    /// Drops this instance's account at the primary, and all else that Tenure has there once no replica needs it.
+    /// Drops this instance's account at the primary, and all else that Tenure has there once no
+    /// replica needs it.
     async fn clean_primary(
         &mut self,
         primary: &Endpoint,
@@ -356,7 +361,8 @@ impl<'a> Release<'a> {
         self.drop_accounts(primary, access).await
     }
 
-    /// An account that drops itself has lost its right to write to a read-only MySQL by the time of the commit.
+    /// An account that drops itself has lost its right to write to a read-only MySQL by the time of
+    /// the commit.
     async fn keeps_own_account(&mut self, at: &Endpoint) -> Result<bool, StoreError> {
         Ok(self.dialect == Dialect::MySql
             && self.settings.login.username == OWN_ACCOUNT

@@ -1,4 +1,5 @@
-//! The agent goes on without a journal that it cannot read, so only this test notices a changed format.
+//! The agent goes on without a journal that it cannot read, so only this test notices a changed
+//! format.
 
 use std::path::Path;
 

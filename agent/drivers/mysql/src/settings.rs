@@ -26,8 +26,8 @@ struct RawSettings {
     username: String,
     password: Option<String>,
     password_file: Option<PathBuf>,
-    /// The secret from which the agent derives the passwords of the accounts that it creates. By default the agent's
-    /// own password.
+    /// The secret from which the agent derives the passwords of the accounts that it creates. By
+    /// default the agent's own password.
     replication_password: Option<String>,
     replication_password_file: Option<PathBuf>,
     tls: Option<TlsSettings>,
@@ -102,8 +102,8 @@ pub(crate) struct Settings {
     pub(crate) process: ProcessSettings,
     /// How long one round trip may take.
     pub(crate) answer_within: Duration,
-    /// How long a fence waits for running commits before it ends every connection. After twice this time, the agent
-    /// stops or kills the instance if the settings allow that.
+    /// How long a fence waits for running commits before it ends every connection. After twice this
+    /// time, the agent stops or kills the instance if the settings allow that.
     pub(crate) fence_within: Duration,
     /// How long the agent waits for the link when an instance begins to follow.
     pub(crate) link_within: Duration,
@@ -112,7 +112,8 @@ pub(crate) struct Settings {
     /// How long one call waits for the instance to apply what it received.
     pub(crate) apply_within: Duration,
     pub(crate) on_diverged: OnDiverged,
-    /// Accounts that may stay attached although they are not members, because they acknowledge nothing.
+    /// Accounts that may stay attached although they are not members, because they acknowledge
+    /// nothing.
     pub(crate) readers: Vec<String>,
     pub(crate) save_dir: PathBuf,
     pub(crate) saved_bytes_max: u64,

@@ -1,22 +1,24 @@
 //! All SQL that the agent ever sends to MariaDB or MySQL, in one file that a DBA can audit.
 //!
-//! A connection accepts only a [`Query`] or a [`Change`], and only this file can construct them. The file has three
-//! sections:
+//! A connection accepts only a [`Query`] or a [`Change`], and only this file can construct them.
+//! The file has three sections:
 //!
 //! 1. **Reads** change nothing beyond the agent's own session.
 //! 2. **Writes** change the server, its data or the sessions of others.
-//! 3. **Statements for an administrator** are printed by `tenure adopt` and `tenure check`, and never sent.
+//! 3. **Statements for an administrator** are printed by `tenure adopt` and `tenure check`, and
+//!    never sent.
 //!
-//! Only a step of a plan and the fence can send a write, because the connection demands their `WriteAccess`. There are two
-//! exceptions, and no others:
+//! Only a step of a plan and the fence can send a write, because the connection demands their
+//! `WriteAccess`. There are two exceptions, and no others:
 //!
 //! * The probe's own task sends [`test_write`] to a primary, under an account that a fence stops.
-//! * A new connection for steps first sends [`kill`] for the agent's own previous one, so that no abandoned statement
-//!   takes effect later. If that connection waits for replicas on behalf of clients, those must be ended before it.
+//! * A new connection for steps first sends [`kill`] for the agent's own previous one, so that no
+//!   abandoned statement takes effect later. If that connection waits for replicas on behalf of
+//!   clients, those must be ended before it.
 //!
-//! Each entry names the privileges that it needs. Where two are separated by a slash, the first is MariaDB's and the second
-//! is MySQL's. An entry that names none needs none. Besides these statements, `mariadb-backup` sends its own under the
-//! agent's account.
+//! Each entry names the privileges that it needs. Where two are separated by a slash, the first is
+//! MariaDB's and the second is MySQL's. An entry that names none needs none. Besides these
+//! statements, `mariadb-backup` sends its own under the agent's account.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -84,7 +86,8 @@ fn quoted(text: &str) -> String {
     format!("'{text}'")
 }
 
-/// A text as a plain literal. Statements about accounts, TLS files and cloning accept no expression.
+/// A text as a plain literal. Statements about accounts, TLS files and cloning accept no
+/// expression.
 fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
@@ -100,7 +103,8 @@ fn id_list(ids: &[u64]) -> String {
 
 /// The connection for steps holds this named lock.
 const STEPS_LOCK: &str = "tenure-steps";
-/// The connection of a pause holds this named lock. So each reading shows a pause, also one that was abandoned.
+/// The connection of a pause holds this named lock. So each reading shows a pause, also one that
+/// was abandoned.
 const PAUSE_LOCK: &str = "tenure-pause";
 
 // =====================================================================================================================
@@ -109,9 +113,10 @@ const PAUSE_LOCK: &str = "tenure-pause";
 
 // ----- The agent's own session -----
 
-/// The first statements on each connection. They keep the server from closing it while it is idle. They also
-/// limit how long a statement waits for a lock. The other settings would change what the agent's statements mean, if the
-/// session took them from the server. Only MariaDB reads the comment.
+/// The first statements on each connection. They keep the server from closing it while it is idle.
+/// They also limit how long a statement waits for a lock. The other settings would change what the
+/// agent's statements mean, if the session took them from the server. Only MariaDB reads the
+/// comment.
 pub(crate) fn greeting() -> Query {
     query(
         "SET SESSION wait_timeout = 31536000, lock_wait_timeout = 5, autocommit = 1, \
@@ -168,7 +173,8 @@ pub(crate) fn days_until(date: &str) -> Query {
 
 // ----- Replication -----
 
-/// [`status_without_epochs`], and then the changes of primary that the data record, the latest first.
+/// [`status_without_epochs`], and then the changes of primary that the data record, the latest
+/// first.
 ///
 /// Also needs `SELECT` on `tenure.*`.
 pub(crate) fn status(dialect: Dialect) -> Query {
@@ -178,7 +184,8 @@ pub(crate) fn status(dialect: Dialect) -> Query {
     ))
 }
 
-/// The queries of each reading: replication threads, variables, and the state of the semi-synchronous wait.
+/// The queries of each reading: replication threads, variables, and the state of the
+/// semi-synchronous wait.
 ///
 /// Needs `REPLICA MONITOR` / `REPLICATION CLIENT`.
 pub(crate) fn status_without_epochs(dialect: Dialect) -> Query {
@@ -212,8 +219,9 @@ pub(crate) fn status_without_epochs(dialect: Dialect) -> Query {
                  WHERE VARIABLE_NAME IN ('RPL_SEMI_SYNC_MASTER_STATUS', 'RPL_SEMI_SYNC_MASTER_CLIENTS')"
             )
         }
-        // A commit moves from `gtid_owned` to `gtid_executed`. In the other order, both could miss it. The
-        // semi-synchronous variables exist only with their plug-ins, so no statement may name one as `@@`.
+        // A commit moves from `gtid_owned` to `gtid_executed`. In the other order, both could miss
+        // it. The semi-synchronous variables exist only with their plug-ins, so no statement may
+        // name one as `@@`.
         Dialect::MySql => format!(
             "SHOW REPLICA STATUS; \
              SELECT @@global.gtid_owned AS owned, @@gtid_executed AS done, @@server_uuid AS author, \
@@ -244,8 +252,9 @@ pub(crate) fn profile(variables: &[&str]) -> Query {
 }
 
 /// The accounts that can log in from other machines, except those for replication and the agent's.
-/// Each row has one thing that an account needs: its login, with a checksum of its password unless that is salted,
-/// or its rights to the rows of one schema or of all. The checksum of a salted password has a column of its own.
+/// Each row has one thing that an account needs: its login, with a checksum of its password unless
+/// that is salted, or its rights to the rows of one schema or of all. The checksum of a salted
+/// password has a column of its own.
 ///
 /// Needs `SELECT` on `mysql.*`.
 pub(crate) fn open_accounts(dialect: Dialect, agent: &str) -> Query {
@@ -314,7 +323,8 @@ pub(crate) fn await_applied(dialect: Dialect, gtids: &Gtids, within: Duration) -
     query(format!("SELECT {function}('{gtids}', {seconds:.3})"))
 }
 
-/// Shows which schemas the binary log leaves out. It needs a lock that commits hold while they wait for replicas.
+/// Shows which schemas the binary log leaves out. It needs a lock that commits hold while they wait
+/// for replicas.
 ///
 /// Needs `BINLOG MONITOR` / `REPLICATION CLIENT`.
 pub(crate) fn binary_log_status(own: &Status) -> Query {
@@ -325,8 +335,8 @@ pub(crate) fn binary_log_status(own: &Status) -> Query {
     }
 }
 
-/// Fails with error 1381 once MariaDB has turned its binary log off, which `log_bin` does not show. Unlike
-/// [`binary_log_status`], it does not wait for commits.
+/// Fails with error 1381 once MariaDB has turned its binary log off, which `log_bin` does not show.
+/// Unlike [`binary_log_status`], it does not wait for commits.
 ///
 /// Needs `BINLOG MONITOR`.
 pub(crate) fn try_binary_log() -> Query {
@@ -360,9 +370,9 @@ pub(crate) enum Whose {
     Applications,
 }
 
-/// Selects the ids of the connections to end. It leaves out replicas, and agents that run a statement.
-/// [`Whose::Clients`] includes idle connections under the agent's account. Anybody may have opened those, and
-/// an agent reconnects.
+/// Selects the ids of the connections to end. It leaves out replicas, and agents that run a
+/// statement. [`Whose::Clients`] includes idle connections under the agent's account. Anybody may
+/// have opened those, and an agent reconnects.
 pub(crate) fn connections(whose: Whose, agent: &str) -> Query {
     let which = match whose {
         Whose::Writers => format!(
@@ -389,8 +399,8 @@ pub(crate) fn writers_and_replicas(agent: &str) -> Query {
     ))
 }
 
-/// The appliers and all clients, when one of them blocks a step. While an applier runs a statement, its command is
-/// `Query`.
+/// The appliers and all clients, when one of them blocks a step. While an applier runs a statement,
+/// its command is `Query`.
 pub(crate) fn appliers_and_clients(agent: &str) -> Query {
     let clients = connections(Whose::Clients, agent).0;
     query(format!(
@@ -404,8 +414,8 @@ pub(crate) fn receiver_threads() -> Query {
     query("SELECT ID AS id FROM information_schema.PROCESSLIST WHERE COMMAND = 'Slave_IO'")
 }
 
-/// The connections that read the binary log. A replica that logged in before its account was locked may ask for the binary
-/// log a moment later, so it counts too.
+/// The connections that read the binary log. A replica that logged in before its account was locked
+/// may ask for the binary log a moment later, so it counts too.
 pub(crate) fn attached_replicas() -> Query {
     query(format!(
         "SELECT ID AS id, USER AS user, HOST AS host FROM information_schema.PROCESSLIST \
@@ -413,7 +423,8 @@ pub(crate) fn attached_replicas() -> Query {
     ))
 }
 
-/// The connections that commit, but only if one of `ids` waits for replicas. They must be ended before that one.
+/// The connections that commit, but only if one of `ids` waits for replicas. They must be ended
+/// before that one.
 pub(crate) fn commits_behind(ids: &[u64]) -> Query {
     let ids = id_list(ids);
     query(format!(
@@ -431,8 +442,8 @@ pub(crate) fn count_connections(ids: &[u64]) -> Query {
     ))
 }
 
-/// What the test write on this connection waits for. A commit that waits for replicas also blocks the commits behind it.
-/// So this looks for such a commit, not only at the probe's.
+/// What the test write on this connection waits for. A commit that waits for replicas also blocks
+/// the commits behind it. So this looks for such a commit, not only at the probe's.
 pub(crate) fn wait_of(connection: u32) -> Query {
     query(format!(
         "SELECT STATE AS state, STATE LIKE '%semi-sync ACK%' AS waits FROM information_schema.PROCESSLIST \
@@ -588,8 +599,8 @@ pub(crate) fn tables(dialect: Dialect) -> Query {
     ))
 }
 
-/// About how many bytes a copy has, and how many it takes on disk. It adds up the sizes of files: the agent may lack the
-/// right to see those of tables.
+/// About how many bytes a copy has, and how many it takes on disk. It adds up the sizes of files:
+/// the agent may lack the right to see those of tables.
 ///
 /// Needs `PROCESS`.
 pub(crate) fn data_size(dialect: Dialect) -> Query {
@@ -603,7 +614,8 @@ pub(crate) fn data_size(dialect: Dialect) -> Query {
     ))
 }
 
-/// Where MariaDB has files that belong to its data. `mariadb-backup` puts InnoDB's into the data directory.
+/// Where MariaDB has files that belong to its data. `mariadb-backup` puts InnoDB's into the data
+/// directory.
 pub(crate) fn file_places() -> Query {
     query(
         "SELECT @@socket AS socket, @@datadir AS datadir, @@log_bin_basename AS logs, @@log_bin_index AS log_index, \
@@ -668,16 +680,16 @@ pub(crate) fn unlogged(inner: Change) -> Change {
     in_order([change(UNLOGGED), inner, change(LOGGED)])
 }
 
-/// Like [`unlogged`], in a fenced MySQL. While it is super-read-only, it refuses even statements outside the binary log.
-/// The caller must send [`read_only`] afterwards, also after an error.
+/// Like [`unlogged`], in a fenced MySQL. While it is super-read-only, it refuses even statements
+/// outside the binary log. The caller must send [`read_only`] afterwards, also after an error.
 pub(crate) fn unlogged_despite_fence(inner: Change) -> Change {
     in_order([allow_administrators(), unlogged(inner)])
 }
 
 /// What must follow a change that the server has refused in the middle. None if nothing must.
 ///
-/// The statements that end a transaction and turn the log on again did not run. Without this, later statements on the
-/// same connection would be refused, or would reach no replica.
+/// The statements that end a transaction and turn the log on again did not run. Without this, later
+/// statements on the same connection would be refused, or would reach no replica.
 pub(crate) fn clean_up_after(refused: &Change) -> Option<Change> {
     let mut undo = Vec::new();
     if refused.0.contains("BEGIN;") {
@@ -701,14 +713,16 @@ pub(crate) fn read_only(dialect: Dialect) -> Change {
     })
 }
 
-/// Lets administrators write to a read-only MySQL. It neither installs plug-ins nor clones while it is super-read-only.
+/// Lets administrators write to a read-only MySQL. It neither installs plug-ins nor clones while it
+/// is super-read-only.
 pub(crate) fn allow_administrators() -> Change {
     change("SET GLOBAL super_read_only = 0")
 }
 
 /// Ends a connection.
 ///
-/// Needs `CONNECTION ADMIN` / `CONNECTION_ADMIN`. For an administrator's connection, MySQL also needs `SYSTEM_USER`.
+/// Needs `CONNECTION ADMIN` / `CONNECTION_ADMIN`. For an administrator's connection, MySQL also
+/// needs `SYSTEM_USER`.
 pub(crate) fn kill(id: u64) -> Change {
     change(format!("KILL CONNECTION {id}"))
 }
@@ -727,16 +741,16 @@ pub(crate) fn let_clients_in() -> Change {
     change("SET GLOBAL offline_mode = 0")
 }
 
-/// Ends the wait of MySQL's commits for replicas. Only one of the two plug-ins exists, so one of these fails. No client may
-/// be connected, because it would be told that its commit succeeded.
+/// Ends the wait of MySQL's commits for replicas. Only one of the two plug-ins exists, so one of
+/// these fails. No client may be connected, because it would be told that its commit succeeded.
 pub(crate) fn end_waits() -> [Change; 2] {
     ["source", "master"].map(|word| change(format!("SET GLOBAL rpl_semi_sync_{word}_enabled = 0")))
 }
 
 // ----- The pause of writes -----
 
-/// Names the connection of a pause. The server ends an idle connection itself, in case that it does not hear of the agent's
-/// end.
+/// Names the connection of a pause. The server ends an idle connection itself, in case that it does
+/// not hear of the agent's end.
 pub(crate) fn prepare_pause(lasting: Duration) -> Change {
     let seconds = lasting.as_secs() + 1;
     change(format!(
@@ -756,14 +770,16 @@ pub(crate) fn end_pause() -> Change {
     change(format!("UNLOCK TABLES; DO RELEASE_LOCK('{PAUSE_LOCK}')"))
 }
 
-/// Makes the instance read-only while the pause's lock is held, so that no write comes in between. Then ends the pause.
+/// Makes the instance read-only while the pause's lock is held, so that no write comes in between.
+/// Then ends the pause.
 pub(crate) fn end_pause_read_only(dialect: Dialect) -> Change {
     in_order([read_only(dialect), end_pause()])
 }
 
 // ----- Promotion -----
 
-/// Stops replication if the instance is read-only and has any, and then does [`promote_without_stop`].
+/// Stops replication if the instance is read-only and has any, and then does
+/// [`promote_without_stop`].
 pub(crate) fn promote(own: &Status, role: PrimaryRole) -> Change {
     let must_stop = own.read_only && own.replica().is_some();
     let stop = must_stop.then(|| stop_replication(own.dialect));
@@ -772,8 +788,8 @@ pub(crate) fn promote(own: &Status, role: PrimaryRole) -> Change {
 
 /// Writes the epoch into the data, and opens a read-only instance.
 ///
-/// In this order no client's write is acknowledged by fewer replicas than asked for. The agent's own
-/// write comes before the wait, because no replica can acknowledge it yet.
+/// In this order no client's write is acknowledged by fewer replicas than asked for. The agent's
+/// own write comes before the wait, because no replica can acknowledge it yet.
 pub(crate) fn promote_without_stop(own: &Status, role: PrimaryRole) -> Change {
     let mut all = Vec::new();
     if own.read_only {
@@ -801,8 +817,8 @@ fn allow_only_the_agent(dialect: Dialect) -> Change {
     })
 }
 
-/// Lets the instance take writes. An agent that ended during a fence may have left MySQL offline, so this
-/// ends that too.
+/// Lets the instance take writes. An agent that ended during a fence may have left MySQL offline,
+/// so this ends that too.
 ///
 /// Needs `READ_ONLY ADMIN` / `CONNECTION_ADMIN`.
 fn allow_writes(dialect: Dialect) -> Change {
@@ -853,12 +869,12 @@ pub(crate) fn set_ack_count(plugins: Plugins, count: u64) -> Change {
     set_as_source(plugins, format!("wait_for_{replica}_count = {count}"))
 }
 
-/// Makes a replica acknowledge what it has written to its relay log. The agent sets this only while the
-/// server runs. A server that recovers from a crash with this set discards transactions that no replica
-/// had acknowledged. It does not save them (MDEV-21117).
+/// Makes a replica acknowledge what it has written to its relay log. The agent sets this only while
+/// the server runs. A server that recovers from a crash with this set discards transactions that no
+/// replica had acknowledged. It does not save them (MDEV-21117).
 ///
-/// When MariaDB stops receiving, it first tries to end its connection at the primary. A frozen primary
-/// delays that until the timeout: 5 s by default, and 1 s at least.
+/// When MariaDB stops receiving, it first tries to end its connection at the primary. A frozen
+/// primary delays that until the timeout: 5 s by default, and 1 s at least.
 fn acknowledge(dialect: Dialect, plugins: Plugins, is_on: bool) -> Change {
     let also = match dialect {
         Dialect::MariaDb => change("SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1"),
@@ -871,8 +887,8 @@ fn acknowledge(dialect: Dialect, plugins: Plugins, is_on: bool) -> Change {
     ])
 }
 
-/// Restores the operator's settings when Tenure gives the instance back. The wait point stays, because a commit that is
-/// between the two points would wait at neither or at both.
+/// Restores the operator's settings when Tenure gives the instance back. The wait point stays,
+/// because a commit that is between the two points would wait at neither or at both.
 pub(crate) fn restore_semi_sync(dialect: Dialect, plugins: Plugins, former: Former) -> Change {
     let replica = plugins.of_source().replica();
     let waits_alone = u8::from(former.waits_alone);
@@ -894,8 +910,8 @@ pub(crate) fn restore_semi_sync(dialect: Dialect, plugins: Plugins, former: Form
 
 // ----- Replication. These need `REPLICATION SLAVE ADMIN` / `REPLICATION_SLAVE_ADMIN`, and each `RESET` needs `RELOAD`. -----
 
-/// Names the primary, makes a member acknowledge, and starts replication under the replica's own account. `secret` is
-/// the one from which the agent derives passwords.
+/// Names the primary, makes a member acknowledge, and starts replication under the replica's own
+/// account. `secret` is the one from which the agent derives passwords.
 pub(crate) fn attach(
     own: &Status,
     primary: &Endpoint,
@@ -910,8 +926,9 @@ pub(crate) fn attach(
     ])
 }
 
-/// As [`attach`], for a stopped replica that Tenure gives back. It acknowledges as it did before Tenure. That must be set
-/// before the start: once a running receiver of MySQL is told not to acknowledge, its next connection ends it for good.
+/// As [`attach`], for a stopped replica that Tenure gives back. It acknowledges as it did before
+/// Tenure. That must be set before the start: once a running receiver of MySQL is told not to
+/// acknowledge, its next connection ends it for good.
 pub(crate) fn attach_released(
     own: &Status,
     primary: &Endpoint,
@@ -921,7 +938,8 @@ pub(crate) fn attach_released(
     former: Former,
 ) -> Change {
     let mut all = vec![name_primary(own, primary, user, secret, tls)];
-    // MySQL would give up after ten attempts, and no agent would start it again. MariaDB tries for more than a day.
+    // MySQL would give up after ten attempts, and no agent would start it again. MariaDB tries for
+    // more than a day.
     if own.dialect == Dialect::MySql {
         all.push(change(
             "CHANGE REPLICATION SOURCE TO SOURCE_RETRY_COUNT = 864000",
@@ -973,8 +991,8 @@ fn name_primary(
     })
 }
 
-/// Replaces the relay log of a stopped replica, and the records that point into it. Run [`attach`] next. The reset also
-/// ends a delay, so this sets it again.
+/// Replaces the relay log of a stopped replica, and the records that point into it. Run [`attach`]
+/// next. The reset also ends a delay, so this sets it again.
 pub(crate) fn renew_relay_log(dialect: Dialect, delay_s: u64) -> Change {
     change(match dialect {
         Dialect::MariaDb => format!("RESET SLAVE; CHANGE MASTER TO MASTER_DELAY = {delay_s}"),
@@ -984,7 +1002,8 @@ pub(crate) fn renew_relay_log(dialect: Dialect, delay_s: u64) -> Change {
     })
 }
 
-/// Sets MariaDB's `gtid_slave_pos`, unless it is right. That rewrites a table, which delays a failover by about 10 ms.
+/// Sets MariaDB's `gtid_slave_pos`, unless it is right. That rewrites a table, which delays a
+/// failover by about 10 ms.
 ///
 /// The position never moves back and loses no domain, or the replica would apply transactions
 /// twice.
@@ -1041,8 +1060,8 @@ pub(crate) fn start_applier(dialect: Dialect) -> Change {
     })
 }
 
-/// Makes a stopped MariaDB keep its relay log when somebody starts it, which it does only without GTIDs. The account
-/// keeps it from receiving by file and position. [`attach`] undoes both.
+/// Makes a stopped MariaDB keep its relay log when somebody starts it, which it does only without
+/// GTIDs. The account keeps it from receiving by file and position. [`attach`] undoes both.
 pub(crate) fn keep_relay_log(file: &str, offset: u64) -> Change {
     let file = literal(file);
     change(format!(
@@ -1070,8 +1089,8 @@ pub(crate) fn remove_channel(dialect: Dialect, name: &str) -> Change {
     })
 }
 
-/// **Destructive.** Deletes the binary logs and the relay logs, and sets the GTIDs. `state` is MariaDB's
-/// `gtid_binlog_state`.
+/// **Destructive.** Deletes the binary logs and the relay logs, and sets the GTIDs. `state` is
+/// MariaDB's `gtid_binlog_state`.
 ///
 /// MariaDB also needs `REPLICATION MASTER ADMIN`.
 pub(crate) fn reset_gtids(own: &Status, state: &str, gtids: &Gtids) -> Change {
@@ -1106,8 +1125,9 @@ fn position_after_reset(own: &Replication, gtids: &Gtids) -> Gtids {
     gtids.with(&own.follows_from.outside_domains_of(&own.done.with(gtids)))
 }
 
-/// Commits these GTIDs at a MySQL primary without any change, because a replica has logged them and they changed no data.
-/// After an error a connection keeps its `GTID_NEXT`, so it must not be used again.
+/// Commits these GTIDs at a MySQL primary without any change, because a replica has logged them and
+/// they changed no data. After an error a connection keeps its `GTID_NEXT`, so it must not be used
+/// again.
 ///
 /// Needs `SYSTEM_VARIABLES_ADMIN`.
 pub(crate) fn commit_empty(gtids: &[String]) -> Change {
@@ -1120,8 +1140,9 @@ pub(crate) fn commit_empty(gtids: &[String]) -> Change {
 /// The first words of the statement in [`list_events`] that creates the first list.
 pub(crate) const CREATES_EVENTS: &str = "CREATE TABLE IF NOT EXISTS tenure.events (";
 
-/// The first words of statements on the agent's own tables. A server with `binlog_format = MIXED`, which is
-/// MariaDB's default, logs them as text. The agent recognises them there, because they are no reason to copy all data.
+/// The first words of statements on the agent's own tables. A server with `binlog_format = MIXED`,
+/// which is MariaDB's default, logs them as text. The agent recognises them there, because they are
+/// no reason to copy all data.
 pub(crate) const OWN_STATEMENTS: [&str; 8] = [
     CREATES_EVENTS,
     "CREATE TABLE tenure.events_next (",
@@ -1146,7 +1167,8 @@ pub(crate) fn create_tables() -> Change {
     )
 }
 
-/// Replaces those of the agent's tables that somebody has dropped or changed, and writes the epoch again.
+/// Replaces those of the agent's tables that somebody has dropped or changed, and writes the epoch
+/// again.
 pub(crate) fn recreate_tables(broken: &[&str], epoch: Epoch, gtids: &Gtids) -> Change {
     let drop = |table| change(format!("DROP TABLE IF EXISTS tenure.{table}"));
     let drops = broken.iter().map(drop);
@@ -1155,8 +1177,8 @@ pub(crate) fn recreate_tables(broken: &[&str], epoch: Epoch, gtids: &Gtids) -> C
 
 /// The first write of a new primary. A repeated promotion leaves the row of its epoch as it is.
 ///
-/// Old rows stay. If this write deleted them and then reached no replica, the instance would lack rows that its
-/// successor has, and could only rejoin by a full copy.
+/// Old rows stay. If this write deleted them and then reached no replica, the instance would lack
+/// rows that its successor has, and could only rejoin by a full copy.
 pub(crate) fn write_epoch(epoch: Epoch, gtids: &Gtids) -> Change {
     let began = gtids.count();
     change(format!(
@@ -1177,7 +1199,8 @@ pub(crate) fn test_write(epoch: Epoch) -> Change {
     write_progress(1, epoch)
 }
 
-/// A commit whose acknowledgement covers all earlier commits. It has another row than the test write, which may be locked.
+/// A commit whose acknowledgement covers all earlier commits. It has another row than the test
+/// write, which may be locked.
 pub(crate) fn commit_once_more(epoch: Epoch) -> Change {
     write_progress(2, epoch)
 }
@@ -1189,8 +1212,8 @@ fn write_progress(row: u8, epoch: Epoch) -> Change {
     ))
 }
 
-/// Records which scheduled events are on. This replaces the whole table. Changing single rows would stop a replica that has
-/// other rows.
+/// Records which scheduled events are on. This replaces the whole table. Changing single rows would
+/// stop a replica that has other rows.
 pub(crate) fn list_events(on: &BTreeSet<EventName>) -> Change {
     let columns = "(db VARCHAR(64) NOT NULL, name VARCHAR(64) NOT NULL, PRIMARY KEY (db, name)) \
          ENGINE=InnoDB DEFAULT CHARSET=utf8mb4";
@@ -1237,10 +1260,11 @@ fn alter_event(event: &Event, how: &str) -> Change {
 
 // ----- Accounts, plug-ins and variables -----
 
-/// Repairs an account that the agent relies on, or installs a plug-in. `secret` is the one from which the agent derives
-/// passwords.
+/// Repairs an account that the agent relies on, or installs a plug-in. `secret` is the one from
+/// which the agent derives passwords.
 ///
-/// Accounts need `CREATE USER`, and the granted privileges `WITH GRANT OPTION`. Plug-ins need `INSERT` on `mysql.plugin`.
+/// Accounts need `CREATE USER`, and the granted privileges `WITH GRANT OPTION`. Plug-ins need
+/// `INSERT` on `mysql.plugin`.
 pub(crate) fn set_up(setup: &Setup, secret: &Secret, tls: Option<&Tls>) -> Change {
     match setup {
         Setup::InstallSemiSyncPlugin(word) => change(format!(
@@ -1260,7 +1284,8 @@ pub(crate) fn create_replica_account(user: &str, secret: &Secret, tls: Option<&T
     in_order(changes.map(|how| change_account(user, &how, secret, tls)))
 }
 
-/// Makes sure that a replica's account exists and is unlocked, on this server alone. Needs `CREATE USER`.
+/// Makes sure that a replica's account exists and is unlocked, on this server alone. Needs
+/// `CREATE USER`.
 pub(crate) fn open_replica_account(user: &str, secret: &Secret, tls: Option<&Tls>) -> Change {
     unlogged(in_order([
         create_replica_account(user, secret, tls),
@@ -1268,7 +1293,8 @@ pub(crate) fn open_replica_account(user: &str, secret: &Secret, tls: Option<&Tls
     ]))
 }
 
-/// Makes the account with which released replicas go on, also if an earlier release has left it. Needs `CREATE USER`.
+/// Makes the account with which released replicas go on, also if an earlier release has left it.
+/// Needs `CREATE USER`.
 pub(crate) fn create_plain_account(user: &str, secret: &Secret, tls: Option<&Tls>) -> Change {
     in_order([
         create_replica_account(user, secret, tls),
@@ -1276,7 +1302,8 @@ pub(crate) fn create_plain_account(user: &str, secret: &Secret, tls: Option<&Tls
     ])
 }
 
-/// Drops and locks the agent's accounts at a release, each given by its user and host. Needs `CREATE USER`.
+/// Drops and locks the agent's accounts at a release, each given by its user and host. Needs
+/// `CREATE USER`.
 pub(crate) fn retire_accounts(dropped: &[(&str, &str)], locked: &[(&str, &str)]) -> Change {
     let listed = |accounts: &[(&str, &str)]| {
         let named = |(user, host): &(&str, &str)| format!("{}@{}", literal(user), literal(host));
@@ -1332,7 +1359,8 @@ fn change_account(user: &str, how: &AccountChange, secret: &Secret, tls: Option<
     })
 }
 
-/// Corrects one of the variables in [`variables`]: `sync_binlog`, `gtid_strict_mode`, or the timeout of a replica's link.
+/// Corrects one of the variables in [`variables`]: `sync_binlog`, `gtid_strict_mode`, or the
+/// timeout of a replica's link.
 ///
 /// MariaDB needs `BINLOG ADMIN` or `REPLICATION SLAVE ADMIN`.
 pub(crate) fn set_variable(name: &str, value: &str) -> Change {
@@ -1373,7 +1401,8 @@ pub(crate) fn clone_instance(primary: &Endpoint, login: &Login, tls: Option<&Tls
     ))
 }
 
-/// Stops a MariaDB replica whose data directory is about to be replaced, unless the operator has set `stop`.
+/// Stops a MariaDB replica whose data directory is about to be replaced, unless the operator has
+/// set `stop`.
 ///
 /// Needs `SHUTDOWN`.
 pub(crate) fn shutdown() -> Change {
@@ -1431,7 +1460,8 @@ pub(crate) fn rights(dialect: Dialect) -> Vec<Right> {
     all
 }
 
-/// Lets an administrator change a replica of MySQL. The agent undoes it at once, so it must be on the same line as the change.
+/// Lets an administrator change a replica of MySQL. The agent undoes it at once, so it must be on
+/// the same line as the change.
 pub(crate) fn advise_unsealing() -> String {
     format!("{};", allow_administrators().0)
 }
@@ -1457,7 +1487,8 @@ pub(crate) fn rights_for_events(dialect: Dialect, version: &str) -> Right {
     }
 }
 
-/// Keeps the following statements out of the binary log, where they would be errant transactions on a replica.
+/// Keeps the following statements out of the binary log, where they would be errant transactions on
+/// a replica.
 pub(crate) fn advise_unlogged() -> String {
     format!("{UNLOGGED};")
 }
@@ -1552,8 +1583,8 @@ mod tests {
         found
     }
 
-    /// The connection takes only this file's types. So another statement could reach a server only past the connection, by
-    /// the client library's trait for queries.
+    /// The connection takes only this file's types. So another statement could reach a server only
+    /// past the connection, by the client library's trait for queries.
     #[test]
     fn only_the_connection_can_send_a_text() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");

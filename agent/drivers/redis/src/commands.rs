@@ -1,15 +1,19 @@
-//! Every command that Tenure sends to Redis, with the reason for it and the ACL right that it needs.
+//! Every command that Tenure sends to Redis, with the reason for it and the ACL right that it
+//! needs.
 //!
-//! There are three kinds, in three sections. Only this file can construct them, and connections send nothing else, so this
-//! file is all that an audit has to read. If you add a command, add its right to `docs/guides/redis.md`.
+//! There are three kinds, in three sections. Only this file can construct them, and connections
+//! send nothing else, so this file is all that an audit has to read. If you add a command, add its
+//! right to `docs/guides/redis.md`.
 //!
-//! 1. A [`Query`] changes neither data nor settings. Anybody may send one. Three of them look like writes, but concern only
-//!    the agent's own connections: [`name_connection`], [`discard_abandoned_steps`] and [`try_rights`]. A fourth,
+//! 1. A [`Query`] changes neither data nor settings. Anybody may send one. Three of them look like
+//!    writes, but concern only the agent's own connections: [`name_connection`],
+//!    [`discard_abandoned_steps`] and [`try_rights`]. A fourth,
 //!    [`get_probe_key_despite_staleness`], puts a setting back at once.
-//! 2. A [`Change`] needs a `WriteAccess`, which only a step, the fence and `tenure service leave` have.
-//! 3. A [`Signal`] writes the agent's own key or channel, to see that writes are replicated. The probe's task and the
-//!    durable proxies send these without a step. They also send [`unblock`], which concerns only a
-//!    proxy's own connections.
+//! 2. A [`Change`] needs a `WriteAccess`, which only a step, the fence and `tenure service leave`
+//!    have.
+//! 3. A [`Signal`] writes the agent's own key or channel, to see that writes are replicated. The
+//!    probe's task and the durable proxies send these without a step. They also send [`unblock`],
+//!    which concerns only a proxy's own connections.
 //!
 //! A proxy also repeats commands for its clients, with their own logins (`proxy/session.rs`).
 
@@ -93,7 +97,8 @@ pub(crate) enum PauseStage {
 }
 
 impl PauseStage {
-    /// It begins like the probe's key, so a former primary's announcements do not count as writes of its own.
+    /// It begins like the probe's key, so a former primary's announcements do not count as writes
+    /// of its own.
     pub(crate) fn channel(self) -> &'static str {
         match self {
             Self::Stop => "tenure:probe:stop",
@@ -102,8 +107,8 @@ impl PauseStage {
     }
 }
 
-/// Redis must not end the pause of a promotion or of a fence by itself: it would take writes without replicas, or beside
-/// its successor.
+/// Redis must not end the pause of a promotion or of a fence by itself: it would take writes
+/// without replicas, or beside its successor.
 pub(crate) const ENDLESS: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The only key that the agent writes.
@@ -113,7 +118,8 @@ fn probe_key(service: &ServiceName) -> String {
 
 // Section 1: reads.
 
-/// Logs in on a connection that carries a stream. The Redis library sends the same on all others. Needs no right.
+/// Logs in on a connection that carries a stream. The Redis library sends the same on all others.
+/// Needs no right.
 pub(crate) fn auth(username: Option<&str>, password: &str) -> Query {
     match username {
         Some(username) => Query::of(&["AUTH", username, password]),
@@ -126,8 +132,9 @@ pub(crate) fn name_connection(name: &str) -> Query {
     Query::of(&["CLIENT", "SETNAME", name])
 }
 
-/// Closes an earlier connection with the name [`STEPS_NAME`], and so discards the commands that the agent has abandoned
-/// there. Without this, one of them could take effect after a read. It is for no other connection. Needs `+client|kill`.
+/// Closes an earlier connection with the name [`STEPS_NAME`], and so discards the commands that the
+/// agent has abandoned there. Without this, one of them could take effect after a read. It is for
+/// no other connection. Needs `+client|kill`.
 pub(crate) fn discard_abandoned_steps(connection: u64) -> Query {
     Query::of(&["CLIENT", "KILL", "ID", &connection.to_string()])
 }
@@ -152,7 +159,8 @@ pub(crate) fn get_parameter(name: &'static str) -> Query {
     Query::of(&["CONFIG", "GET", name])
 }
 
-/// Asks whether the probe's key is among the keys, because it does not count as data. Needs `+exists`.
+/// Asks whether the probe's key is among the keys, because it does not count as data. Needs
+/// `+exists`.
 pub(crate) fn has_probe_key(service: &ServiceName) -> Query {
     Query::of(&["EXISTS", &probe_key(service)])
 }
@@ -162,8 +170,9 @@ pub(crate) fn get_probe_key(service: &ServiceName) -> Query {
     Query::of(&["GET", &probe_key(service)])
 }
 
-/// Like [`get_probe_key`], for a replica that refuses reads while its link is down. The answer is the second one. Redis
-/// works through one packet before it serves another client, so no application gets a stale read. Needs `+config|set`.
+/// Like [`get_probe_key`], for a replica that refuses reads while its link is down. The answer is
+/// the second one. Redis works through one packet before it serves another client, so no
+/// application gets a stale read. Needs `+config|set`.
 pub(crate) fn get_probe_key_despite_staleness(service: &ServiceName) -> Query {
     let serve_stale_data = |value| Query::of(&["CONFIG", "SET", "replica-serve-stale-data", value]);
     serve_stale_data("yes")
@@ -186,7 +195,8 @@ pub(crate) fn list_replicas() -> Query {
     Query::of(&["CLIENT", "LIST", "TYPE", "replica"])
 }
 
-/// Lists these connections, for which Redis does not have to walk through all its clients. Needs `+client|list`.
+/// Lists these connections, for which Redis does not have to walk through all its clients. Needs
+/// `+client|list`.
 pub(crate) fn list_by_id(connections: &[u64]) -> Query {
     let ids = Vec::from_iter(connections.iter().map(u64::to_string));
     let mut words = vec!["CLIENT", "LIST", "ID"];
@@ -199,17 +209,20 @@ pub(crate) fn list_users() -> Query {
     Query::of(&["ACL", "USERS"])
 }
 
-/// Lists the users with their rules, to warn if the instances differ in them. Needs the optional `+acl|list`.
+/// Lists the users with their rules, to warn if the instances differ in them. Needs the optional
+/// `+acl|list`.
 pub(crate) fn list_user_rules() -> Query {
     Query::of(&["ACL", "LIST"])
 }
 
-/// Asks whether Redis knows these commands, and which of them write. Needs the optional `+command|info`.
+/// Asks whether Redis knows these commands, and which of them write. Needs the optional
+/// `+command|info`.
 pub(crate) fn describe_commands(names: &[&str]) -> Query {
     Query::of(&[&["COMMAND", "INFO"], names].concat())
 }
 
-/// Reads the latest slow commands, to name the one that has blocked Redis. Needs the optional `+slowlog|get`.
+/// Reads the latest slow commands, to name the one that has blocked Redis. Needs the optional
+/// `+slowlog|get`.
 pub(crate) fn slow_log() -> Query {
     Query::of(&["SLOWLOG", "GET", "8"])
 }
@@ -217,8 +230,8 @@ pub(crate) fn slow_log() -> Query {
 /// How many commands [`try_rights`] has.
 pub(crate) const RIGHTS_TRIED: usize = 4;
 
-/// These change nothing, but need the same rights as a failover. Two of them end in an error. Needs `+replicaof`,
-/// `+config|set`, `+client|kill` and `+client|setname`.
+/// These change nothing, but need the same rights as a failover. Two of them end in an error. Needs
+/// `+replicaof`, `+config|set`, `+client|kill` and `+client|setname`.
 pub(crate) fn try_rights() -> Query {
     Query::of(&["REPLICAOF", "tenure-tries", "its-rights"])
         .and(Query::of(&["CONFIG", "SET", "tenure-tries", "its-rights"]))
@@ -233,8 +246,9 @@ pub(crate) fn open_transaction() -> Query {
         .and(Query::of(&["MULTI"]))
 }
 
-/// The other commands of a failover, by their rights. Redis checks the right when it queues a command. These are sent only
-/// inside an open transaction, which ends with its connection and is never executed.
+/// The other commands of a failover, by their rights. Redis checks the right when it queues a
+/// command. These are sent only inside an open transaction, which ends with its connection and is
+/// never executed.
 pub(crate) fn to_queue() -> [(&'static str, Query); 7] {
     [
         ("+client|pause", Query::of(&["CLIENT", "PAUSE", "0"])),
@@ -262,8 +276,8 @@ pub(crate) fn wait(replicas: u32, within: Duration) -> Query {
     ])
 }
 
-/// Waits until the primary and its replicas have synced a barrier to their append-only files. Only a proxy with
-/// `wait_aof` sends it, and needs the right to `WAITAOF` for it.
+/// Waits until the primary and its replicas have synced a barrier to their append-only files. Only
+/// a proxy with `wait_aof` sends it, and needs the right to `WAITAOF` for it.
 pub(crate) fn wait_for_sync(replicas: u32, within: Duration) -> Query {
     let timeout = Millis::from(within).0.to_string();
     Query::of(&["WAITAOF", "1", &replicas.to_string(), &timeout])
@@ -293,14 +307,16 @@ pub(crate) fn count_sentinels() -> Query {
     Query::of(&["PUBSUB", "NUMSUB", "__sentinel__:hello"])
 }
 
-/// Asks a Sentinel for a primary, its replicas and the other Sentinels. Only `tenure import sentinel` sends this.
+/// Asks a Sentinel for a primary, its replicas and the other Sentinels. Only
+/// `tenure import sentinel` sends this.
 pub(crate) fn sentinel_view(primary: &str) -> Query {
     Query::of(&["SENTINEL", "MASTER", primary])
         .and(Query::of(&["SENTINEL", "REPLICAS", primary]))
         .and(Query::of(&["SENTINEL", "SENTINELS", primary]))
 }
 
-/// Chooses the database of the agent's own connection, for a comparison of data. Needs the optional `+select`.
+/// Chooses the database of the agent's own connection, for a comparison of data. Needs the optional
+/// `+select`.
 pub(crate) fn select(database: u32) -> Query {
     Query::of(&["SELECT", &database.to_string()])
 }
@@ -310,17 +326,20 @@ pub(crate) fn scan(cursor: &str) -> Query {
     Query::of(&["SCAN", cursor, "COUNT", "100"])
 }
 
-/// Estimates the size of a value, so that the comparison reads no large one. Needs the optional `+memory|usage`.
+/// Estimates the size of a value, so that the comparison reads no large one. Needs the optional
+/// `+memory|usage`.
 pub(crate) fn memory_usage(key: &str) -> Query {
     Query::of(&["MEMORY", "USAGE", key, "SAMPLES", "100"])
 }
 
-/// Reads the value of a key, for that comparison. Needs the optional `+dump`, and the right to read all keys.
+/// Reads the value of a key, for that comparison. Needs the optional `+dump`, and the right to read
+/// all keys.
 pub(crate) fn dump_key(key: &str) -> Query {
     Query::of(&["DUMP", key])
 }
 
-/// Reads whether a key exists and when it expires, for that comparison. Needs the optional `+pexpiretime`.
+/// Reads whether a key exists and when it expires, for that comparison. Needs the optional
+/// `+pexpiretime`.
 pub(crate) fn get_expiry(key: &str) -> Query {
     Query::of(&["PEXPIRETIME", key])
 }
@@ -332,13 +351,14 @@ pub(crate) fn dump_functions() -> Query {
 
 // Section 2: writes. First the settings.
 
-/// Sets one parameter. `docs/guides/redis.md` lists those that the agent corrects. Needs `+config|set`.
+/// Sets one parameter. `docs/guides/redis.md` lists those that the agent corrects. Needs
+/// `+config|set`.
 pub(crate) fn set_parameter(name: &'static str, value: &str) -> Change {
     Change::of(&["CONFIG", "SET", name, value])
 }
 
-/// Sets how many replicas a write needs, and how recently Redis must have heard from them. Without the second setting,
-/// Redis ignores the first. Needs `+config|set`.
+/// Sets how many replicas a write needs, and how recently Redis must have heard from them. Without
+/// the second setting, Redis ignores the first. Needs `+config|set`.
 pub(crate) fn require_replicas(count: &str, max_lag_s: u64) -> Change {
     set_parameter("min-replicas-max-lag", &max_lag_s.to_string())
         .and(set_parameter("min-replicas-to-write", count))
@@ -354,7 +374,8 @@ pub(crate) fn set_replication_login(user: &str, password: &str) -> Change {
     set_parameter("masteruser", user).and(set_parameter("masterauth", password))
 }
 
-/// Takes the login away, so that the replica cannot copy a restarted primary by itself. Needs `+config|set`.
+/// Takes the login away, so that the replica cannot copy a restarted primary by itself. Needs
+/// `+config|set`.
 pub(crate) fn close_replication_login() -> Change {
     set_replication_login(CLOSED, CLOSED)
 }
@@ -371,18 +392,20 @@ pub(crate) fn replicate_from(host: &str, port: u16) -> Change {
     Change::of(&["REPLICAOF", host, &port.to_string()])
 }
 
-/// Makes the instance a replica of [`NOWHERE`], which keeps its data and its position. Needs `+replicaof`.
+/// Makes the instance a replica of [`NOWHERE`], which keeps its data and its position. Needs
+/// `+replicaof`.
 pub(crate) fn detach() -> Change {
     replicate_from(NOWHERE.0, NOWHERE.1)
 }
 
-/// Aborts somebody's `FAILOVER`, which pauses all writes while it waits. Needs the optional `+failover`.
+/// Aborts somebody's `FAILOVER`, which pauses all writes while it waits. Needs the optional
+/// `+failover`.
 pub(crate) fn abort_failover() -> Change {
     Change::of(&["FAILOVER", "ABORT"])
 }
 
-/// Asks for the replication stream from an offset on, or for all data, to save the writes that the primary lacks. Redis
-/// may fork for it, and may begin a new replication history. Needs `+psync`.
+/// Asks for the replication stream from an offset on, or for all data, to save the writes that the
+/// primary lacks. Redis may fork for it, and may begin a new replication history. Needs `+psync`.
 pub(crate) fn request_stream(from: Option<(&str, u64)>) -> Change {
     match from {
         Some((history, offset)) => Change::of(&["PSYNC", history, &offset.to_string()]),
@@ -396,9 +419,10 @@ pub(crate) fn request_stream(from: Option<(&str, u64)>) -> Change {
 pub(crate) const FENCE_SETTING: usize = 5;
 pub(crate) const FENCE_REPLICATION: usize = 6;
 
-/// The fence outside a switchover. The instance becomes a replica of nowhere. It refuses writes with the error that
-/// clients know from any failover. It accepts no replicas, and disconnects clients that wait for an acknowledgement. If
-/// an operator makes it a primary by hand, it still refuses writes.
+/// The fence outside a switchover. The instance becomes a replica of nowhere. It refuses writes
+/// with the error that clients know from any failover. It accepts no replicas, and disconnects
+/// clients that wait for an acknowledgement. If an operator makes it a primary by hand, it still
+/// refuses writes.
 pub(crate) fn fence(max_lag_s: u64) -> Change {
     refuse_writes(max_lag_s)
         .and(detach())
@@ -407,8 +431,9 @@ pub(crate) fn fence(max_lag_s: u64) -> Change {
         .and(unpause())
 }
 
-/// The fence in a switchover. The instance stays a primary, and its replicas stay attached. The fence is a pause without
-/// an end, as in Redis's own `FAILOVER`. No key expires in it either; these deletions would cost a full resync.
+/// The fence in a switchover. The instance stays a primary, and its replicas stay attached. The
+/// fence is a pause without an end, as in Redis's own `FAILOVER`. No key expires in it either;
+/// these deletions would cost a full resync.
 pub(crate) fn orderly_fence(max_lag_s: u64) -> Change {
     refuse_writes(max_lag_s)
         .and(pause(ENDLESS))
@@ -447,13 +472,14 @@ pub(crate) fn announce_pause(stage: PauseStage) -> Change {
     Change::of(&["PUBLISH", stage.channel(), "soon"])
 }
 
-/// Closes the connection of a paused writer, or of a replica that is no member. Needs `+client|kill`.
+/// Closes the connection of a paused writer, or of a replica that is no member. Needs
+/// `+client|kill`.
 pub(crate) fn disconnect(connection: u64) -> Change {
     Change::of(&["CLIENT", "KILL", "ID", &connection.to_string()])
 }
 
-/// Closes the connections of a former primary's clients, so that they look for the new one. Replicas, subscribers and
-/// the connection that sends this stay. Needs `+client|kill`.
+/// Closes the connections of a former primary's clients, so that they look for the new one.
+/// Replicas, subscribers and the connection that sends this stay. Needs `+client|kill`.
 pub(crate) fn disconnect_clients() -> Change {
     Change::of(&["CLIENT", "KILL", "TYPE", "normal"])
 }
@@ -475,7 +501,8 @@ pub(crate) fn disconnect_account(account: &str) -> Change {
 
 // The replicas' accounts.
 
-/// Makes a replica's account, or restores its rights. This does not change its passwords. Needs `+acl|setuser`.
+/// Makes a replica's account, or restores its rights. This does not change its passwords. Needs
+/// `+acl|setuser`.
 #[rustfmt::skip]
 pub(crate) fn make_account(account: &str) -> Change {
     Change::of(&[
@@ -483,7 +510,8 @@ pub(crate) fn make_account(account: &str) -> Change {
     ])
 }
 
-/// Replaces the password of a replica's account, right before the replica attaches. Needs `+acl|setuser`.
+/// Replaces the password of a replica's account, right before the replica attaches. Needs
+/// `+acl|setuser`.
 pub(crate) fn set_account_password(account: &str, password: &str) -> Change {
     Change::of(&[
         "ACL",
@@ -494,14 +522,16 @@ pub(crate) fn set_account_password(account: &str, password: &str) -> Change {
     ])
 }
 
-/// Deletes a replica's account, which disconnects the replica and locks it out. Needs `+acl|deluser`.
+/// Deletes a replica's account, which disconnects the replica and locks it out. Needs
+/// `+acl|deluser`.
 pub(crate) fn delete_account(account: &str) -> Change {
     Change::of(&["ACL", "DELUSER", account])
 }
 
 // A release.
 
-/// Removes the probe's key at a release. Needs `+set`, or the optional `+del` while Redis's memory is full.
+/// Removes the probe's key at a release. Needs `+set`, or the optional `+del` while Redis's memory
+/// is full.
 pub(crate) fn remove_probe_key(service: &ServiceName) -> Change {
     let key = probe_key(service);
     Change::of(&["SET", &key, "", "PX", "1"]).and(Change::of(&["DEL", &key]))
@@ -514,9 +544,10 @@ pub(crate) fn set_probe_key(service: &ServiceName, value: &str) -> Signal {
     Signal::of(&["SET", &probe_key(service), value])
 }
 
-/// The barrier of a durable proxy: an empty message that moves the replication offset. Every version of Redis can
-/// replicate it. Its channel has the empty name, which not even `PSUBSCRIBE *` matches; a subscriber behind the proxy
-/// would otherwise need a barrier for each barrier. Needs `+publish`, and the rule `&` for that channel.
+/// The barrier of a durable proxy: an empty message that moves the replication offset. Every
+/// version of Redis can replicate it. Its channel has the empty name, which not even `PSUBSCRIBE *`
+/// matches; a subscriber behind the proxy would otherwise need a barrier for each barrier. Needs
+/// `+publish`, and the rule `&` for that channel.
 pub(crate) fn barrier() -> Signal {
     Signal::of(&["PUBLISH", "", ""])
 }

@@ -107,8 +107,8 @@ proptest! {
     }
 }
 
-/// The instance answers `PSYNC` with random bytes. A file may remain only if all requested bytes have
-/// arrived.
+/// The instance answers `PSYNC` with random bytes. A file may remain only if all requested bytes
+/// have arrived.
 #[test]
 fn a_tail_is_saved_completely_or_not_at_all() {
     let answer = prop_oneof![

@@ -1,35 +1,43 @@
-//! The driver of Redis. It makes an instance follow a primary, take writes, refuse writes and pause.
+//! The driver of Redis. It makes an instance follow a primary, take writes, refuse writes and
+//! pause.
 //!
-//! `read/` reads the instance into the values of `facts/`, `plan/` chooses each step from those, and `run/` takes it.
-//! `commands.rs` has every command that is ever sent. `plan/rejoin.rs` says what happens to an instance that returns with
-//! writes of its own.
+//! `read/` reads the instance into the values of `facts/`, `plan/` chooses each step from those,
+//! and `run/` takes it. `commands.rs` has every command that is ever sent. `plan/rejoin.rs` says
+//! what happens to an instance that returns with writes of its own.
 //!
 //! # How it works
 //!
-//! * **Fence.** The driver sets `min-replicas-to-write` to the largest number that Redis accepts. Redis then
-//!   refuses every client's write with `NOREPLICAS`. A replica keeps this setting, so making it a primary by
-//!   hand does not make it take writes. Only a promotion by the agent lifts the fence.
-//! * **Nowhere.** Outside a switchover, a fence also makes the instance a replica of an address where nothing
-//!   listens. No replica can attach to it then. Redis also disconnects clients that wait for an
-//!   acknowledgement.
-//! * **Switchover.** Most applications end at an error, but connect again after a close. So writers stay paused at the
-//!   old primary until their connections end, and at the new one until it has its replicas (`facts::Pause`).
-//! * **Position.** A position is a replication id, an offset, and the previous id. A detached replica keeps them, because
-//!   it becomes a replica of nowhere. `REPLICAOF NO ONE` would give it a new replication id.
-//! * **Addresses.** Each replica announces the address that the service has for it (`replica-announce-ip` and
-//!   `replica-announce-port`). So the primary's `INFO` tells the agent which replicas are attached.
-//! * **Accounts.** Each replica logs in at its primary with its own account. So the agent can lock out a
-//!   single replica. An account works for one run of the primary's process. The replica keeps the login only
-//!   until its link is up. So replicas attach to a restarted primary only after the agents at both ends have
-//!   checked it (`facts/account.rs`, `plan/rejoin.rs`).
-//! * **Acknowledgements.** Barriers and test writes count a replica by its account alone (`read/acknowledgers.rs`).
-//! * **Configuration file.** The driver keeps the fence in a file that Redis's configuration includes, unless
-//!   `on_restart = "leave"`. An instance that is started without its agent then takes no writes.
-//! * **Restart.** Each Redis process has a random run id. A new run id means that the instance was restarted
-//!   and may have lost acknowledged writes. The driver fences it before it reports anything about it. The
-//!   driver promotes or measures an instance only if its run id is the one that was seen last.
-//!   `facts/checkpoint.rs` says when a restart is proven to have lost nothing.
-//! * **Loss.** A replica also counts as restarted if its position goes back or leaves its history (`facts/received.rs`).
+//! * **Fence.** The driver sets `min-replicas-to-write` to the largest number that Redis accepts.
+//!   Redis then refuses every client's write with `NOREPLICAS`. A replica keeps this setting, so
+//!   making it a primary by hand does not make it take writes. Only a promotion by the agent lifts
+//!   the fence.
+//! * **Nowhere.** Outside a switchover, a fence also makes the instance a replica of an address
+//!   where nothing listens. No replica can attach to it then. Redis also disconnects clients that
+//!   wait for an acknowledgement.
+//! * **Switchover.** Most applications end at an error, but connect again after a close. So writers
+//!   stay paused at the old primary until their connections end, and at the new one until it has
+//!   its replicas (`facts::Pause`).
+//! * **Position.** A position is a replication id, an offset, and the previous id. A detached
+//!   replica keeps them, because it becomes a replica of nowhere. `REPLICAOF NO ONE` would give it
+//!   a new replication id.
+//! * **Addresses.** Each replica announces the address that the service has for it
+//!   (`replica-announce-ip` and `replica-announce-port`). So the primary's `INFO` tells the agent
+//!   which replicas are attached.
+//! * **Accounts.** Each replica logs in at its primary with its own account. So the agent can lock
+//!   out a single replica. An account works for one run of the primary's process. The replica keeps
+//!   the login only until its link is up. So replicas attach to a restarted primary only after the
+//!   agents at both ends have checked it (`facts/account.rs`, `plan/rejoin.rs`).
+//! * **Acknowledgements.** Barriers and test writes count a replica by its account alone
+//!   (`read/acknowledgers.rs`).
+//! * **Configuration file.** The driver keeps the fence in a file that Redis's configuration
+//!   includes, unless `on_restart = "leave"`. An instance that is started without its agent then
+//!   takes no writes.
+//! * **Restart.** Each Redis process has a random run id. A new run id means that the instance was
+//!   restarted and may have lost acknowledged writes. The driver fences it before it reports
+//!   anything about it. The driver promotes or measures an instance only if its run id is the one
+//!   that was seen last. `facts/checkpoint.rs` says when a restart is proven to have lost nothing.
+//! * **Loss.** A replica also counts as restarted if its position goes back or leaves its history
+//!   (`facts/received.rs`).
 
 mod commands;
 mod connection;
@@ -93,9 +101,9 @@ pub const KIND: DriverKind = DriverKind {
     tools: Some(tools::make),
 };
 
-/// How long an instance may be silent while its process is busy. Redis runs one command after the other,
-/// and `FLUSHALL` takes a minute for 100 million keys. A failover would not help, because the new primary has
-/// to run the same command.
+/// How long an instance may be silent while its process is busy. Redis runs one command after the
+/// other, and `FLUSHALL` takes a minute for 100 million keys. A failover would not help, because
+/// the new primary has to run the same command.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// One instance of Redis.
@@ -116,7 +124,8 @@ struct Redis {
     recovery: RestartRecovery<u64>,
     saving: LongStep<Fork, SaveOutcome>,
     comparing: LongStep<DataPair, DataMatch>,
-    /// Since when a failed save, here or at the primary, has kept the agent from asking for another one.
+    /// Since when a failed save, here or at the primary, has kept the agent from asking for another
+    /// one.
     save_avoided_since: Option<Instant>,
     resync: Resync,
     stream: StreamWatch,
@@ -124,8 +133,8 @@ struct Redis {
     config_file: FileWatch,
     /// At a former primary: the state for ending the clients' connections. None elsewhere.
     old_clients: Option<OldClients>,
-    /// After a promotion: the fence of the primary before. It must be forgotten when this instance loses its role, because
-    /// the former one may then get the role back.
+    /// After a promotion: the fence of the primary before. It must be forgotten when this instance
+    /// loses its role, because the former one may then get the role back.
     deposing: LongStep<FormerPrimary, ()>,
     /// The pause that the agent has begun and not ended, and when.
     paused: Option<(Pause, Instant)>,
@@ -260,8 +269,9 @@ impl Store for Redis {
         plan::repairs(found)
     }
 
-    /// A process that was stopped still accepts connections, so only an answer counts. An error is an answer
-    /// too. The answer of a restarted primary does not count: it takes no writes without its agent.
+    /// A process that was stopped still accepts connections, so only an answer counts. An error is
+    /// an answer too. The answer of a restarted primary does not count: it takes no writes without
+    /// its agent.
     async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
         let followed = self.journal.notes().followed.as_ref();
         let run = followed
@@ -277,7 +287,8 @@ impl Store for Redis {
         Ok(())
     }
 
-    /// While writers wait for the replicas of a new primary, only an observation shows that those have attached.
+    /// While writers wait for the replicas of a new primary, only an observation shows that those
+    /// have attached.
     async fn changed(&mut self) {
         match self.paused {
             Some((Pause::WaitingForReplicas | Pause::Adoption, since)) => {

@@ -45,8 +45,9 @@ struct RawSettings {
     username: Option<String>,
     password: Option<String>,
     password_file: Option<PathBuf>,
-    /// One login for all replicas. If it is not set, the primary's agent makes one account for each replica.
-    /// Only then can the agent lock out a non-member; with one login it can only detach it.
+    /// One login for all replicas. If it is not set, the primary's agent makes one account for each
+    /// replica. Only then can the agent lock out a non-member; with one login it can only detach
+    /// it.
     replication_username: Option<String>,
     replication_password: Option<String>,
     replication_password_file: Option<PathBuf>,
@@ -117,8 +118,8 @@ pub(crate) struct Settings {
     pub(crate) process: ProcessSettings,
     /// How long one round trip may take.
     pub(crate) answer_within: Duration,
-    /// How long a fence may wait for an answer. After that the agent stops or kills the instance, if the
-    /// settings allow it.
+    /// How long a fence may wait for an answer. After that the agent stops or kills the instance,
+    /// if the settings allow it.
     pub(crate) fence_within: Duration,
     /// How long the agent waits for the link after it has attached the instance.
     pub(crate) link_within: Duration,
@@ -183,7 +184,8 @@ impl Settings {
     }
 }
 
-/// Reads the keys of a login, which begin with `prefix`. Redis would refuse a user name without a password.
+/// Reads the keys of a login, which begin with `prefix`. Redis would refuse a user name without a
+/// password.
 pub(crate) fn login(
     prefix: &str,
     username: Option<String>,

@@ -100,7 +100,8 @@ async fn the_rights_in_the_documentation_are_enough_for_a_proxy() {
     }
 }
 
-/// A Redis that replicates through a proxy shows the address of that proxy's machine, which may be a member's.
+/// A Redis that replicates through a proxy shows the address of that proxy's machine, which may be
+/// a member's.
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn an_outsider_that_shows_the_address_of_a_member_confirms_nothing() {
@@ -123,7 +124,8 @@ async fn an_outsider_that_shows_the_address_of_a_member_confirms_nothing() {
     let mut barrier = barriers(&all[0]);
     let mut observer = super::setup::driver(&outsider, PLAIN);
     see_linked(&mut observer).await;
-    // Without its member, nothing confirms, whether the barrier knows of the outsider already or not.
+    // Without its member, nothing confirms, whether the barrier knows of the outsider already or
+    // not.
     servers[1].freeze();
     for _ in 0..2 {
         let confirmed = barrier.confirm(1, &all).await;

@@ -21,7 +21,8 @@ fn wrote(reply: &Reply) -> bool {
     }
 }
 
-/// Lets many clients write to a frozen primary, before or after its replicas have moved to another primary.
+/// Lets many clients write to a frozen primary, before or after its replicas have moved to another
+/// primary.
 async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
     let Group {
         servers,
@@ -74,8 +75,8 @@ async fn a_thawed_primary_acknowledges_only_writes_that_lay_in_its_sockets() {
     let late = writes_acknowledged_after_waking(false).await;
     println!("with min-replicas-to-write 1, of 50 writes queued in its sockets, and then for 4 s:");
     println!("  sent before its replicas left: {early:?}; sent after they left: {late:?}");
-    // A replica reports its offset once a second. If such a report is unread, Redis sees the end of the link only after
-    // it has answered the waiting clients.
+    // A replica reports its offset once a second. If such a report is unread, Redis sees the end of
+    // the link only after it has answered the waiting clients.
     assert_eq!((early.1, late.1), (0, 0));
 }
 

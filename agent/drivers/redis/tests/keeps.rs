@@ -74,7 +74,8 @@ async fn nobody_can_log_in_as_a_replica() {
     }
 }
 
-/// A copy of a replica, started somewhere with the same configuration, says that it is that replica.
+/// A copy of a replica, started somewhere with the same configuration, says that it is that
+/// replica.
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_non_member_under_the_address_of_a_member_is_detached() {

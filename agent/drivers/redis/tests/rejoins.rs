@@ -341,7 +341,8 @@ async fn a_restarted_primary_is_compared_by_its_saved_position() {
     see_linked(&mut pair.driver).await;
 }
 
-/// Runs a future one step at a time, and drops it as soon as it has taken effect. None if it was dropped.
+/// Runs a future one step at a time, and drops it as soon as it has taken effect. None if it was
+/// dropped.
 async fn interrupted<T>(
     doing: impl Future<Output = T>,
     has_effect: impl AsyncFn() -> bool,
@@ -360,7 +361,8 @@ async fn interrupted<T>(
     None
 }
 
-/// Redis carries out the attach, but the driver does not see the answer. A timeout has the same result.
+/// Redis carries out the attach, but the driver does not see the answer. A timeout has the same
+/// result.
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn an_interrupted_follow_forgets_neither_the_saved_writes_nor_its_primary() {

@@ -266,7 +266,8 @@ async fn the_configuration_gets_one_line_once_and_its_loss_is_reported() {
     would_start(&mut own, "fenced").await;
 }
 
-/// Shuts Redis down and starts it again. Returns the run that the new process is proven to continue.
+/// Shuts Redis down and starts it again. Returns the run that the new process is proven to
+/// continue.
 async fn restart(server: &mut Server, driver: &mut Reconciler, shutdown: &[&str]) -> Option<u64> {
     let mut client = server.client();
     client.send(shutdown);
@@ -276,7 +277,8 @@ async fn restart(server: &mut Server, driver: &mut Reconciler, shutdown: &[&str]
     driver.observe().await.continues
 }
 
-/// A primary that has restarted from its snapshot, was promoted again, and has taken no write since.
+/// A primary that has restarted from its snapshot, was promoted again, and has taken no write
+/// since.
 async fn promoted_again() -> (Server, Reconciler) {
     let primary = Server::with(&["--save", "3600 1", "--replicaof", "127.0.0.1", "1"]);
     let mut group = Group::of(vec![primary, Server::start()], PLAIN).await;

@@ -124,7 +124,8 @@ async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
     pair.part().await;
     assert!(client.ask(&["SET", "only", "here"]).is("OK"));
     pair.promote_by_hand().await;
-    // The save reads 9 MB, and may outlast one action. The agent then repeats the action, and so does this test.
+    // The save reads 9 MB, and may outlast one action. The agent then repeats the action, and so
+    // does this test.
     let (began, mut outcome) = (Instant::now(), pair.follow().await);
     while matches!(outcome, Err(StoreError::UnderWay { .. })) && began.elapsed() < BOUND {
         outcome = pair.follow().await;
@@ -266,7 +267,8 @@ async fn an_unmanaged_instance_is_saved_before_it_is_overwritten() {
     assert_eq!(saved(&old).len(), 1);
 }
 
-/// Redis serves nobody while it serializes a value, and the agent would have all of it in its memory.
+/// Redis serves nobody while it serializes a value, and the agent would have all of it in its
+/// memory.
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_large_value_is_not_read_for_a_comparison() {

@@ -243,7 +243,8 @@ async fn writes_resume_after_a_handover_is_rolled_back() {
     see_linked(&mut drivers[1]).await;
 }
 
-/// The agent ends the pause in any case after a while. So a slow machine may see the refusal, but never early.
+/// The agent ends the pause in any case after a while. So a slow machine may see the refusal, but
+/// never early.
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_successor_pauses_its_writers_until_it_has_a_replica() {

@@ -124,7 +124,8 @@ async fn a_long_command_is_named_and_does_not_count_as_a_stall() {
     let mut client = server.client();
     let never = ["CONFIG", "SET", "busy-reply-threshold", "1000000"];
     assert!(client.ask(&never).is("OK"));
-    // Two to three seconds of work, however fast the machine is. A command under one second is not named afterwards.
+    // Two to three seconds of work, however fast the machine is. A command under one second is not
+    // named afterwards.
     let work = "local began = redis.call('TIME')[1] while redis.call('TIME')[1] - began < 3 do end";
     client.send(&["EVAL", work, "0"]);
     let busy = |seen: &Observation| seen.note.as_str().contains("a long command");

@@ -181,7 +181,8 @@ impl Answer {
         self.needed("sees", sees)
     }
 
-    /// The copy of an item. Version and size are those of the order if the answer does not name them.
+    /// The copy of an item. Version and size are those of the order if the answer does not name
+    /// them.
     pub(super) fn stored(&self, version: u64, size: u64) -> Result<Option<StoredCopy>, StoreError> {
         let missing = self.word("missing", [("yes", true), ("no", false)])?;
         if missing == Some(true) {
@@ -313,7 +314,8 @@ impl Answer {
     }
 }
 
-/// Turns a text into a number other than 0. The same text always gives the same number (FNV-1a, 64 bits).
+/// Turns a text into a number other than 0. The same text always gives the same number (FNV-1a, 64
+/// bits).
 fn run_number(text: &str) -> u64 {
     let begin = 0xcbf2_9ce4_8422_2325_u64;
     let hash = text.bytes().fold(begin, |hash, byte| {

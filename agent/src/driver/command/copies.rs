@@ -47,7 +47,8 @@ impl Copies {
     }
 }
 
-/// The space for copies. If the program names only a directory, the agent measures the disk of that directory.
+/// The space for copies. If the program names only a directory, the agent measures the disk of that
+/// directory.
 fn capacity(answer: &Answer) -> Result<Capacity, StoreError> {
     let capacity = answer.capacity()?;
     let (Some(directory), None) = (answer.directory(), capacity.bytes) else {

@@ -1,5 +1,5 @@
-//! The driver that calls an operator's program. With such a program, the agent can manage any store.
-//! `docs/guides/command.md` has the contract.
+//! The driver that calls an operator's program. With such a program, the agent can manage any
+//! store. `docs/guides/command.md` has the contract.
 
 mod answer;
 mod copies;
@@ -171,7 +171,8 @@ impl Store for Command {
             return Ok(Facts { answer: None, seen });
         };
         let answer = self.answer.take();
-        // Only `observe` shows a restart. It must follow each answer, and also precede a promotion, which lets writes in.
+        // Only `observe` shows a restart. It must follow each answer, and also precede a promotion,
+        // which lets writes in.
         let is_promotion = matches!((goal, aspect), (Goal::Primary(_), Aspect::Role));
         let mut seen = None;
         if answer.is_some() || is_promotion {

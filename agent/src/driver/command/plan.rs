@@ -1,4 +1,5 @@
-//! Chooses the verb of the operator's program for a goal, and checks what the program shows afterwards.
+//! Chooses the verb of the operator's program for a goal, and checks what the program shows
+//! afterwards.
 
 use std::fmt;
 

@@ -9,7 +9,8 @@ use tenure_core::Period;
 use super::super::SettingsError;
 use super::super::settings::{program, typed, within};
 
-/// How long each verb may take by default, in milliseconds. `follow` may have to save and to load data.
+/// How long each verb may take by default, in milliseconds. `follow` may have to save and to load
+/// data.
 const DEFAULTS: [(&str, u64); 14] = [
     ("observe", 1_000),
     ("promote", 5_000),

@@ -1,8 +1,8 @@
 //! Keeps connections free for replicas and the agent when clients take all others.
 //!
-//! A primary without free connections accepts no replica, so no write is acknowledged. After a restart, its
-//! agent cannot log in either. So the agent raises the store's limit a little whenever few connections are
-//! left.
+//! A primary without free connections accepts no replica, so no write is acknowledged. After a
+//! restart, its agent cannot log in either. So the agent raises the store's limit a little whenever
+//! few connections are left.
 
 use std::time::Duration;
 
@@ -66,8 +66,8 @@ impl ConnectionLimit {
         }
     }
 
-    /// Notes that the agent has raised the limit. The next check comes at once, because clients may take the
-    /// new connections.
+    /// Notes that the agent has raised the limit. The next check comes at once, because clients may
+    /// take the new connections.
     pub fn raised(&mut self, from: u64, to: u64) {
         self.limits = Some((self.set_by_operator(from), to));
         self.next = None;

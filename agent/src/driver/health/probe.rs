@@ -1,6 +1,7 @@
 //! Sends test writes to a primary, and measures for how long no write has made progress.
 //!
-//! The probe has its own connection and its own task, so that a write that hangs delays nothing else.
+//! The probe has its own connection and its own task, so that a write that hangs delays nothing
+//! else.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,17 +15,18 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::driver::net::ConnectionError;
 
-/// The probe gives up a write that is not answered within this time, and opens another connection. The stall
-/// continues.
+/// The probe gives up a write that is not answered within this time, and opens another connection.
+/// The stall continues.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(5);
-/// A write is overdue after the probe's interval, but not before this time. Otherwise a short interval would make each
-/// slow write look like a stall.
+/// A write is overdue after the probe's interval, but not before this time. Otherwise a short
+/// interval would make each slow write look like a stall.
 const OVERDUE_AFTER: Duration = Duration::from_millis(250);
-/// How long the agent trusts its last finding about why a write waits. The finding must expire, because the agent
-/// cannot ask a store that hangs.
+/// How long the agent trusts its last finding about why a write waits. The finding must expire,
+/// because the agent cannot ask a store that hangs.
 const SEEN_FOR: Duration = Duration::from_secs(2);
 
-/// A write that is not confirmed within this time counts as failing in the status. It need not be a stall.
+/// A write that is not confirmed within this time counts as failing in the status. It need not be a
+/// stall.
 pub const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The result of the latest write.
@@ -32,7 +34,8 @@ pub const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 pub enum ProbeOutcome {
     /// The store has confirmed the write.
     Written,
-    /// The store refused the write, and refuses those of clients too. Another primary would do no better.
+    /// The store refused the write, and refuses those of clients too. Another primary would do no
+    /// better.
     Buffered(String),
     /// The store refused the probe itself. That shows nothing about the writes of clients.
     Untested(String),
@@ -45,7 +48,8 @@ pub enum ProbeOutcome {
 pub struct Wait {
     /// A sentence for operators.
     pub why: String,
-    /// How long this wait may last before it counts as a stall. With [`Duration::MAX`] it never counts.
+    /// How long this wait may last before it counts as a stall. With [`Duration::MAX`] it never
+    /// counts.
     pub excused: Duration,
 }
 
@@ -75,7 +79,8 @@ pub trait ProbeWriter: Send + 'static {
         epoch: Epoch,
     ) -> impl Future<Output = (ProbeOutcome, Option<Self::Connection>)> + Send;
 
-    /// Waits until the replicas that the policy demands have the write. Most stores do that before they answer it.
+    /// Waits until the replicas that the policy demands have the write. Most stores do that before
+    /// they answer it.
     fn confirm(
         &mut self,
         _conn: &mut Self::Connection,
@@ -148,14 +153,16 @@ impl Progress {
     }
 
     fn note_wait(&mut self, wait: Wait) {
-        // Without this, the whole time without replicas would count as a stall once a replica is back.
+        // Without this, the whole time without replicas would count as a stall once a replica is
+        // back.
         if wait.excused == Duration::MAX {
             self.since = Instant::now();
         }
         self.waits = Some((wait, Instant::now()));
     }
 
-    /// The status for writes that are overdue after `time_limit`. `write` is the store's word for a write.
+    /// The status for writes that are overdue after `time_limit`. `write` is the store's word for a
+    /// write.
     fn status(&self, time_limit: Duration, write: &str) -> ProbeStatus {
         let waited = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
         let overdue = waited > time_limit;
@@ -282,8 +289,8 @@ impl Probe {
         self.mode.borrow().is_some()
     }
 
-    /// Resets the stall timer. Call this when writes were held back on purpose, so that the pause does not count as a
-    /// stall.
+    /// Resets the stall timer. Call this when writes were held back on purpose, so that the pause
+    /// does not count as a stall.
     pub fn reset(&self) {
         let mut progress = self.progress.lock();
         progress.since = Instant::now();
@@ -386,7 +393,8 @@ impl<W: ProbeWriter> Task<W> {
             }
             Err(error) => ProbeOutcome::Stuck(format!("{} cannot be sent ({error})", W::WRITE)),
         };
-        // Replicas that do not confirm are no fault of the primary. So that wait must not count as a stall.
+        // Replicas that do not confirm are no fault of the primary. So that wait must not count as
+        // a stall.
         self.progress.lock().end_write(&outcome);
         let outcome = match (outcome, &mut self.conn) {
             (ProbeOutcome::Written, Some(conn)) => self.writer.confirm(conn).await,
@@ -404,8 +412,8 @@ impl<W: ProbeWriter> Task<W> {
 
 /// Waits for a write. None if the probe gives it up.
 ///
-/// A write that waits for replicas is not given up. The store would keep its connection open until a replica
-/// comes, and each further write would add one more.
+/// A write that waits for replicas is not given up. The store would keep its connection open until
+/// a replica comes, and each further write would add one more.
 async fn patiently<T>(
     writing: impl Future<Output = T>,
     after: Duration,

@@ -1,5 +1,5 @@
-//! Checks now what only a failover would show otherwise (promise 10), and that no other agent has the instance
-//! (promise 11).
+//! Checks now what only a failover would show otherwise (promise 10), and that no other agent has
+//! the instance (promise 11).
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use tenure_client::store::{StoreError, warn};
 /// How often a driver checks.
 const EVERY: Duration = Duration::from_secs(4);
 
-/// The name by which an agent marks the instance that it manages. The mark ends with the agent's connection.
+/// The name by which an agent marks the instance that it manages. The mark ends with the agent's
+/// connection.
 pub const MARK: &str = "tenure-agent";
 const TAKEN: &str = "another agent manages the store at this endpoint. Give this agent the address of its own store";
 
@@ -39,7 +40,8 @@ impl Readiness {
         is_due
     }
 
-    /// Notes that a new connection failed. Open connections outlive a change of the password, so only a new one shows it.
+    /// Notes that a new connection failed. Open connections outlive a change of the password, so
+    /// only a new one shows it.
     pub fn not_connected(&mut self, error: &ConnectionError) {
         if matches!(error, ConnectionError::Denied(Denial::Login(_))) {
             self.unfit = Some(format!(

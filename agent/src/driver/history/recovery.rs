@@ -1,8 +1,8 @@
 //! Tracks a replica from the loss of acknowledged writes until it has them again.
 //!
-//! A driver reports a loss by a new [`Observation::run`]. After that the replica is [`Health::Starting`] until it has caught
-//! up with its primary. Otherwise its agent would call it complete as soon as the link is up, and a new leader would
-//! believe that.
+//! A driver reports a loss by a new [`Observation::run`]. After that the replica is
+//! [`Health::Starting`] until it has caught up with its primary. Otherwise its agent would call it
+//! complete as soon as the link is up, and a new leader would believe that.
 //!
 //! [`Observation::run`]: tenure_core::store::Observation::run
 //! [`Health::Starting`]: tenure_core::Health::Starting
@@ -27,8 +27,8 @@ pub struct RestartRecovery<P> {
 }
 
 impl<P> RestartRecovery<P> {
-    /// `run` is the latest [`Self::complete_run`] of an earlier agent process, or 0. So a recovery that the restart of the
-    /// agent has interrupted begins again.
+    /// `run` is the latest [`Self::complete_run`] of an earlier agent process, or 0. So a recovery
+    /// that the restart of the agent has interrupted begins again.
     pub fn after(run: u64) -> Self {
         Self {
             reported: run,
@@ -56,7 +56,8 @@ impl<P> RestartRecovery<P> {
         matches!(self.goal, Goal::Unknown)
     }
 
-    /// Whether a linked replica still lacks its goal. Ends the recovery once it has reached the goal.
+    /// Whether a linked replica still lacks its goal. Ends the recovery once it has reached the
+    /// goal.
     pub fn is_behind(&mut self, has: impl Fn(&P) -> bool) -> bool {
         if matches!(&self.goal, Goal::At(goal) if has(goal)) {
             self.goal = Goal::Reached;
@@ -64,13 +65,14 @@ impl<P> RestartRecovery<P> {
         matches!(self.goal, Goal::At(_))
     }
 
-    /// The run of the latest observation, unless it is still recovering. The driver must save it for [`Self::after`].
+    /// The run of the latest observation, unless it is still recovering. The driver must save it
+    /// for [`Self::after`].
     pub fn complete_run(&self) -> Option<u64> {
         matches!(self.goal, Goal::Nothing | Goal::Reached).then_some(self.reported)
     }
 
-    /// The value of [`InstanceFacts::has_caught_up`](tenure_core::InstanceFacts::has_caught_up). It is false if no loss
-    /// is known, because the journal may have been lost together with the data.
+    /// The value of [`InstanceFacts::has_caught_up`](tenure_core::InstanceFacts::has_caught_up). It
+    /// is false if no loss is known, because the journal may have been lost together with the data.
     pub fn has_caught_up(&self) -> bool {
         matches!(self.goal, Goal::Reached)
     }

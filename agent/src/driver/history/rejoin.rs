@@ -1,7 +1,8 @@
 //! Keeps the result of comparing an instance's data with its new primary's, until the core has it.
 //!
-//! A request to follow can time out or be interrupted after it has attached the instance. Its retry then finds a replica
-//! with nothing to compare. Without the first result, the receipt would never say how the old primary returned.
+//! A request to follow can time out or be interrupted after it has attached the instance. Its retry
+//! then finds a replica with nothing to compare. Without the first result, the receipt would never
+//! say how the old primary returned.
 
 use tenure_core::store::Proof;
 use tenure_core::{Note, Rejoin};

@@ -78,7 +78,8 @@ impl Address {
     }
 }
 
-/// Opens a TCP connection to an instance, also while the name server is down. The error says why not.
+/// Opens a TCP connection to an instance, also while the name server is down. The error says why
+/// not.
 pub(crate) async fn connect(
     endpoint: &Endpoint,
     until: Instant,
@@ -86,8 +87,9 @@ pub(crate) async fn connect(
     Address::of(endpoint).connect(until).await
 }
 
-/// Finds out whether an instance's port is open, without the instance noticing. MySQL blocks a host whose connections end
-/// before the login (`max_connect_errors`). So this delays the last packet of the handshake, and sends a reset instead.
+/// Finds out whether an instance's port is open, without the instance noticing. MySQL blocks a host
+/// whose connections end before the login (`max_connect_errors`). So this delays the last packet of
+/// the handshake, and sends a reset instead.
 pub async fn knock(endpoint: &Endpoint, until: Instant) -> Result<(), ConnectionError> {
     let (place, began) = (Address::of(endpoint), Instant::now());
     let mut error = ConnectionError::Refused;

@@ -25,8 +25,8 @@ pub(super) async fn addresses(host: &str, within: Duration) -> Result<Vec<IpAddr
 
 /// Replaces the host name of a request's primary by its address.
 ///
-/// A store resolves a host name again at each attempt. Without this, a replica could follow no primary while
-/// the name server is down. A name that has never had an address stays as it is.
+/// A store resolves a host name again at each attempt. Without this, a replica could follow no
+/// primary while the name server is down. A name that has never had an address stays as it is.
 pub async fn by_address(request: &mut StoreRequest, within: Duration) {
     if let StoreRequest::Probe(primary)
     | StoreRequest::Reach {

@@ -57,7 +57,8 @@ pub enum ConnectionError {
     Unreachable(String),
     /// The instance did not answer in time.
     Timeout(Duration),
-    /// The agent cannot observe the instance. That says nothing about how the instance serves its clients.
+    /// The agent cannot observe the instance. That says nothing about how the instance serves its
+    /// clients.
     Denied(Denial),
     /// The instance answered with an error.
     Server {

@@ -20,7 +20,8 @@ const CONNECTIONS_MAX: usize = 16;
 pub struct NodeListener(Incoming);
 
 impl NodeListener {
-    /// Listens with the identity in a node's credentials file, and follows the renewals of that file.
+    /// Listens with the identity in a node's credentials file, and follows the renewals of that
+    /// file.
     ///
     /// # Errors
     /// The file or the address cannot be used. A retry is safe.

@@ -1,6 +1,7 @@
 //! Resolves the host names of the other instances before a failover needs them.
 //!
-//! A replica connects only to its primary. Without this, it could follow no new primary while the name server is down.
+//! A replica connects only to its primary. Without this, it could follow no new primary while the
+//! name server is down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +25,8 @@ pub(crate) async fn prefetch_addresses(client: Client, services: BTreeSet<Servic
     let mut hosts = Hosts::default();
     loop {
         let mut watch = client.watch(&filter);
-        // A quiet watch reports its progress each second, so this loop also refreshes the addresses.
+        // A quiet watch reports its progress each second, so this loop also refreshes the
+        // addresses.
         while let Ok(event) = watch.next().await {
             for host in hosts.due_after(event, Instant::now()) {
                 names::refresh(host);

@@ -1,4 +1,5 @@
-//! The driver of a peer: an instance without a role. It only checks whether the peer can serve requests.
+//! The driver of a peer: an instance without a role. It only checks whether the peer can serve
+//! requests.
 
 mod check;
 mod settings;
@@ -16,7 +17,8 @@ use super::{Driver, InstanceAt, SettingsError};
 use check::{Checked, Failed};
 use settings::Settings;
 
-/// The agent rounds the load to this step. Every change of the load goes to every watcher of the service.
+/// The agent rounds the load to this step. Every change of the load goes to every watcher of the
+/// service.
 const LOAD_STEP: u64 = 10;
 const LOAD_MAX: u64 = 1_000;
 

@@ -67,7 +67,8 @@ pub(super) enum Check {
     },
     /// The peer is healthy if it accepts a connection.
     Tcp(Endpoint),
-    /// The peer is healthy if this program exits with status 0. The program may print `load=NUMBER`.
+    /// The peer is healthy if this program exits with status 0. The program may print
+    /// `load=NUMBER`.
     Command(Vec<String>),
 }
 
@@ -78,7 +79,8 @@ pub(super) struct Settings {
     /// How long a check may take.
     pub(super) within: Duration,
     pub(super) every: Duration,
-    /// The peer counts as up after `rise` successful checks in a row, and as down after `fall` failed ones.
+    /// The peer counts as up after `rise` successful checks in a row, and as down after `fall`
+    /// failed ones.
     pub(super) rise: u32,
     pub(super) fall: u32,
 }

@@ -1,10 +1,11 @@
-//! Watches for the exit of an instance's process. It uses a connection that only waits and, on the same
-//! machine, the process itself.
+//! Watches for the exit of an instance's process. It uses a connection that only waits and, on the
+//! same machine, the process itself.
 //!
-//! Neither is enough alone. A child process that saves the data may keep the connection open after the exit.
-//! A process in a container cannot be watched from outside. A closed connection is no proof of an exit,
-//! because anyone may close it. So the signs of an exit are a port that refuses the next connection, and a process that is
-//! gone. Only the store knows whether such a sign proves that no write can succeed any more.
+//! Neither is enough alone. A child process that saves the data may keep the connection open after
+//! the exit. A process in a container cannot be watched from outside. A closed connection is no
+//! proof of an exit, because anyone may close it. So the signs of an exit are a port that refuses
+//! the next connection, and a process that is gone. Only the store knows whether such a sign proves
+//! that no write can succeed any more.
 
 use std::time::Duration;
 
@@ -23,8 +24,9 @@ const LATER: Duration = Duration::from_millis(200);
 const SOON_FOR: Duration = Duration::from_secs(5);
 /// How many closed connections in a row the agent replaces without a pause.
 ///
-/// An exiting process closes its connections before its port, so the port may still accept the next one. An
-/// instance with too many clients also accepts and closes connections, so the agent pauses after a few.
+/// An exiting process closes its connections before its port, so the port may still accept the next
+/// one. An instance with too many clients also accepts and closes connections, so the agent pauses
+/// after a few.
 const AT_ONCE_MAX: u32 = 3;
 
 /// Something that suggests that a store has exited.
@@ -47,9 +49,10 @@ pub trait Canary: Clone + Send + Sync + 'static {
     /// Waits until the connection has ended. May be cancelled.
     fn ended(conn: &mut Self::Connection) -> impl Future<Output = ()> + Send;
 
-    /// Whether the store has exited, given this sign. The leader takes a yes as proof of a fence, so nothing of the store
-    /// may be able to complete a write any more. A store whose child processes commit on their own must see them gone
-    /// too. After a no, the agent asks again while the port refuses. Returns within a bounded time.
+    /// Whether the store has exited, given this sign. The leader takes a yes as proof of a fence,
+    /// so nothing of the store may be able to complete a write any more. A store whose child
+    /// processes commit on their own must see them gone too. After a no, the agent asks again while
+    /// the port refuses. Returns within a bounded time.
     fn proves_exit(&self, sign: ExitSign) -> impl Future<Output = bool> + Send;
 }
 
@@ -98,8 +101,8 @@ async fn watch_over<C: Canary>(canary: C, teller: PresenceSender, process: Known
                 sign
             }
             Err(ConnectionError::Refused) => {
-                // Forget the old process. Otherwise its exit would be reported again after the next process
-                // has started.
+                // Forget the old process. Otherwise its exit would be reported again after the next
+                // process has started.
                 process.send_replace(None);
                 Some(ExitSign::PortRefuses)
             }
@@ -160,8 +163,8 @@ async fn rest(
     }
 }
 
-/// Waits until the known process has exited, and forgets it. Otherwise the agent could mistake the next process for the
-/// old one.
+/// Waits until the known process has exited, and forgets it. Otherwise the agent could mistake the
+/// next process for the old one.
 async fn gone(process: &KnownProcess) {
     let mut known = process.subscribe();
     let dead = gone_of(&mut known).await;

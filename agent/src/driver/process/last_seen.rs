@@ -1,8 +1,9 @@
-//! Remembers what the agent last saw of an instance, for the time in which the agent cannot observe it.
+//! Remembers what the agent last saw of an instance, for the time in which the agent cannot observe
+//! it.
 //!
-//! A refused login, a full table of connections or one long command blocks the agent's observations. Clients may
-//! still be served, so the instance keeps its role. It keeps the role only while its process is known to be
-//! the same. A restarted instance may have lost its data.
+//! A refused login, a full table of connections or one long command blocks the agent's
+//! observations. Clients may still be served, so the instance keeps its role. It keeps the role
+//! only while its process is known to be the same. A restarted instance may have lost its data.
 
 use std::path::Path;
 use std::time::Duration;
@@ -62,8 +63,8 @@ impl LastSeen {
     /// Records an observation. `process` is the process's id, if it runs on this machine. `exits`
     /// counts the exits so far.
     ///
-    /// If a long command has just ended, this returns how long it kept the instance from answering. Must be
-    /// called within a tokio runtime.
+    /// If a long command has just ended, this returns how long it kept the instance from answering.
+    /// Must be called within a tokio runtime.
     pub fn saw(
         &mut self,
         seen: &Observation,
@@ -111,13 +112,14 @@ impl LastSeen {
         };
     }
 
-    /// The role after the latest observation or request. None before the first observation, and after an exit.
+    /// The role after the latest observation or request. None before the first observation, and
+    /// after an exit.
     pub fn role(&self) -> Option<Observed> {
         self.last.as_ref().map(|last| last.role)
     }
 
-    /// The observation to report while observations fail. None if the instance does not answer, or if its
-    /// process may be another one than before.
+    /// The observation to report while observations fail. None if the instance does not answer, or
+    /// if its process may be another one than before.
     pub fn instead(&mut self, error: &ConnectionError, exits: u64) -> Option<Observation> {
         let why = match error {
             ConnectionError::Denied(denial) => denial.to_string(),
@@ -150,10 +152,11 @@ impl LastSeen {
         })
     }
 
-    /// Whether the instance does not answer because its process is busy, for example with one long command. A
-    /// process that hangs, is stopped or waits for its disk is not busy.
+    /// Whether the instance does not answer because its process is busy, for example with one long
+    /// command. A process that hangs, is stopped or waits for its disk is not busy.
     fn busy(&mut self) -> Option<String> {
-        // Without the earlier agent's record, a restart of the agent would make a long command look like a hang.
+        // Without the earlier agent's record, a restart of the agent would make a long command look
+        // like a hang.
         let known = self.known.latest().filter(|_| self.last.is_none());
         let process = self
             .process

@@ -1,4 +1,5 @@
-//! The process of an instance: its start, the proof of its exit, and its end when no command can fence it.
+//! The process of an instance: its start, the proof of its exit, and its end when no command can
+//! fence it.
 
 mod exit;
 mod last_seen;

@@ -28,14 +28,14 @@ pub struct LocalProcess {
 impl LocalProcess {
     /// Finds the process with this id, if it holds the socket that listens on `port`.
     ///
-    /// The id comes from the instance. If the instance runs in a container or on another machine, another
-    /// process may have that id here.
+    /// The id comes from the instance. If the instance runs in a container or on another machine,
+    /// another process may have that id here.
     ///
     /// Must be called within a tokio runtime.
     pub fn find(id: i32, port: u16) -> Option<Self> {
         let process = Self::open(id)?;
-        // Check the port only after opening the handle. Otherwise another process could get the same id in
-        // between.
+        // Check the port only after opening the handle. Otherwise another process could get the
+        // same id in between.
         listens(id, port).then_some(process)
     }
 
@@ -61,8 +61,8 @@ impl LocalProcess {
         }
     }
 
-    /// Whether the process is known to have exited with status 0. Linux tells that from 6.15 on, once the parent has
-    /// collected the process.
+    /// Whether the process is known to have exited with status 0. Linux tells that from 6.15 on,
+    /// once the parent has collected the process.
     #[must_use]
     pub fn has_exited_cleanly(&self) -> bool {
         /// `PIDFD_GET_INFO` and `PIDFD_INFO_EXIT` of `linux/pidfd.h`.
@@ -73,7 +73,8 @@ impl LocalProcess {
             ..PidfdInfo::default()
         };
         #[expect(unsafe_code, reason = "rustix has no function for this request yet")]
-        // SAFETY: The opcode carries the size of `PidfdInfo`, and the kernel writes no more than that. Any bits are valid there.
+        // SAFETY: The opcode carries the size of `PidfdInfo`, and the kernel writes no more than
+        // that. Any bits are valid there.
         let asked = unsafe {
             ioctl(
                 self.handle.get_ref(),
@@ -123,29 +124,32 @@ pub enum KillError {
     },
 }
 
-/// A unique name for a process. Unlike its id, the name is never used again. None if there is no such
-/// process.
+/// A unique name for a process. Unlike its id, the name is never used again. None if there is no
+/// such process.
 pub fn name(id: i32) -> Option<String> {
     let started = stat(id)?.starttime;
     Some(format!("{} {id} {started}", boot_id().ok()?.trim()))
 }
 
-/// When the process with this [`name`] started, in seconds of the wall clock. None if the name is from before
-/// this machine's last start.
+/// When the process with this [`name`] started, in seconds of the wall clock. None if the name is
+/// from before this machine's last start.
 pub fn began(name: &str) -> Option<u64> {
     let boot = boot_id().ok()?;
     let mut parts = name.split(' ');
     parts.next().filter(|named| *named == boot.trim())?;
     let started: u64 = parts.nth(1)?.parse().ok()?;
-    // `procfs::boot_time_secs` keeps its first result, which is wrong once somebody has set the wall clock.
+    // `procfs::boot_time_secs` keeps its first result, which is wrong once somebody has set the
+    // wall clock.
     let booted = KernelStats::current().ok()?.btime;
     Some(booted.saturating_add(started / ticks_per_second()))
 }
 
-/// Whether the process id that a store reports is that store's on this machine. An id from a container or another
-/// machine belongs to some other process here. `uptime_s` is the store's own count of seconds since its start.
+/// Whether the process id that a store reports is that store's on this machine. An id from a
+/// container or another machine belongs to some other process here. `uptime_s` is the store's own
+/// count of seconds since its start.
 ///
-/// Unlike [`LocalProcess::find`], this needs no rights over the process. It is weaker too, so never kill on its word.
+/// Unlike [`LocalProcess::find`], this needs no rights over the process. It is weaker too, so never
+/// kill on its word.
 #[must_use]
 pub fn is_local(id: i32, port: u16, uptime_s: u64) -> bool {
     // Linux guards this link with the same right as a process's descriptors.
@@ -153,7 +157,8 @@ pub fn is_local(id: i32, port: u16, uptime_s: u64) -> bool {
         .ok()
         .filter(|process| process.root().is_ok())
     else {
-        // The ages differ for good if the store was slow to start, or if the wall clock has been set since.
+        // The ages differ for good if the store was slow to start, or if the wall clock has been
+        // set since.
         return has_run_for(id, uptime_s) || runs_as_owner_of(id, port);
     };
     // In a sidecar container, the agent or its init process can have the store's id, user and age.
@@ -164,8 +169,8 @@ pub fn is_local(id: i32, port: u16, uptime_s: u64) -> bool {
     !is_this_process && held(&process, &listening(&id.to_string())).any(is_the_stores)
 }
 
-/// Whether a process runs as the user who listens on the port. Root does not count, because a container's low ids are
-/// those of root's processes here.
+/// Whether a process runs as the user who listens on the port. Root does not count, because a
+/// container's low ids are those of root's processes here.
 fn runs_as_owner_of(id: i32, port: u16) -> bool {
     let Ok(status) = Process::new(id).and_then(|process| process.status()) else {
         return false;
@@ -219,7 +224,8 @@ pub fn work(of: &str) -> Option<Work> {
     })
 }
 
-/// Whether a small program has finished loading: it waits for input, or has computed for a tenth of a second.
+/// Whether a small program has finished loading: it waits for input, or has computed for a tenth of
+/// a second.
 #[cfg(test)]
 pub(super) fn has_started(id: i32) -> bool {
     let stat = stat(id).unwrap();
@@ -235,8 +241,8 @@ fn stat(id: i32) -> Option<Stat> {
 
 /// Whether the process holds a socket that listens on the port.
 ///
-/// A store may have a descriptor for each of many thousand clients. So this reads none unless somebody listens on the port,
-/// and stops at the first that does.
+/// A store may have a descriptor for each of many thousand clients. So this reads none unless
+/// somebody listens on the port, and stops at the first that does.
 fn listens(id: i32, port: u16) -> bool {
     let mut sockets = listening(&id.to_string());
     sockets.retain(|_, socket| socket.address.port() == port);
@@ -304,8 +310,8 @@ pub struct ListeningSocket {
 
 /// The listening sockets in a process's network, by inode.
 ///
-/// Linux lists listening sockets first, so this stops at the first socket in another state. `procfs` would read a row for
-/// every connection, and a failover would wait for that.
+/// Linux lists listening sockets first, so this stops at the first socket in another state.
+/// `procfs` would read a row for every connection, and a failover would wait for that.
 fn listening(process: &str) -> BTreeMap<u64, ListeningSocket> {
     const LISTEN: &str = "0A";
     let row = |line: String| {
@@ -329,7 +335,8 @@ fn listening(process: &str) -> BTreeMap<u64, ListeningSocket> {
     tables.into_iter().flatten().flat_map(rows).collect()
 }
 
-/// Reads `IP:PORT` in hexadecimal. Linux prints each four bytes of the IP as one number of this machine.
+/// Reads `IP:PORT` in hexadecimal. Linux prints each four bytes of the IP as one number of this
+/// machine.
 fn address(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.split_once(':')?;
     let word = |at| {

@@ -1,5 +1,5 @@
-//! Runs an operator's program with limits on its time and its output. If the program takes too long, or the
-//! caller drops the future, the whole process group is killed.
+//! Runs an operator's program with limits on its time and its output. If the program takes too
+//! long, or the caller drops the future, the whole process group is killed.
 
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;

@@ -14,13 +14,14 @@ const OUTPUT_MAX: usize = 64 * 1024;
 /// What a plan must know to start a stopped instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct StartFacts {
-    /// Whether there is a start program, it is not running, and the pause after its last run is over.
+    /// Whether there is a start program, it is not running, and the pause after its last run is
+    /// over.
     pub is_due: bool,
 }
 
 impl StartFacts {
-    /// The repair that starts the instance with the store's `step`, if that is due. It waits during maintenance, because an
-    /// operator may be replacing the store's files.
+    /// The repair that starts the instance with the store's `step`, if that is due. It waits during
+    /// maintenance, because an operator may be replacing the store's files.
     pub fn repair<Step>(self, step: Step) -> Option<Repair<Step>> {
         let planned = Planned::new(StepKind::Routine, step);
         self.is_due

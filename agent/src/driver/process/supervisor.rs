@@ -1,5 +1,5 @@
-//! Supervises the process of an instance: starts it, watches for its exit, probes its writes, and ends it when
-//! no fence works. Also reports an instance that does not answer.
+//! Supervises the process of an instance: starts it, watches for its exit, probes its writes, and
+//! ends it when no fence works. Also reports an instance that does not answer.
 
 use std::time::Duration;
 
@@ -38,7 +38,8 @@ type ProveExit = Box<dyn Fn(ExitSign) -> DriverFuture<'static, bool> + Send + Sy
 /// When [`Supervisor::stop`] kills the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KillOrder {
-    /// Before the stop program runs, because an orderly shutdown would report waiting writes as done.
+    /// Before the stop program runs, because an orderly shutdown would report waiting writes as
+    /// done.
     First,
     /// Only if the stop program does not end it.
     Last,
@@ -59,9 +60,11 @@ pub struct Supervisor {
     last_seen: LastSeen,
     /// Since when the instance has been reported as not answering.
     unanswered_since: Option<Instant>,
-    /// Since when every observation has failed for want of any answer. An error from the instance ends this time.
+    /// Since when every observation has failed for want of any answer. An error from the instance
+    /// ends this time.
     silent_since: Option<Instant>,
-    /// Whether the agent has ever sent this instance a command. The driver changes no instance before that.
+    /// Whether the agent has ever sent this instance a command. The driver changes no instance
+    /// before that.
     pub managed: bool,
     /// Whether the agent could change the role, and may.
     pub readiness: Readiness,
@@ -74,8 +77,8 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// `endpoint` is where the agent reaches the instance. `time_limit` is how long the instance may be silent while its
-    /// process is busy.
+    /// `endpoint` is where the agent reaches the instance. `time_limit` is how long the instance
+    /// may be silent while its process is busy.
     pub fn new(
         instance: &InstanceAt,
         endpoint: Endpoint,
@@ -139,8 +142,8 @@ impl Supervisor {
         self.probe_times.clone()
     }
 
-    /// A watch on the process. It reports nothing before the first use of [`Self::probe`], which each observation must
-    /// begin with.
+    /// A watch on the process. It reports nothing before the first use of [`Self::probe`], which
+    /// each observation must begin with.
     pub fn presence(&self) -> PresenceWatch {
         self.presence.watch()
     }
@@ -163,18 +166,20 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Notes that a request was fulfilled. Call this from [`Store::concluded`](tenure_client::Store::concluded).
+    /// Notes that a request was fulfilled. Call this from
+    /// [`Store::concluded`](tenure_client::Store::concluded).
     pub fn fulfilled(&mut self, request: &StoreRequest) {
         self.last_seen.fulfilled(request);
     }
 
-    /// Records an observation. `process` is the id of a process on this machine. If a long command has just ended, this
-    /// returns how long it kept the instance from answering.
+    /// Records an observation. `process` is the id of a process on this machine. If a long command
+    /// has just ended, this returns how long it kept the instance from answering.
     pub fn saw(&mut self, seen: &Observation, process: Option<i32>) -> Option<Duration> {
         self.last_seen.saw(seen, process, self.presence.exits())
     }
 
-    /// Whether the instance takes writes, according to the latest observation and the requests fulfilled since.
+    /// Whether the instance takes writes, according to the latest observation and the requests
+    /// fulfilled since.
     pub fn is_writable(&self) -> bool {
         self.last_seen.role() == Some(Observed::Writable)
     }
@@ -187,7 +192,8 @@ impl Supervisor {
         self.starter.is_up();
     }
 
-    /// Notes that nothing listens on the store's port. Returns the facts for a start if the store confirms its exit.
+    /// Notes that nothing listens on the store's port. Returns the facts for a start if the store
+    /// confirms its exit.
     pub async fn note_refusal(&mut self) -> Option<StartFacts> {
         if !(self.prove_exit)(ExitSign::PortRefuses).await {
             self.presence.say(Presence::Unknown);
@@ -199,7 +205,8 @@ impl Supervisor {
         Some(self.starter.facts())
     }
 
-    /// The step that begins the start program. The new process must take no writes before a promotion.
+    /// The step that begins the start program. The new process must take no writes before a
+    /// promotion.
     pub fn start(&mut self, access: &WriteAccess) {
         self.fence_due |= self.starter.start(access);
     }
@@ -225,7 +232,8 @@ impl Supervisor {
         self.unanswered(0, Presence::Exited, &why)
     }
 
-    /// Reports an instance after a failed observation. `run` is the last known [`Observation::run`].
+    /// Reports an instance after a failed observation. `run` is the last known
+    /// [`Observation::run`].
     pub fn unseen(&mut self, run: u64, error: &ConnectionError) -> Observation {
         let silent_since = self.silent_since.take();
         if let Some(unseen) = self.last_seen.instead(error, self.presence.exits()) {
@@ -243,8 +251,8 @@ impl Supervisor {
             let since = *self
                 .silent_since
                 .insert(silent_since.unwrap_or_else(Instant::now));
-            // The probe is off during a promotion, after a failed fence and after a restart of the agent. The leader would
-            // never replace a primary that begins to hang then.
+            // The probe is off during a promotion, after a failed fence and after a restart of the
+            // agent. The leader would never replace a primary that begins to hang then.
             if self.managed && !self.probe().is_on() {
                 seen.stalled = since.elapsed().into();
             }
@@ -256,7 +264,8 @@ impl Supervisor {
     fn is_silence(&self, error: &ConnectionError) -> bool {
         match error {
             ConnectionError::Timeout(_) => true,
-            // Until the instance has answered this agent once, the cause may be a wrong setting, for example of TLS.
+            // Until the instance has answered this agent once, the cause may be a wrong setting,
+            // for example of TLS.
             ConnectionError::Unreachable(_) => self.last_seen.role().is_some(),
             ConnectionError::Refused
             | ConnectionError::Denied(_)
@@ -273,7 +282,8 @@ impl Supervisor {
             .elapsed();
         let probe = self.probe().status();
         let stalled = match probe.writes {
-            // The latest error may blame the replicas. But they cannot follow a store that answers nothing else.
+            // The latest error may blame the replicas. But they cannot follow a store that answers
+            // nothing else.
             Writes::Failing => probe.stalled.max(silent.into()),
             Writes::Confirmed | Writes::Unknown => probe.stalled,
         };
@@ -288,10 +298,12 @@ impl Supervisor {
         }
     }
 
-    /// Fences an instance by stopping or killing its process, as far as the operator's settings allow it.
+    /// Fences an instance by stopping or killing its process, as far as the operator's settings
+    /// allow it.
     ///
     /// # Errors
-    /// `failed`, which says why no command could fence it, or why the process still runs. A retry is safe.
+    /// `failed`, which says why no command could fence it, or why the process still runs. A retry
+    /// is safe.
     pub async fn stop(
         &mut self,
         failed: StoreError,
@@ -331,7 +343,8 @@ impl Supervisor {
         Err(StoreError::Local { what, why })
     }
 
-    /// Waits until the port refuses connections and the store confirms its exit. False after [`GONE_WITHIN`].
+    /// Waits until the port refuses connections and the store confirms its exit. False after
+    /// [`GONE_WITHIN`].
     async fn is_gone_soon(&self) -> bool {
         let (place, until) = (Address::of(&self.endpoint), Instant::now() + GONE_WITHIN);
         while Instant::now() < until {

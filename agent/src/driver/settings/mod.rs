@@ -14,13 +14,14 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use tenure_core::Period;
 
-/// Why the settings of a driver are invalid. The sentence names the key, the value and the right form. A
-/// retry cannot help.
+/// Why the settings of a driver are invalid. The sentence names the key, the value and the right
+/// form. A retry cannot help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct SettingsError(pub String);
 
-/// Reads the settings from a table. The error names the key that is wrong. Its value may be a password.
+/// Reads the settings from a table. The error names the key that is wrong. Its value may be a
+/// password.
 pub fn typed<T: DeserializeOwned>(settings: toml::Table) -> Result<T, SettingsError> {
     T::deserialize(settings)
         .map_err(|error| SettingsError(tenure_host::secret::without_values(&error.to_string())))

@@ -9,11 +9,13 @@ use ring::hmac;
 use super::super::SettingsError;
 use super::super::settings::read_private;
 
-/// A password. All clones share it: when one of them reads the file again, all have the new password.
+/// A password. All clones share it: when one of them reads the file again, all have the new
+/// password.
 #[derive(Clone)]
 pub struct Secret {
     text: Arc<RwLock<String>>,
-    /// The setting that names the file, and the file. None when the settings hold the password itself.
+    /// The setting that names the file, and the file. None when the settings hold the password
+    /// itself.
     file: Option<(String, PathBuf)>,
     /// If set, the password is derived from `text` for this account.
     account: Option<String>,
@@ -35,7 +37,8 @@ impl Secret {
         }
     }
 
-    /// Reads a password from a file that holds nothing else. `key` is the setting that names the file.
+    /// Reads a password from a file that holds nothing else. `key` is the setting that names the
+    /// file.
     pub fn load(key: String, path: &Path) -> Result<Self, SettingsError> {
         let text = load(&key, path)?;
         Ok(Self {
@@ -58,12 +61,14 @@ impl Secret {
             .iter()
             .take(14)
             .map(|byte| format!("{byte:02x}"));
-        // MySQL limits a replica's password to 32 characters. The prefix satisfies password policies.
+        // MySQL limits a replica's password to 32 characters. The prefix satisfies password
+        // policies.
         format!("Tn1-{}", digits.collect::<String>())
     }
 
-    /// Derives the password of an account that the agent makes. Every agent with this secret derives the same one. A
-    /// replica stores its password in plain text, so that password must open no other account.
+    /// Derives the password of an account that the agent makes. Every agent with this secret
+    /// derives the same one. A replica stores its password in plain text, so that password must
+    /// open no other account.
     pub fn of_account(&self, account: &str) -> Self {
         Self {
             account: Some(account.to_owned()),
@@ -74,7 +79,8 @@ impl Secret {
     /// Reads the file again. True if the password has changed.
     ///
     /// # Errors
-    /// [`SettingsError`] if the file cannot be read. The password stays as it was, and a retry is safe.
+    /// [`SettingsError`] if the file cannot be read. The password stays as it was, and a retry is
+    /// safe.
     pub fn read_again(&self) -> Result<bool, SettingsError> {
         let Some((key, path)) = &self.file else {
             return Ok(false);
@@ -110,7 +116,8 @@ fn load(key: &str, path: &Path) -> Result<String, SettingsError> {
         SettingsError(format!("{key} = {path:?} does not contain UTF-8 text"))
     })?;
     let text = text.trim_end_matches(['\r', '\n']);
-    // A failed rotation may leave the file empty. Anybody could compute the passwords that derive from that.
+    // A failed rotation may leave the file empty. Anybody could compute the passwords that derive
+    // from that.
     if text.is_empty() {
         return Err(SettingsError(format!(
             "{key} = {path:?} is empty. Write the password into that file"
@@ -134,8 +141,8 @@ impl<Name> StoreLogin<Name> {
         self.password.as_ref().map(Secret::text)
     }
 
-    /// Reads the password's file again after a refused login. True if the password has changed, so that a
-    /// retry can help.
+    /// Reads the password's file again after a refused login. True if the password has changed, so
+    /// that a retry can help.
     pub fn has_changed(&self) -> bool {
         let read = self.password.as_ref().map(Secret::read_again);
         match read.transpose() {

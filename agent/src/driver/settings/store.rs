@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-/// What the agent does with writes that exist only on one instance, before it makes that instance follow.
+/// What the agent does with writes that exist only on one instance, before it makes that instance
+/// follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OnDiverged {
@@ -29,7 +30,8 @@ pub struct ProcessSettings {
     pub probe_every: Duration,
     /// How long a connection may take.
     pub connect_within: Duration,
-    /// Whether a replica must get its primary's host name. A certificate may contain the name and not the address.
+    /// Whether a replica must get its primary's host name. A certificate may contain the name and
+    /// not the address.
     pub needs_host_names: bool,
 }
 

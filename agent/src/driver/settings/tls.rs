@@ -92,8 +92,8 @@ impl Tls {
         self.loaded.lock().1.clone()
     }
 
-    /// Reads the files again after a refused certificate. True if they have changed, so that a retry can
-    /// help.
+    /// Reads the files again after a refused certificate. True if they have changed, so that a
+    /// retry can help.
     pub fn has_changed(&self) -> bool {
         self.read_again().unwrap_or_else(|why| {
             tracing::warn!(%why, "cannot reload the TLS files, so the agent keeps the previous certificates for its \
@@ -102,7 +102,8 @@ impl Tls {
         })
     }
 
-    /// True if the files have changed. After an error, the agent goes on with their former contents.
+    /// True if the files have changed. After an error, the agent goes on with their former
+    /// contents.
     fn read_again(&self) -> Result<bool, SettingsError> {
         let pem = self.settings.read()?;
         if pem == self.pem() {
@@ -198,7 +199,8 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Certificates
 
 /// The whole days until a certificate expires; negative afterwards. None if it cannot be read.
 pub fn days_left(certificate: &CertificateDer<'_>) -> Option<i64> {
-    // webpki reveals the expiry date only in an error. So verify the certificate at a date far in the future.
+    // webpki reveals the expiry date only in an error. So verify the certificate at a date far in
+    // the future.
     let never = UnixTime::since_unix_epoch(Duration::MAX);
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let usage = webpki::KeyUsage::server_auth();
@@ -212,8 +214,8 @@ pub fn days_left(certificate: &CertificateDer<'_>) -> Option<i64> {
     Some(seconds.div_euclid(86_400))
 }
 
-/// The regular check of certificates. Open connections outlive a certificate, so without this check its expiry
-/// would show only at the next failover.
+/// The regular check of certificates. Open connections outlive a certificate, so without this check
+/// its expiry would show only at the next failover.
 #[derive(Debug, Default)]
 pub struct TlsCheck {
     at: Option<Instant>,
@@ -222,7 +224,8 @@ pub struct TlsCheck {
 }
 
 impl TlsCheck {
-    /// If a check is due, reads and checks the agent's files and returns true. The driver then checks its instance.
+    /// If a check is due, reads and checks the agent's files and returns true. The driver then
+    /// checks its instance.
     pub fn begin(&mut self, tls: Option<&Tls>) -> bool {
         let Some(tls) = tls.filter(|_| self.at.is_none_or(|at| at.elapsed() >= CHECK_EVERY)) else {
             return false;

@@ -75,7 +75,8 @@ impl Proxy {
         upstream
     }
 
-    /// Returns after `wait`, unless the primary only waits for its replicas. A reset would not help its client then.
+    /// Returns after `wait`, unless the primary only waits for its replicas. A reset would not help
+    /// its client then.
     async fn until_wait_is_over(&self) {
         loop {
             sleep(self.config.wait).await;
@@ -138,7 +139,8 @@ impl Proxy {
         }
     }
 
-    /// A barrier before the connection and one after an answer are of the same data. So the answer is of those data too.
+    /// A barrier before the connection and one after an answer are of the same data. So the answer
+    /// is of those data too.
     async fn connect_to(
         &self,
         target: &Endpoint,

@@ -1,4 +1,5 @@
-//! Tests the way that a client's request would take. The primary's own test write may succeed while a proxy serves nobody.
+//! Tests the way that a client's request would take. The primary's own test write may succeed while
+//! a proxy serves nobody.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::proxy::report::{ProxyReport, REPORTED_AFTER};
 
 /// The pause between two tests, and the time for a barrier.
 const EVERY: Duration = Duration::from_millis(700);
-/// A proxy to the primary also tries the instances that could replace it, in every test of this many.
+/// A proxy to the primary also tries the instances that could replace it, in every test of this
+/// many.
 const STANDBYS_EVERY: u64 = 4;
 
 /// The results so far.

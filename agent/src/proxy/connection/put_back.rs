@@ -1,4 +1,5 @@
-//! Puts a job back into its queue. A worker whose timeout is shorter than a stall of the replicas leaves it in the proxy.
+//! Puts a job back into its queue. A worker whose timeout is shorter than a stall of the replicas
+//! leaves it in the proxy.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ const ATTEMPTS: usize = 30;
 const NEXT_PART_WITHIN: Duration = Duration::from_secs(1);
 
 impl Proxy {
-    /// After a failover the job may still be in its queue, so it is put back only at the same primary.
+    /// After a failover the job may still be in its queue, so it is put back only at the same
+    /// primary.
     pub(super) async fn put_job_back(&self, client: &mut Downstream, upstream: &mut Upstream) {
         let Some(undo) = undoing_request(client, upstream).await else {
             return;
@@ -36,7 +38,8 @@ impl Proxy {
     }
 }
 
-/// None if the client has left no job behind. The relay has read only the first part of a large one.
+/// None if the client has left no job behind. The relay has read only the first part of a large
+/// one.
 async fn undoing_request(client: &mut Downstream, upstream: &mut Upstream) -> Option<Vec<u8>> {
     let mut reply = upstream.undelivered().to_vec();
     if reply.is_empty() || client.session.activity() != SessionActivity::Blocked {

@@ -109,7 +109,8 @@ impl Connection {
 
     fn get(&self, key: &str) -> Result<String, String> {
         let state = self.shared.borrow();
-        // A killed primary may be back, empty, before the proxy has a new route. The writer would report a loss.
+        // A killed primary may be back, empty, before the proxy has a new route. The writer would
+        // report a loss.
         if state.at.history.is_empty() {
             return Err("LOADING this instance has no data yet".to_owned());
         }
@@ -132,8 +133,8 @@ impl Connection {
         Ok(format!(":{}", state.have(written)))
     }
 
-    /// Answers a replica as soon as there is new data. The position in the request acknowledges all data up
-    /// to it.
+    /// Answers a replica as soon as there is new data. The position in the request acknowledges all
+    /// data up to it.
     async fn pull(&mut self, name: &str, history: &str, offset: &str) -> Result<String, String> {
         let replica = Track::read(history, offset)?;
         let (mut attached, number) = (false, self.number);
@@ -183,8 +184,8 @@ impl Connection {
     }
 }
 
-/// Waits until the condition holds, for at most `within`. Does not keep the state locked: `drop` releases the
-/// borrow.
+/// Waits until the condition holds, for at most `within`. Does not keep the state locked: `drop`
+/// releases the borrow.
 async fn until(shared: &Shared, within: Duration, holds: impl FnMut(&StandInState) -> bool) {
     let mut changes = shared.subscribe();
     drop(timeout(within, changes.wait_for(holds)).await);

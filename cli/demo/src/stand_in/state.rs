@@ -20,8 +20,8 @@ pub enum StandInRole {
     Follows(String),
 }
 
-/// The replication position of an instance: a history, and the number of changes in it. The history is empty
-/// at first.
+/// The replication position of an instance: a history, and the number of changes in it. The history
+/// is empty at first.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Track {
     pub history: String,
@@ -176,7 +176,8 @@ impl StandInState {
         self.attached.clear();
     }
 
-    /// The state for the node: role, process id, history or `-`, offset, result of the rejoin or `-`.
+    /// The state for the node: role, process id, history or `-`, offset, result of the rejoin or
+    /// `-`.
     pub fn reply(&self) -> String {
         let role = match self.role {
             StandInRole::Fenced | StandInRole::HandsOver => "fenced",

@@ -1,4 +1,5 @@
-//! The stand-in as a [`Store`]. The instance is a process of its own, so that its node can tell of its death at once.
+//! The stand-in as a [`Store`]. The instance is a process of its own, so that its node can tell of
+//! its death at once.
 
 use crate::line::{Answer, StoreConnection};
 use std::{future::pending, io, time::Duration};
@@ -32,8 +33,8 @@ impl StandIn {
         }
     }
 
-    /// Sends a command, and returns the instance's state. After an error the connection is dropped, because a late
-    /// answer would be taken for that of the next command.
+    /// Sends a command, and returns the instance's state. After an error the connection is dropped,
+    /// because a late answer would be taken for that of the next command.
     async fn ask(&mut self, words: &str) -> io::Result<String> {
         let mut line = match self.line.take() {
             Some(line) => line,

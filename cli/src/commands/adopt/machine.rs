@@ -1,4 +1,5 @@
-//! Prepares this machine for a store: the proxy, the store's files, and the least rights with which the agent works.
+//! Prepares this machine for a store: the proxy, the store's files, and the least rights with which
+//! the agent works.
 
 use super::{Setup, Store};
 use crate::{
@@ -15,7 +16,8 @@ use tenure_agent::driver::InspectionFinding;
 use tenure_client::store::WriteAccess;
 use toml_edit::InlineTable;
 
-/// The usual ports of MariaDB, and of its agents' backups. Both move together, so that all nodes agree.
+/// The usual ports of MariaDB, and of its agents' backups. Both move together, so that all nodes
+/// agree.
 const SQL_PORT: u16 = 3306;
 const COPY_PORT: u16 = 7423;
 const CLIENT_WITHIN: Duration = Duration::from_secs(30);
@@ -49,8 +51,8 @@ pub(super) fn add_proxy(
     Ok(())
 }
 
-/// Creates the agent's SQL account, if root can log in without a password, as on Debian. Otherwise the findings keep their
-/// statements for the operator.
+/// Creates the agent's SQL account, if root can log in without a password, as on Debian. Otherwise
+/// the findings keep their statements for the operator.
 pub(super) async fn create_account(store: &mut Store, setup: &mut Setup<'_>) -> Option<()> {
     setup
         .units
@@ -83,7 +85,8 @@ async fn as_root(statements: &str) -> Option<String> {
             .into_iter()
             .find(|program| is_installed(program))?,
     );
-    // The server has supplied parts of the statements. It must neither read root's files nor run commands of the client.
+    // The server has supplied parts of the statements. It must neither read root's files nor run
+    // commands of the client.
     client.args(["--skip-column-names", "--local-infile=0", "--binary-mode"]);
     client
         .stdin(Stdio::piped())

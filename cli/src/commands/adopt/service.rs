@@ -1,7 +1,8 @@
-//! Tells the cluster of the adopted stores, and starts a service once all its instances have an agent.
+//! Tells the cluster of the adopted stores, and starts a service once all its instances have an
+//! agent.
 //!
-//! The first primary is the instance from which the others already replicate. The leader checks that choice, as it checks
-//! an operator's.
+//! The first primary is the instance from which the others already replicate. The leader checks
+//! that choice, as it checks an operator's.
 
 use super::{AdoptArgs, Setup, Store};
 use crate::{agent, agent_file::AgentFile, commands::check::Checked, exit::CommandError};

@@ -20,7 +20,8 @@ use tenure_core::{
 };
 use tenure_host::pinned::is_roots_alone;
 
-/// How deep the check of owners looks below the data directory. Deeper files are items, and may be millions.
+/// How deep the check of owners looks below the data directory. Deeper files are items, and may be
+/// millions.
 const DEPTH: usize = 3;
 
 /// Reads a configuration. None if the file does not exist, or is invalid.
@@ -209,7 +210,8 @@ fn disk(directory: &Path) -> Vec<Checked> {
         }
     };
     let fine = format!("{} free, and an fsync takes {}", size(disk.free), disk.sync);
-    // Only the thresholds are those of a server's findings. This disk may be an agent's, so the words are our own.
+    // Only the thresholds are those of a server's findings. This disk may be an agent's, so the
+    // words are our own.
     let found = Vec::from_iter(disk.findings(ServerId(0)).map(|finding| {
         Checked::new(
             finding.severity,

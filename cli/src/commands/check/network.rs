@@ -1,4 +1,5 @@
-//! Checks the way from this machine to the ports of all servers and agents, and compares the clocks.
+//! Checks the way from this machine to the ports of all servers and agents, and compares the
+//! clocks.
 
 use super::{Checked, Context};
 use crate::home::Reach;
@@ -22,10 +23,11 @@ use tokio::{
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// A follower calls an election after 100 ms, and a failover takes several round trips.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
-/// No lease depends on a wall clock. But the times in the history do, and so does the end of each join token and key.
+/// No lease depends on a wall clock. But the times in the history do, and so does the end of each
+/// join token and key.
 const SKEW_MAX: Duration = Duration::from_secs(2);
-/// How often a port is tried before the network counts as slow. On a busy machine, a few tries only measure the wait for
-/// the processor.
+/// How often a port is tried before the network counts as slow. On a busy machine, a few tries only
+/// measure the wait for the processor.
 const TRIES_MAX: usize = 12;
 const AT_ONCE: usize = 64;
 
@@ -176,7 +178,8 @@ async fn of_server(subject: &str, api: &str, answer: Result<ServerAnswer, Error>
     [way].into_iter().chain(more).collect()
 }
 
-/// Connects several times, and judges the fastest. A refusal shows that the machine is there, and no firewall drops packets.
+/// Connects several times, and judges the fastest. A refusal shows that the machine is there, and
+/// no firewall drops packets.
 async fn port(subject: String, address: &str) -> Checked {
     let mut fastest = Duration::MAX;
     let mut address = address.to_owned();

@@ -101,7 +101,8 @@ Example:
     Rebuild {
         #[command(flatten)]
         of: OfService,
-        /// Rebuild without the storage nodes that do not answer; writes that only they have can be lost
+        /// Rebuild without the storage nodes that do not answer; writes that only they have can be
+        /// lost
         #[arg(long)]
         accept_loss: bool,
     },
@@ -120,7 +121,8 @@ Example:
         from: NodeName,
         #[command(flatten)]
         of: OfService,
-        /// Overwrite even an up-to-date copy, or a copy on a silent node that may have what this one lacks
+        /// Overwrite even an up-to-date copy, or a copy on a silent node that may have what this
+        /// one lacks
         #[arg(long)]
         accept_loss: bool,
     },
@@ -419,7 +421,8 @@ async fn rebuild(
     ))
 }
 
-/// A line that counts the items, says `what` about them, and names the first. None if there are no items.
+/// A line that counts the items, says `what` about them, and names the first. None if there are no
+/// items.
 fn describe_items(items: &[ItemName], what: &str) -> Option<String> {
     const NAMED_MAX: usize = 20;
     if items.is_empty() {

@@ -1,4 +1,5 @@
-//! Writes Tenure's files for a setup of Sentinels. Each Sentinel becomes a server, and each host of Redis a node.
+//! Writes Tenure's files for a setup of Sentinels. Each Sentinel becomes a server, and each host of
+//! Redis a node.
 
 use super::sentinel::{Monitored, Setup, UNKNOWN_HOST};
 use serde::Serialize;
@@ -220,7 +221,8 @@ impl Plan<'_> {
             ("ca_file", "tls-ca-cert-file"),
         ];
         let keys = keys.into_iter().take(2 + usize::from(with_ca));
-        // A missing file must stop the server. Without `ca_file` the server would admit clients without a certificate.
+        // A missing file must stop the server. Without `ca_file` the server would admit clients
+        // without a certificate.
         let file = |theirs| quoted(self.setup.get(theirs).unwrap_or("NAME THIS FILE"));
         let pairs: Vec<_> = keys
             .map(|(ours, theirs)| format!("{ours} = {}", file(theirs)))
@@ -291,7 +293,8 @@ impl Plan<'_> {
         text
     }
 
-    /// The address of the durable proxy beside an instance. All have the same distance, so that no two get the same port.
+    /// The address of the durable proxy beside an instance. All have the same distance, so that no
+    /// two get the same port.
     fn proxy_of(&self, instance: &Endpoint) -> String {
         let moved = |endpoint: &Endpoint, by: i16| {
             let port: u16 = endpoint.as_str()[host(endpoint).len() + 1..].parse().ok()?;
@@ -417,7 +420,8 @@ impl Plan<'_> {
                 left_out.map(|(key, advice)| format!("{key} of {name} is left out. {advice}.")),
             );
         }
-        // The leader adopts a running primary only when an operator names it after its agent has started.
+        // The leader adopts a running primary only when an operator names it after its agent has
+        // started.
         for (service, monitored) in &self.services {
             let node = self.node(places(&monitored.instances).next());
             notes.push(format!("When the agents are running, tell Tenure the current primary: tenure service start {service} \

@@ -38,7 +38,8 @@ pub(super) async fn correct(setup: &mut Setup) -> Result<Vec<String>, Disagreeme
     Ok(notes)
 }
 
-/// Takes the instances from the views. Leaves out each instance and Sentinel that none of them sees up.
+/// Takes the instances from the views. Leaves out each instance and Sentinel that none of them sees
+/// up.
 pub(super) fn apply(
     setup: &mut Setup,
     index: usize,

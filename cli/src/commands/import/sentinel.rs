@@ -31,7 +31,8 @@ pub(super) struct Setup {
     pub(super) open_users: Vec<String>,
 }
 
-/// Why a `sentinel.conf` cannot be imported, as a sentence. No error repeats a line, which may hold a password.
+/// Why a `sentinel.conf` cannot be imported, as a sentence. No error repeats a line, which may hold
+/// a password.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ParseError {
     #[error("In line {number}, {why}")]

@@ -286,7 +286,8 @@ impl Node {
         }
     }
 
-    /// Removes a service from this machine's files, but keeps any saved writes. Returns as [`Units::revoke`] does.
+    /// Removes a service from this machine's files, but keeps any saved writes. Returns as
+    /// [`Units::revoke`] does.
     fn forget(
         &self,
         config: &AgentConfig,
@@ -314,7 +315,8 @@ impl Node {
         Units::find(&Home::find()).map_or(Ok(None), |units| units.revoke(service))
     }
 
-    /// Reports each leaving service that this machine no longer has, also one whose report an earlier run could not send.
+    /// Reports each leaving service that this machine no longer has, also one whose report an
+    /// earlier run could not send.
     async fn tell_cluster(&self, config: &AgentConfig) -> Result<(), CommandError> {
         let Some(state) = cluster_state(config).await else {
             return Ok(());
@@ -339,7 +341,8 @@ impl Node {
     }
 }
 
-/// Removes the option file that makes a server start read-only, if that server is known to be the primary.
+/// Removes the option file that makes a server start read-only, if that server is known to be the
+/// primary.
 fn settle_read_only(file: &Path, found: &Inspection) -> Result<Option<String>, CommandError> {
     if found.version.is_some() && found.follows.is_none() {
         return fs::remove_file(file)

@@ -483,7 +483,8 @@ async fn a_replica_counts_as_fenced_while_it_follows() {
     assert!(!store.world().is_following);
 }
 
-/// The leader makes a replica idle if it does not link in time, and asks it to follow again only much later.
+/// The leader makes a replica idle if it does not link in time, and asks it to follow again only
+/// much later.
 #[tokio::test(start_paused = true)]
 async fn an_unmet_precondition_stays_in_the_report_while_the_instance_is_idle() {
     let store = Counter::at(REACHED - 1);

@@ -34,7 +34,8 @@ pub(super) fn first_report(kept: &PersistentService) -> StoreReport {
 pub(in crate::agent) struct Seen {
     /// When the latest observation was made.
     pub at: Moment,
-    /// Since when a promoted instance has been seen as a replica. Somebody else has told it to follow.
+    /// Since when a promoted instance has been seen as a replica. Somebody else has told it to
+    /// follow.
     pub strayed_at: Option<Moment>,
     /// Since when the reports have said that a fence may have left replicas attached.
     pub partly_fenced_at: Option<Moment>,
@@ -63,14 +64,15 @@ impl Seen {
 pub(in crate::agent) struct Lease {
     /// Until when grants allow the instance to take writes.
     pub until: Moment,
-    /// The number of the latest heartbeat that reports the instance as idle. That heartbeat may not be sent yet. A
-    /// grant that answers an earlier heartbeat is void: the leader may have promoted another instance since.
+    /// The number of the latest heartbeat that reports the instance as idle. That heartbeat may not
+    /// be sent yet. A grant that answers an earlier heartbeat is void: the leader may have promoted
+    /// another instance since.
     pub idle_since: u64,
-    /// Until when the first primary of a service may take writes before its promotion. It took writes
-    /// already before a leader knew of it.
+    /// Until when the first primary of a service may take writes before its promotion. It took
+    /// writes already before a leader knew of it.
     pub adopted_until: Moment,
-    /// The members that could replace this primary, with the addresses of their agents for pledge requests. None if the
-    /// members are unknown, or if one of them cannot be asked.
+    /// The members that could replace this primary, with the addresses of their agents for pledge
+    /// requests. None if the members are unknown, or if one of them cannot be asked.
     pub pledgers: Option<BTreeMap<NodeId, Endpoint>>,
     /// The last known agent address of each member that could replace this primary.
     pub agents: BTreeMap<Member, Endpoint>,

@@ -1,4 +1,5 @@
-//! Compares an instance's goal with its latest report, and makes the request that closes the difference.
+//! Compares an instance's goal with its latest report, and makes the request that closes the
+//! difference.
 
 use super::Instance;
 use crate::store::{
@@ -16,7 +17,8 @@ const AGAIN_AFTER: Millis = Millis(50);
 const RELINK_AFTER: Millis = Millis(500);
 /// The pause between two probes of a primary, while the leader asks for them.
 const PROBE_EVERY: Millis = Millis(100);
-/// The pause between two probes while the primary lacks replicas. Attempts to attach fill the time in between.
+/// The pause between two probes while the primary lacks replicas. Attempts to attach fill the time
+/// in between.
 const PROBE_UNLINKED_EVERY: Millis = Millis(1_000);
 /// How long a primary may stay in the fence of a switchover while it waits for its successor.
 const HARDEN_AFTER: Millis = Millis(1_000);
@@ -26,7 +28,8 @@ const HARDEN_AFTER: Millis = Millis(1_000);
 pub(in crate::agent) struct Running {
     id: u64,
     pub(in crate::agent) request: StoreRequest,
-    /// The request that this one has interrupted. No report shows yet what that one has put in doubt.
+    /// The request that this one has interrupted. No report shows yet what that one has put in
+    /// doubt.
     pub(super) replaced: Option<StoreRequest>,
     /// What the leader has asked, if the request answers it.
     question: Option<Question>,
@@ -73,10 +76,11 @@ pub(in crate::agent) fn goal_of(directive: &Directive) -> Option<Goal> {
 }
 
 impl Instance {
-    /// The next request, if any. A fence does not wait for the running request. Every other request waits, except that
-    /// a survey does not wait for a probe.
+    /// The next request, if any. A fence does not wait for the running request. Every other request
+    /// waits, except that a survey does not wait for a probe.
     ///
-    /// In maintenance the agent does not repair a replica's link, because an operator may have stopped it.
+    /// In maintenance the agent does not repair a replica's link, because an operator may have
+    /// stopped it.
     pub(in crate::agent) fn next(&self, now: Moment, in_maintenance: bool) -> Option<StoreRequest> {
         if self.must_fence(now) {
             let kind = if self.is_paused(now) {
@@ -97,7 +101,8 @@ impl Instance {
         }
         let aspect = match goal {
             Goal::Primary(wanted) => self.as_primary(now, wanted),
-            // The repairs of a stopped store see its goal. Nothing can be proven of it before it runs.
+            // The repairs of a stopped store see its goal. Nothing can be proven of it before it
+            // runs.
             _ if self.report.seen.presence != Presence::Running => return None,
             _ if self.must_harden(now) => return Some(StoreRequest::Fence(FenceKind::Full)),
             Goal::Replica { primary, .. } => {
@@ -118,7 +123,8 @@ impl Instance {
         })
     }
 
-    /// The requests that must not wait until a replica has attached, because it may never get there.
+    /// The requests that must not wait until a replica has attached, because it may never get
+    /// there.
     fn before_goal(&self, now: Moment, directive: &Directive, goal: &Goal) -> Option<StoreRequest> {
         if self.report.seen.presence != Presence::Running {
             return None;
@@ -137,21 +143,23 @@ impl Instance {
         is_due.then(|| StoreRequest::Probe(primary.clone()))
     }
 
-    /// Whether the instance may be taking writes without permission. An instance that no leader ever named is not
-    /// fenced.
+    /// Whether the instance may be taking writes without permission. An instance that no leader
+    /// ever named is not fenced.
     fn must_fence(&self, now: Moment) -> bool {
         if self.writes_in.is_some() {
             return self.primary_by(now).is_none();
         }
         let writable = self.epoch > Epoch(0) && self.report.seen.role == Observed::Writable;
-        // Without a fence in its place, a promotion that the leader no longer wants could still be finished.
+        // Without a fence in its place, a promotion that the leader no longer wants could still be
+        // finished.
         let is_promoting = self
             .running()
             .is_some_and(|request| request.promotion().is_some());
         (writable && !self.is_adopted(now)) || is_promoting
     }
 
-    /// Whether a full fence is due. Without it, the old replicas would stay attached after a failed switchover.
+    /// Whether a full fence is due. Without it, the old replicas would stay attached after a failed
+    /// switchover.
     fn must_harden(&self, now: Moment) -> bool {
         let since = self.seen.partly_fenced_at;
         since.is_some_and(|at| now.since(at) >= HARDEN_AFTER)
@@ -166,8 +174,9 @@ impl Instance {
         (aspect != Aspect::Role || self.may_promote(now)).then_some(aspect)
     }
 
-    /// Promise 1: the agent promotes only with a running lease, a running process, and no open pledge to
-    /// another primary. Promise 3: it does not promote a restarted process that may have lost writes.
+    /// Promise 1: the agent promotes only with a running lease, a running process, and no open
+    /// pledge to another primary. Promise 3: it does not promote a restarted process that may have
+    /// lost writes.
     fn may_promote(&self, now: Moment) -> bool {
         now < self.lease.until
             && now >= self.pledge.until
@@ -181,8 +190,8 @@ impl Instance {
         !linked && now.since(self.work.followed_at) >= RELINK_AFTER
     }
 
-    /// Whether a survey is open. A stale report must not answer it, because the answer would count writes that the
-    /// instance may have discarded.
+    /// Whether a survey is open. A stale report must not answer it, because the answer would count
+    /// writes that the instance may have discarded.
     fn may_answer_survey(&self, directive: &Directive) -> bool {
         let answered = self
             .answers
@@ -197,7 +206,8 @@ impl Instance {
         is_due.then(|| StoreRequest::Probe(at.clone()))
     }
 
-    /// Each survey needs a new proof that the instance receives nothing, with the position after that.
+    /// Each survey needs a new proof that the instance receives nothing, with the position after
+    /// that.
     fn as_idle(&self, directive: &Directive) -> Option<Aspect> {
         let differs = match directive.survey {
             Some(_) => self.may_answer_survey(directive),
@@ -227,8 +237,8 @@ impl Instance {
         self.running().is_some_and(StoreRequest::is_fence)
     }
 
-    /// Whether the next request must wait. A probe of a frozen primary lasts until its timeout, and would
-    /// delay the failover. So a survey does not wait for a probe.
+    /// Whether the next request must wait. A probe of a frozen primary lasts until its timeout, and
+    /// would delay the failover. So a survey does not wait for a probe.
     fn is_occupied(&self) -> bool {
         let directive = self.directive.as_ref();
         let surveys =
@@ -246,7 +256,8 @@ impl Instance {
                 (Goal::Primary(goal), Aspect::Role) => {
                     self.writes_in = Some(goal.epoch);
                     self.wrote_in = Some(goal.epoch);
-                    // From now on, the new primary's data are the reference. So the instance lacks nothing.
+                    // From now on, the new primary's data are the reference. So the instance lacks
+                    // nothing.
                     self.seen.data_intact = true;
                     self.seen.earlier_runs.complete_run = self.seen.run;
                 }
@@ -303,8 +314,8 @@ impl Instance {
 
     /// Notes the answers for which a failure counts too.
     ///
-    /// A probe of a frozen instance outlasts the pause between probes. So that pause counts from the probe's end, or no time
-    /// would be left to observe.
+    /// A probe of a frozen instance outlasts the pause between probes. So that pause counts from
+    /// the probe's end, or no time would be left to observe.
     fn note_answer(&mut self, now: Moment, running: &Running, outcome: Result<&Proof, &Note>) {
         let answers = outcome.ok().and_then(|proof| proof.sees_primary);
         match (running.question, &running.request) {

@@ -1,16 +1,18 @@
-//! Finds a server through which grants reach a member. A member may reach a server that does not reach it, and if that
-//! server always relayed its heartbeats first, no grant would arrive.
+//! Finds a server through which grants reach a member. A member may reach a server that does not
+//! reach it, and if that server always relayed its heartbeats first, no grant would arrive.
 
 use crate::{Millis, Moment, ServerId};
 use std::collections::BTreeSet;
 
-/// How long the leader sends a member's grants through a second server too, after one grant was lost.
+/// How long the leader sends a member's grants through a second server too, after one grant was
+/// lost.
 const AVOIDED_FOR: Millis = Millis(10_000);
 
 /// The servers through which a member's grants have lately not arrived.
 #[derive(Debug, Clone, Default)]
 pub(in crate::controller) struct Detour {
-    /// If only the latest were avoided, the leader could alternate between two servers and never try a third.
+    /// If only the latest were avoided, the leader could alternate between two servers and never
+    /// try a third.
     avoided: BTreeSet<ServerId>,
     /// When the latest server was added.
     since: Option<Moment>,

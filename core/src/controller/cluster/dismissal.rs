@@ -5,14 +5,17 @@ use crate::controller::Context;
 use crate::{Command, Member, Millis, Moment, NodeRecord, Scope, ServiceName};
 use std::collections::BTreeMap;
 
-/// How long the node of a process that has ended stays. A supervisor may restart the process under the same name.
+/// How long the node of a process that has ended stays. A supervisor may restart the process under
+/// the same name.
 const AFTER_EXIT: Millis = Millis(5_000);
 /// How long a silent node stays. Its process may only be cut off.
 const AFTER_SILENCE: Millis = Millis(300_000);
-/// How long a node stays that is drained, pinned or paused. A reboot must not undo the operator's decision.
+/// How long a node stays that is drained, pinned or paused. A reboot must not undo the operator's
+/// decision.
 const WHILE_RESTRAINED: Millis = crate::access::DAY;
 
-/// When this leader first saw each ephemeral member in the log. One that has only just joined has sent no heartbeat yet.
+/// When this leader first saw each ephemeral member in the log. One that has only just joined has
+/// sent no heartbeat yet.
 pub(super) type FirstSeen = BTreeMap<Member, Moment>;
 
 impl Cluster {

@@ -1,4 +1,5 @@
-//! Keeps roles away from a node that was away too long. Its replicas still catch up when it returns.
+//! Keeps roles away from a node that was away too long. Its replicas still catch up when it
+//! returns.
 //!
 //! The latch is an ordinary pin, so the log keeps it and `tenure node unpin` ends it.
 
@@ -7,7 +8,8 @@ use crate::controller::Context;
 use crate::{Command, Lifecycle, Millis, NodeRecord, Note, Pin, PinKind, Scope, ServiceName};
 
 impl Cluster {
-    /// The command that pins down one node that was away too long. Only time in which this leader listened counts.
+    /// The command that pins down one node that was away too long. Only time in which this leader
+    /// listened counts.
     pub fn ineligible(&self, ctx: Context<'_>) -> Option<Command> {
         let most = ctx.automation().away_max;
         if most == Millis(0) || !self.lease.may_judge(ctx) || ctx.paused(&Scope::Cluster).is_some()
@@ -32,8 +34,8 @@ impl Cluster {
     }
 }
 
-/// An operator's decision about the node comes first. And a service may wait for this very node: a pin would then
-/// prolong its outage.
+/// An operator's decision about the node comes first. And a service may wait for this very node: a
+/// pin would then prolong its outage.
 fn may_be_kept_out(ctx: Context<'_>, node: &NodeRecord) -> bool {
     let does_without = |name: &ServiceName| {
         let is_needed = ctx.state.assignment(name).is_some_and(|now| {

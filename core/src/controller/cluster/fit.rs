@@ -1,12 +1,13 @@
-//! Leases that fit the deployment. A service names an outage objective, and the leader shortens the leases of its
-//! nodes as far as the objective needs and the measurements allow.
+//! Leases that fit the deployment. A service names an outage objective, and the leader shortens the
+//! leases of its nodes as far as the objective needs and the measurements allow.
 //!
-//! The leader measures each member's *renewals*: the time from one confirmed grant to the next. A renewal
-//! covers the heartbeat interval, the round trip, a slow clock, and every stall of the agent or the leader.
+//! The leader measures each member's *renewals*: the time from one confirmed grant to the next. A
+//! renewal covers the heartbeat interval, the round trip, a slow clock, and every stall of the
+//! agent or the leader.
 //!
-//! A fitted lease is never longer than the setting `fast_lease`. A new leader assumes that setting, unless the log
-//! records a shorter limit (`service/lease_limit.rs`). The policy `lease` of any service on the node overrides a shorter
-//! fitted lease.
+//! A fitted lease is never longer than the setting `fast_lease`. A new leader assumes that setting,
+//! unless the log records a shorter limit (`service/lease_limit.rs`). The policy `lease` of any
+//! service on the node overrides a shorter fitted lease.
 
 use crate::controller::Context;
 use crate::decision::LeaseLimit;
@@ -14,7 +15,8 @@ use crate::{Grant, Millis, Moment, NodeId, Policy};
 
 /// The part of an outage objective that is reserved for the survey, the commit and the promotion.
 pub(in crate::controller) const TAKEOVER: Millis = Millis(50);
-/// A lease is at least this many times the slowest renewal. A primary asks for pledges after half its lease.
+/// A lease is at least this many times the slowest renewal. A primary asks for pledges after half
+/// its lease.
 const MARGIN: u64 = 2;
 /// How long the leader measures a member before it shortens the member's lease.
 const MEASURE_FOR: Millis = Millis(10_000);
@@ -43,15 +45,15 @@ struct SentGrant {
 #[derive(Debug, Clone, Copy)]
 pub(in crate::controller) struct Renewals {
     since: Moment,
-    /// The start of the current renewal: when the member last confirmed a grant, plus that grant's `stretch`. The
-    /// second value is `LeaderLease::deaf` at that confirmation.
+    /// The start of the current renewal: when the member last confirmed a grant, plus that grant's
+    /// `stretch`. The second value is `LeaderLease::deaf` at that confirmation.
     confirmed: Option<(Moment, u64)>,
     /// The first grant with a lease since the last confirmation.
     awaited: Option<SentGrant>,
     /// How long the latest confirmation took, from the moment when the leader made the grant.
     round_trip: Millis,
-    /// How much longer than configured the latest grant's heartbeat interval is, because the server is large. A fitted
-    /// lease has no such extra time, so this time must not count as a stall.
+    /// How much longer than configured the latest grant's heartbeat interval is, because the server
+    /// is large. A fitted lease has no such extra time, so this time must not count as a stall.
     stretch: Millis,
     period_began: Moment,
     slowest: Renewal,
@@ -101,7 +103,8 @@ impl Renewals {
             return;
         };
         let took = ctx.now.since(began);
-        // Even the longest lease would have expired in this time. So this was an outage, and is not measured.
+        // Even the longest lease would have expired in this time. So this was an outage, and is not
+        // measured.
         if took >= ctx.automation().fast_lease {
             return;
         }
@@ -109,7 +112,8 @@ impl Renewals {
         self.slowest = self.slowest.max(Renewal { took, by_leader });
     }
 
-    /// How long the member now takes to confirm a grant. This includes the wait for its next heartbeat.
+    /// How long the member now takes to confirm a grant. This includes the wait for its next
+    /// heartbeat.
     pub fn round_trip(&self, now: Moment) -> Millis {
         let waited = self.awaited.map(|sent| now.since(sent.at));
         self.round_trip.max(waited.unwrap_or_default())
@@ -122,8 +126,8 @@ impl Renewals {
         if left > Millis(0) {
             return (configured, LeaseLimit::Measuring { left });
         }
-        // Promise 7: a primary without pledges would stop whenever the leader is lost. So the lease covers
-        // one heartbeat and the longest election timeout.
+        // Promise 7: a primary without pledges would stop whenever the leader is lost. So the lease
+        // covers one heartbeat and the longest election timeout.
         let raft_lease = ctx.server.raft_lease;
         let election = raft_lease.plus(raft_lease).plus(FIRST_GRANT);
         let floor = election.plus(Millis(election.0 / (BEATS - 1)));
@@ -137,8 +141,8 @@ impl Renewals {
         (needed.max(floor).min(configured), limit)
     }
 
-    /// The longest lease that meets all objectives on the node, or else the shortest one that is safe. None
-    /// if the configured lease applies.
+    /// The longest lease that meets all objectives on the node, or else the shortest one that is
+    /// safe. None if the configured lease applies.
     pub fn fit(&self, ctx: Context<'_>, node: NodeId) -> Option<Millis> {
         let objective = |name| match ctx.state.services().get(name)?.policy {
             Policy::Primary(policy) => Some(policy.outage_ms).filter(|objective| objective.0 > 0),

@@ -12,18 +12,19 @@ use crate::{
 pub struct Hearing {
     /// The node whose heartbeats this describes.
     pub node: NodeId,
-    /// How long ago the leader last heard the node's agent. If it never did, how long ago the leader was
-    /// elected.
+    /// How long ago the leader last heard the node's agent. If it never did, how long ago the
+    /// leader was elected.
     pub silent: Millis,
     /// Whether this leader has heard the agent at all.
     pub known: bool,
-    /// Whether the agent has been silent for longer than its lease. Time in which the leader did not listen
-    /// does not count.
+    /// Whether the agent has been silent for longer than its lease. Time in which the leader did
+    /// not listen does not count.
     pub lost: bool,
-    /// How long ago a second agent tried to speak for the node while its own agent was heard. None after a
-    /// minute.
+    /// How long ago a second agent tried to speak for the node while its own agent was heard. None
+    /// after a minute.
     pub doubled: Option<Millis>,
-    /// Whether the node is primary of a service that the restored log lacks. Only the leader knows this.
+    /// Whether the node is primary of a service that the restored log lacks. Only the leader knows
+    /// this.
     pub has_lost_service: bool,
 }
 
@@ -99,8 +100,8 @@ impl Cluster {
         })
     }
 
-    /// Rejects a command by which a second agent would take over a node whose agent is heard. Otherwise a
-    /// primary on that node would lose its role.
+    /// Rejects a command by which a second agent would take over a node whose agent is heard.
+    /// Otherwise a primary on that node would lose its role.
     pub fn check_join(&mut self, ctx: Context<'_>, command: &Command) -> Result<(), Reject> {
         if let Command::Batch(all) = command {
             return all.iter().try_for_each(|one| self.check_join(ctx, one));
@@ -116,8 +117,8 @@ impl Cluster {
 
     fn check_free(&mut self, ctx: Context<'_>, node: &NodeRecord) -> Result<(), Reject> {
         let known = self.members.member(node.member());
-        // After the join, the leader treats every process of the old incarnation as stopped. So the old lease must
-        // have expired, and it may be longer than the node's present one.
+        // After the join, the leader treats every process of the old incarnation as stopped. So the
+        // old lease must have expired, and it may be longer than the node's present one.
         let longest = ctx.with_drift(ctx.automation().longest_lease());
         let has_expired =
             self.lease.is_overdue(ctx, node.id, known) && self.lease.silence(ctx, known) >= longest;
@@ -135,8 +136,8 @@ impl Cluster {
     }
 }
 
-/// Whether a node ever had an agent. Agents report a role, and operators report none. The leader expects no
-/// heartbeats of a node without an agent.
+/// Whether a node ever had an agent. Agents report a role, and operators report none. The leader
+/// expects no heartbeats of a node without an agent.
 pub(super) fn has_spoken(ctx: Context<'_>, node: &NodeRecord) -> bool {
     let instances = ctx.state.services_on(node.id);
     let mut instances = instances.filter_map(|service| ctx.state.instance(service, node.id));

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 /// A leader that handled no input for this long counts itself as stalled.
 const STALLED: Millis = Millis(200);
-/// After a stall of this length, members have lost their connections to this server. They need time to
-/// reconnect.
+/// After a stall of this length, members have lost their connections to this server. They need time
+/// to reconnect.
 const CUT_AFTER: Millis = Millis(1_000);
 /// How long another server's relay of heartbeats counts as up after its last message.
 const RELAY_FRESH: Millis = Millis(250);
@@ -23,7 +23,8 @@ pub(in crate::controller) struct LeaderLease {
     last_step: Moment,
     /// Since when this leader has listened without a long stall.
     listening: Moment,
-    /// Total time since its election in which this leader was stalled or had no quorum, in microseconds.
+    /// Total time since its election in which this leader was stalled or had no quorum, in
+    /// microseconds.
     pub deaf: u64,
     /// When the present stall or loss of quorum began.
     deaf_since: Option<Moment>,
@@ -48,8 +49,8 @@ impl LeaderLease {
         self.leaderless_since = at.min(self.since);
     }
 
-    /// Whether this leader has followed the previous one so closely that members have kept their connections, and has had
-    /// no long stall since.
+    /// Whether this leader has followed the previous one so closely that members have kept their
+    /// connections, and has had no long stall since.
     pub fn has_followed_closely(&self) -> bool {
         self.leaderless_since < self.since
             && self.listening.since(self.leaderless_since) < CUT_AFTER
@@ -68,8 +69,9 @@ impl LeaderLease {
         self.relays.insert(server, now);
     }
 
-    /// Promise 7: a leader that was stalled or had no quorum must not mistake that time for its members' silence.
-    /// So the leader counts such time and subtracts it. After a long stall it also gives members time to reconnect.
+    /// Promise 7: a leader that was stalled or had no quorum must not mistake that time for its
+    /// members' silence. So the leader counts such time and subtracts it. After a long stall it
+    /// also gives members time to reconnect.
     pub fn count_stalls(&mut self, ctx: Context<'_>) {
         let before = std::mem::replace(&mut self.last_step, ctx.now);
         let stalled = ctx.now.since(before) >= STALLED;
@@ -85,11 +87,11 @@ impl LeaderLease {
         }
     }
 
-    /// How long a member has been silent while this leader listened. For a member that it never heard, the
-    /// count starts at the election.
+    /// How long a member has been silent while this leader listened. For a member that it never
+    /// heard, the count starts at the election.
     ///
-    /// Short stalls are subtracted. If each stall restarted the count, a busy leader would never notice a
-    /// loss.
+    /// Short stalls are subtracted. If each stall restarted the count, a busy leader would never
+    /// notice a loss.
     pub fn silence(&self, ctx: Context<'_>, known: Option<&MemberState>) -> Millis {
         let (since, deaf) = known.map_or((self.since, 0), |known| (known.heard_at, known.deaf));
         let deaf = Millis(self.deaf.saturating_sub(deaf).div_ceil(1_000));
@@ -118,11 +120,12 @@ impl LeaderLease {
         self.may_grant(ctx) && self.hears(ctx)
     }
 
-    /// Whether this leader may grant leases, since no other leader can have been elected yet. After a restore, the
-    /// agents must also have accepted its log.
+    /// Whether this leader may grant leases, since no other leader can have been elected yet. After
+    /// a restore, the agents must also have accepted its log.
     ///
-    /// A follower gives no vote within one Raft lease of its leader's last message. The same holds after
-    /// the follower's own start. The quorum's acknowledgement counts from when the leader sent its message.
+    /// A follower gives no vote within one Raft lease of its leader's last message. The same holds
+    /// after the follower's own start. The quorum's acknowledgement counts from when the leader
+    /// sent its message.
     pub fn may_grant(&self, ctx: Context<'_>) -> bool {
         let drift = ctx.automation().drift_permille;
         let drift = ctx.server.raft_lease.0.saturating_mul(drift.into()) / 1_000;
@@ -130,8 +133,8 @@ impl LeaderLease {
         self.quorum.is_some_and(|at| ctx.now < at.after(sure)) && !ctx.state.awaits_agents()
     }
 
-    /// Whether a majority of the voters relays heartbeats to this leader now. Only then does a member's
-    /// silence mean anything.
+    /// Whether a majority of the voters relays heartbeats to this leader now. Only then does a
+    /// member's silence mean anything.
     pub fn hears(&self, ctx: Context<'_>) -> bool {
         let fresh = |server: &&ServerId| {
             let heard = self.relays.get(server);
@@ -142,10 +145,12 @@ impl LeaderLease {
         relays.saturating_mul(2) > ctx.voters.len()
     }
 
-    /// Until when an earlier leader's leases may run. `limit` is the longest of them, if the log records that.
+    /// Until when an earlier leader's leases may run. `limit` is the longest of them, if the log
+    /// records that.
     ///
-    /// That leader may have granted leases for one Raft lease after its last quorum, and one server of that quorum has
-    /// voted for this leader. Members count a lease from when they sent the heartbeat, so theirs ends earlier.
+    /// That leader may have granted leases for one Raft lease after its last quorum, and one server
+    /// of that quorum has voted for this leader. Members count a lease from when they sent the
+    /// heartbeat, so theirs ends earlier.
     pub fn inherited_until(&self, ctx: Context<'_>, limit: Option<Millis>) -> Moment {
         let automation = ctx.automation();
         // Servers that have just started may have an old log, with a limit that was raised since.

@@ -18,11 +18,13 @@ const STEPPED_MAX: usize = 8;
 pub(in crate::controller) struct MemberState {
     pub member: Member,
     pub beat: Heartbeat,
-    /// The server through which grants go: the first that relayed the heartbeat, unless `detour` avoids it.
+    /// The server through which grants go: the first that relayed the heartbeat, unless `detour`
+    /// avoids it.
     pub via: ServerId,
     pub detour: Detour,
     pub heard_at: Moment,
-    /// The latest heartbeat that came after half a lease or more without a heartbeat, or without a confirmed grant.
+    /// The latest heartbeat that came after half a lease or more without a heartbeat, or without a
+    /// confirmed grant.
     pub returned_at: Option<Moment>,
     /// When the member last confirmed a new grant. This shows that grants reach it.
     pub hears_at: Moment,
@@ -30,10 +32,11 @@ pub(in crate::controller) struct MemberState {
     tracks: Vec<Track>,
     /// Whether the leader has counted the member's silence as a loss.
     pub lost: bool,
-    /// `LeaderLease::deaf` when this heartbeat arrived, in microseconds. Only its growth since then is
-    /// subtracted from the member's silence.
+    /// `LeaderLease::deaf` when this heartbeat arrived, in microseconds. Only its growth since then
+    /// is subtracted from the member's silence.
     pub deaf: u64,
-    /// Whether the session has ended at this server. Then a new agent process may replace this one at once.
+    /// Whether the session has ended at this server. Then a new agent process may replace this one
+    /// at once.
     ended: bool,
     /// When this session replaced another one. None if this leader saw no replacement.
     pub succeeded: Option<Moment>,
@@ -41,11 +44,12 @@ pub(in crate::controller) struct MemberState {
     pub doubled_at: Option<Moment>,
     /// The number of the session that this session replaced.
     before: Option<u64>,
-    /// The latest other session that sent a heartbeat while the known session was heard. The flag is true if the known
-    /// session was heard again afterwards. Then the two processes ran at the same time.
+    /// The latest other session that sent a heartbeat while the known session was heard. The flag
+    /// is true if the known session was heard again afterwards. Then the two processes ran at the
+    /// same time.
     other: Option<(u64, bool)>,
-    /// A session with a smaller number than the known one, and a grant sent to it. The leader accepts that session only
-    /// after it confirms the grant.
+    /// A session with a smaller number than the known one, and a grant sent to it. The leader
+    /// accepts that session only after it confirms the grant.
     asked: Option<(u64, (u64, u64))>,
     pub renewals: Renewals,
     /// The member's lease, if an outage objective shortens it. It changes only at a heartbeat.
@@ -71,7 +75,8 @@ struct Track {
 
 impl Track {
     fn next(before: Option<(&InstanceStatus, Self)>, status: &InstanceStatus, now: Moment) -> Self {
-        // The agent cannot see this instance's process, but reports that the instance serves. So it runs.
+        // The agent cannot see this instance's process, but reports that the instance serves. So it
+        // runs.
         let unseen = status.presence == Presence::Unknown && status.report.health.serves();
         let runs = status.presence == Presence::Running || unseen;
         let is_same_run = |earlier: &InstanceStatus| status.data_intact || !earlier.data_intact;
@@ -112,11 +117,13 @@ fn works(status: &InstanceStatus) -> bool {
 pub(in crate::controller) enum Taken {
     /// The heartbeat is new, and the leader accepts it.
     News,
-    /// The heartbeat is a duplicate, is older than the latest one, or comes from an earlier incarnation.
+    /// The heartbeat is a duplicate, is older than the latest one, or comes from an earlier
+    /// incarnation.
     Late,
     /// The heartbeat comes from a second agent process while the known one is heard.
     Double,
-    /// The heartbeat may be a late one of an earlier process. The sender must prove that it is alive now.
+    /// The heartbeat may be a late one of an earlier process. The sender must prove that it is
+    /// alive now.
     Unproven,
 }
 
@@ -124,16 +131,17 @@ pub(in crate::controller) enum Taken {
 #[derive(Debug, Clone, Default)]
 pub(in crate::controller) struct Members {
     by_node: BTreeMap<NodeId, MemberState>,
-    /// The nodes that have reported a proxy to each service. Without this, the health of each service would walk all nodes.
+    /// The nodes that have reported a proxy to each service. Without this, the health of each
+    /// service would walk all nodes.
     proxying: BTreeMap<ServiceName, BTreeSet<NodeId>>,
 }
 
 impl Members {
     /// Records a heartbeat, if it is new.
     ///
-    /// Two processes may speak for one member: a copied state directory, or a forger. If the later one took
-    /// over, a healthy primary would lose its role. So another session counts only after the known one has
-    /// ended or fallen silent.
+    /// Two processes may speak for one member: a copied state directory, or a forger. If the later
+    /// one took over, a healthy primary would lose its role. So another session counts only after
+    /// the known one has ended or fallen silent.
     pub fn hear(
         &mut self,
         now: Moment,
@@ -165,8 +173,8 @@ impl Members {
                 .filter(|_| same)
                 .map(|(session, _)| (session, true));
         }
-        // Sorted for the binary search in `status`. With thousands of instances, a linear search for each
-        // takes seconds.
+        // Sorted for the binary search in `status`. With thousands of instances, a linear search
+        // for each takes seconds.
         beat.statuses.sort_by(|a, b| a.service.cmp(&b.service));
         for proxy in &beat.self_tests.proxies {
             self.proxying
@@ -219,7 +227,8 @@ impl Members {
         Taken::News
     }
 
-    /// Takes a copy of the latest heartbeat that another server has relayed. True if grants go that way from now on.
+    /// Takes a copy of the latest heartbeat that another server has relayed. True if grants go that
+    /// way from now on.
     pub fn reroute(&mut self, member: Member, via: ServerId, beat: (u64, u64)) -> bool {
         let is_better = |known: &&mut MemberState| {
             (known.beat.session, known.beat.sequence) == beat
@@ -237,8 +246,8 @@ impl Members {
             .filter(|known| known.beat.session == session)
         {
             known.ended = true;
-            // A restarted agent must not be reported as a second agent. The leader may have heard the new process
-            // before the old session ended.
+            // A restarted agent must not be reported as a second agent. The leader may have heard
+            // the new process before the old session ended.
             known.doubled_at = None;
         }
     }
@@ -253,7 +262,8 @@ impl Members {
     /// Remembers the grant that a session must confirm to prove that its process is alive now.
     pub fn ask(&mut self, member: Member, session: u64, grant: (u64, u64)) {
         if let Some(known) = self.member_mut(member) {
-            // Keep the first grant. If each heartbeat replaced it, the session would always confirm an outdated grant.
+            // Keep the first grant. If each heartbeat replaced it, the session would always confirm
+            // an outdated grant.
             known.asked = known.asked.filter(|(asked, _)| *asked == session);
             known.asked.get_or_insert((session, grant));
         }
@@ -325,8 +335,8 @@ impl MemberState {
             let late = beat.sequence <= self.beat.sequence;
             return if late { Taken::Late } else { Taken::News };
         }
-        // A second agent could replace a healthy one whose connection with this server broke. So a session that ran
-        // at the same time as the known one must wait.
+        // A second agent could replace a healthy one whose connection with this server broke. So a
+        // session that ran at the same time as the known one must wait.
         let is_beside = self.other == Some((beat.session, true));
         let may_replace = is_silent || (self.ended && !is_beside);
         if !may_replace {
@@ -338,8 +348,8 @@ impl MemberState {
                 Taken::Double
             };
         }
-        // A restarted agent has a larger session number than before. But a forger may have used an even
-        // larger one. Then the real agent must prove that it is alive.
+        // A restarted agent has a larger session number than before. But a forger may have used an
+        // even larger one. Then the real agent must prove that it is alive.
         let answers = |(session, grant)| session == beat.session && beat.heard >= grant;
         if beat.session > self.beat.session || self.asked.is_some_and(answers) {
             Taken::News
@@ -368,8 +378,8 @@ impl MemberState {
 
     /// The services that the leader evaluates at once after the latest heartbeat, sorted.
     ///
-    /// Evaluating every service at every heartbeat would saturate a leader with 2,000 services. So on a node with many
-    /// instances, unchanged services wait for the next sweep.
+    /// Evaluating every service at every heartbeat would saturate a leader with 2,000 services. So
+    /// on a node with many instances, unchanged services wait for the next sweep.
     pub fn urgent_services(&self) -> Vec<ServiceName> {
         let takes_all = self.tracks.len() <= STEPPED_MAX || self.beat.leaving;
         let all = self.beat.statuses.iter().zip(&self.tracks);
@@ -424,7 +434,8 @@ impl MemberState {
         self.silent(ctx.now) >= ctx.tempo(self.is_fast).0
     }
 
-    /// Whether a new agent process replaced the member's previous one within the last `agent_grace`.
+    /// Whether a new agent process replaced the member's previous one within the last
+    /// `agent_grace`.
     pub fn is_new(&self, ctx: Context<'_>) -> bool {
         let since = self.succeeded.map(|at| ctx.now.since(at));
         since.is_some_and(|since| since < ctx.automation().agent_grace)

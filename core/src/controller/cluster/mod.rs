@@ -1,5 +1,5 @@
-//! What the leader knows about the cluster: its own lease, the members, and recent losses. Services and
-//! copies only read this.
+//! What the leader knows about the cluster: its own lease, the members, and recent losses. Services
+//! and copies only read this.
 
 mod detour;
 mod dismissal;
@@ -31,9 +31,11 @@ pub(super) struct Cluster {
     pub members: Members,
     pub witnesses: Witnesses,
     pub old_agents: OldAgents,
-    /// The epoch of each service, and when this leader first saw it. That bounds a wait which a wall clock would prolong.
+    /// The epoch of each service, and when this leader first saw it. That bounds a wait which a
+    /// wall clock would prolong.
     pub epochs_seen: BTreeMap<crate::ServiceName, (crate::Epoch, Moment)>,
-    /// The nodes that can hold a primary. A tick checks only these nodes, so thousands of peers cost it nothing.
+    /// The nodes that can hold a primary. A tick checks only these nodes, so thousands of peers
+    /// cost it nothing.
     fast: BTreeSet<NodeId>,
     /// The members that were lost within the storm window.
     losses: Vec<Lost>,
@@ -78,8 +80,8 @@ impl Cluster {
         if node.is_none_or(|node| !node.is_present() || node.member() != member) {
             return Taken::Late;
         }
-        // A second agent could replace a healthy one if the leader heard it first after a stall. So the
-        // leader's own stalls do not count.
+        // A second agent could replace a healthy one if the leader heard it first after a stall. So
+        // the leader's own stalls do not count.
         let silence = self.lease.silence(ctx, self.members.member(member));
         let is_fast = ctx.is_fast(member.node);
         let (_, heartbeat) = ctx.tempo(is_fast);
@@ -100,13 +102,15 @@ impl Cluster {
         if taken == Taken::News
             && let Some(known) = self.members.member_mut(member)
         {
-            // A deposed leader may still answer the member. Its grants do not show that this leader's arrive.
+            // A deposed leader may still answer the member. Its grants do not show that this
+            // leader's arrive.
             let is_of_deposed = (1..self.term).contains(&known.beat.heard.0);
             let without_grants = ctx.now.since(known.hears_at);
             match before.filter(|before| before.0 == known.beat.heard || is_of_deposed) {
                 None => known.hears_at = ctx.now,
-                // Heartbeats with news follow each other faster than a grant travels. Their distance says nothing,
-                // though: a member that gets no grants keeps the interval of its last one.
+                // Heartbeats with news follow each other faster than a grant travels. Their
+                // distance says nothing, though: a member that gets no grants keeps the interval of
+                // its last one.
                 Some((_, via)) if without_grants >= round_trip => {
                     known.detour.note_loss(ctx.now, via, round_trip);
                 }
@@ -118,8 +122,9 @@ impl Cluster {
                 known.renewals.heard(ctx, known.beat.heard, deaf);
                 known.fitted = known.renewals.fit(ctx, member.node);
                 known.service_lease = ctx.service_lease(member.node);
-                // After a restart of the servers, a first heartbeat ends a silence too. A member that gets no grants
-                // cannot be asked about a primary, so it is no better witness than a silent one.
+                // After a restart of the servers, a first heartbeat ends a silence too. A member
+                // that gets no grants cannot be asked about a primary, so it is no better witness
+                // than a silent one.
                 if silence.max(without_grants) >= known.half_lease(ctx) {
                     known.returned_at = Some(ctx.now);
                 }
@@ -133,7 +138,8 @@ impl Cluster {
 
     /// Counts each member that has been silent for longer than the cluster's lease as lost.
     ///
-    /// A service's longer lease does not apply. Otherwise nodes that fail together would not count as one storm.
+    /// A service's longer lease does not apply. Otherwise nodes that fail together would not count
+    /// as one storm.
     pub fn on_tick(&mut self, ctx: Context<'_>) {
         let window = ctx.automation().storm_window;
         self.fast.retain(|node| self.members.get(*node).is_some());
@@ -149,7 +155,8 @@ impl Cluster {
                     >= ctx.with_drift(ctx.tempo(ctx.is_fast(node)).0)
             {
                 known.lost = true;
-                // A process that has said goodbye, or that is meant to vanish, is no sign of a failing network.
+                // A process that has said goodbye, or that is meant to vanish, is no sign of a
+                // failing network.
                 if known.has_ended() || ctx.state.is_ephemeral(node) {
                     continue;
                 }
@@ -181,12 +188,15 @@ impl Cluster {
         }
     }
 
-    /// The longest pledge that a node may give: the longest lease of any node with which it shares a service.
+    /// The longest pledge that a node may give: the longest lease of any node with which it shares
+    /// a service.
     ///
-    /// A primary asks for pledges as long as its own lease, which another service on its node may have lengthened.
+    /// A primary asks for pledges as long as its own lease, which another service on its node may
+    /// have lengthened.
     pub fn pledge_max(&self, ctx: Context<'_>, node: NodeId) -> Millis {
         let automation = ctx.automation();
-        // Most clusters have no longer lease, and the search visits every instance of the node's services.
+        // Most clusters have no longer lease, and the search visits every instance of the node's
+        // services.
         if automation.longest_lease() == automation.fast_lease {
             return automation.fast_lease;
         }
@@ -194,7 +204,8 @@ impl Cluster {
         let with_primary = services.filter(|name| ctx.state.assignment(name).is_some());
         let instances = with_primary.flat_map(|name| ctx.state.instances(name));
         let nodes: BTreeSet<NodeId> = instances.map(|instance| instance.node).collect();
-        // A member's own figure is the lease that it was granted last, and needs no search of its services.
+        // A member's own figure is the lease that it was granted last, and needs no search of its
+        // services.
         let leases = nodes
             .into_iter()
             .map(|other| match self.members.get(other) {

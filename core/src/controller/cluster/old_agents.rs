@@ -1,5 +1,5 @@
-//! Agents whose version is older than a finalized upgrade. They would ignore the parts of a directive that they do not
-//! know, so the leader treats them as silent, and says why.
+//! Agents whose version is older than a finalized upgrade. They would ignore the parts of a
+//! directive that they do not know, so the leader treats them as silent, and says why.
 
 use crate::controller::Context;
 use crate::{Finding, Heartbeat, Millis, Moment, NodeId, Problem, Severity, Subject};

@@ -1,5 +1,5 @@
-//! Compares this leader's log with the logs that agents have heard of (promises 1 and 10), and decides when to begin an era
-//! or to take over. [`crate::recovery`] describes the protocol.
+//! Compares this leader's log with the logs that agents have heard of (promises 1 and 10), and
+//! decides when to begin an era or to take over. [`crate::recovery`] describes the protocol.
 
 use crate::controller::Context;
 use crate::recovery::{AgentCounts, Census, ERAS_AHEAD_MAX, LeaderContact};
@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 
 /// How long a restored leader listens for agents and old servers, if its state expects no agent.
 const LISTEN_FOR: Millis = Millis(2_000);
-/// Two restored leaders could outbid each other for ever. So each waits for its own share of this time before it bids again.
+/// Two restored leaders could outbid each other for ever. So each waits for its own share of this
+/// time before it bids again.
 const BID_AGAIN_WITHIN: Millis = Millis(2_000);
 /// The most witnesses that the status names.
 const NAMED_MAX: usize = 4;
@@ -27,7 +28,8 @@ pub(in crate::controller) enum AgentEvidence {
     Unproven(Era),
 }
 
-/// The agents that have heard of more than this leader's log has. They get no grant, so they keep their evidence.
+/// The agents that have heard of more than this leader's log has. They get no grant, so they keep
+/// their evidence.
 #[derive(Debug, Clone)]
 pub(in crate::controller) struct Witnesses {
     /// The revision at the election. It covers every revision that an earlier leader has named.
@@ -117,7 +119,8 @@ impl Witnesses {
         (heard.revision > reached || has_later_grant).then_some(AgentEvidence::SetBack(era))
     }
 
-    /// Forgets the nodes that were removed or revoked, and counts the agents if a decision depends on that.
+    /// Forgets the nodes that were removed or revoked, and counts the agents if a decision depends
+    /// on that.
     pub fn sweep(&mut self, ctx: Context<'_>) {
         self.all.retain(|node, _| ctx.state.believes(*node));
         if std::mem::take(&mut self.has_heard_other_lineage) || ctx.state.awaits_agents() {
@@ -126,7 +129,8 @@ impl Witnesses {
         }
     }
 
-    /// Whether the leader may answer a heartbeat. A grant makes the agent of an earlier era leave its leader for good.
+    /// Whether the leader may answer a heartbeat. A grant makes the agent of an earlier era leave
+    /// its leader for good.
     pub fn may_answer(&self, ctx: Context<'_>, node: NodeId, beat: &Heartbeat) -> bool {
         let counts = &self.counts;
         if self.of(node).is_some() {
@@ -137,7 +141,8 @@ impl Witnesses {
         } else if beat.high_water_mark.lineage == ctx.state.recovery().lineage {
             true
         } else {
-            // A copy may have taken over while it had no agent at all. A new agent has no leader to leave.
+            // A copy may have taken over while it had no agent at all. A new agent has no leader to
+            // leave.
             let is_new = beat.high_water_mark == HighWaterMark::default();
             let is_accepted = counts.following > 0 || ctx.state.recovery().others_are_gone;
             is_new
@@ -148,8 +153,8 @@ impl Witnesses {
 
     /// The command that begins a new era or takes over, once the evidence is complete.
     ///
-    /// A deposed leader hears of later terms too. So evidence counts only if a quorum has confirmed this leader since,
-    /// at `confirmed`.
+    /// A deposed leader hears of later terms too. So evidence counts only if a quorum has confirmed
+    /// this leader since, at `confirmed`.
     pub fn decision(&self, ctx: Context<'_>, confirmed: Moment) -> Option<Command> {
         let succeeds = ctx.state.era();
         let limit = Era(ctx
@@ -165,7 +170,8 @@ impl Witnesses {
             .filter(|(_, witness)| witness.since < confirmed)
         {
             match witness.evidence {
-                // A key without rights could keep the mark of an abandoned restore, and show it at a time of its choice.
+                // A key without rights could keep the mark of an abandoned restore, and show it at
+                // a time of its choice.
                 AgentEvidence::OtherLineage(_)
                     if !ctx.state.awaits_agents()
                         && ctx.state.services_on(*node).next().is_none() => {}
@@ -188,7 +194,8 @@ impl Witnesses {
         let is_due = if ctx.state.awaits_agents() {
             counts.is_majority(counts.available) && self.may_bid(ctx)
         } else if let Some(other) = others.into_iter().max() {
-            // The other restore has lost this era. In a later era it may be an operator's choice, so an admin must decide.
+            // The other restore has lost this era. In a later era it may be an operator's choice,
+            // so an admin must decide.
             other == succeeds && counts.is_majority(counts.following)
         } else {
             // One faulty node must not disturb all services.
@@ -201,7 +208,8 @@ impl Witnesses {
         let has_no_agents = || {
             let knows_nobody = joined(ctx).next().is_none() && ctx.state.servers().len() == 1;
             let has_listened = ctx.now.since(self.since) >= LISTEN_FOR;
-            // Otherwise a key without rights could hold up the restore even after an operator's word.
+            // Otherwise a key without rights could hold up the restore even after an operator's
+            // word.
             let awaited = match ctx.state.recovery().others_are_gone {
                 true => self.counts.with_instances,
                 false => self.counts.all,

@@ -1,11 +1,12 @@
 //! Lets a failover go first: work on copies waits while a primary is being replaced.
 //!
-//! Some services cannot fail over, and the leader retries them forever. If copies waited for every retry, lost
-//! copies would never be repaired. So copies wait for 1 s in every 5 s at most.
+//! Some services cannot fail over, and the leader retries them forever. If copies waited for every
+//! retry, lost copies would never be repaired. So copies wait for 1 s in every 5 s at most.
 
 use crate::{Millis, Moment};
 
-/// How long work on copies waits. A failover takes a fraction of this time once the primary counts as failed.
+/// How long work on copies waits. A failover takes a fraction of this time once the primary counts
+/// as failed.
 const WAITS_FOR: Millis = Millis(1_000);
 /// Shortest time from the start of one wait to the start of the next.
 const AGAIN_AFTER: Millis = Millis(5_000);

@@ -1,12 +1,12 @@
-//! The leader's work on the copies of items. It plans repairs and moves, and orders nodes to carry them
-//! out. It also records the results, and finds out which storage nodes are lost.
+//! The leader's work on the copies of items. It plans repairs and moves, and orders nodes to carry
+//! them out. It also records the results, and finds out which storage nodes are lost.
 //!
-//! Each step is bounded, so that a million items do not delay a failover. A plan looks at a limited number
-//! of items and decides on few. The next plan continues where the last one stopped. While a primary is being
-//! replaced, planning pauses for a moment.
+//! Each step is bounded, so that a million items do not delay a failover. A plan looks at a limited
+//! number of items and decides on few. The next plan continues where the last one stopped. While a
+//! primary is being replaced, planning pauses for a moment.
 //!
-//! Each grant repeats all orders of its node. Nodes report the results, and the leader proposes many
-//! results in one log entry.
+//! Each grant repeats all orders of its node. Nodes report the results, and the leader proposes
+//! many results in one log entry.
 
 mod deferred;
 mod orders;
@@ -43,8 +43,8 @@ const IDLE_EVERY: Millis = Millis(1_000);
 const LOOK: u32 = 2_048;
 /// Most transfers at a time in the whole cluster.
 const TRANSFERS_MAX: u32 = 1_024;
-/// The maximum number of copies that one plan assigns or orders nodes to fetch. A larger plan would delay a failover,
-/// whose promotion queues behind the plan's log entries.
+/// The maximum number of copies that one plan assigns or orders nodes to fetch. A larger plan would
+/// delay a failover, whose promotion queues behind the plan's log entries.
 const PER_PLAN: u32 = 256;
 /// Most unfinished moves of a rebalance.
 const MOVES_MAX: u64 = 512;
@@ -62,8 +62,8 @@ pub(super) struct Copies {
     deferred: Deferred,
 }
 
-/// The leader's in-memory state for the copies of one service. A new leader begins with an empty one and
-/// sends the orders again. Nodes that already work on an order continue.
+/// The leader's in-memory state for the copies of one service. A new leader begins with an empty
+/// one and sends the orders again. Nodes that already work on an order continue.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CopiesState {
     attempts: Attempts,
@@ -98,8 +98,8 @@ struct Moves {
 }
 
 impl Copies {
-    /// Returns whether copies may work in this tick. `changing` says that a primary is being replaced, which
-    /// goes first.
+    /// Returns whether copies may work in this tick. `changing` says that a primary is being
+    /// replaced, which goes first.
     pub fn begin_tick(&mut self, ctx: Context<'_>, cluster: &Cluster, changing: bool) -> bool {
         if !cluster.lease.may_grant(ctx) || self.deferred.waits(ctx.now, changing) {
             return false;
@@ -135,7 +135,8 @@ impl Copies {
 }
 
 impl CopiesState {
-    /// Does the work that is due. Usually there is none. Returns the nodes whose orders have changed.
+    /// Does the work that is due. Usually there is none. Returns the nodes whose orders have
+    /// changed.
     pub fn step(
         &mut self,
         ctx: Context<'_>,
@@ -301,7 +302,8 @@ impl CopiesState {
         assign.chain(drop.map(CopiesCommand::Drop)).collect()
     }
 
-    /// Finds the next moves of a rebalance. Ends the rebalance after a round that found nothing to move.
+    /// Finds the next moves of a rebalance. Ends the rebalance after a round that found nothing to
+    /// move.
     fn move_on(
         &mut self,
         catalog: &Catalog,
@@ -394,8 +396,8 @@ impl CopiesState {
             let lost_at = storage_node.is_lost().then(|| {
                 let since = *self.lost_at.entry(node).or_insert(ctx.now);
                 let record = ctx.state.nodes().get(&node);
-                // A node in maintenance will come back, so its copies need no replacement. Its repair grace never
-                // expires.
+                // A node in maintenance will come back, so its copies need no replacement. Its
+                // repair grace never expires.
                 match record.map(|record| record.lifecycle) {
                     Some(Lifecycle::Maintenance) => ctx.now,
                     Some(
@@ -499,8 +501,9 @@ fn limits(catalog: &Catalog, state: &CopiesState) -> Limits {
 
 const _: () = assert!(PER_ENTRY <= ITEMS_PER_REQUEST_MAX);
 
-/// Whether a storage node's agent is heard, but does not name the data that the catalog knows. The storage node's disk may have been
-/// replaced, so no other copy may be dropped in favour of its copies.
+/// Whether a storage node's agent is heard, but does not name the data that the catalog knows. The
+/// storage node's disk may have been replaced, so no other copy may be dropped in favour of its
+/// copies.
 fn may_have_other_data(
     cluster: &Cluster,
     service: &ServiceName,
@@ -519,7 +522,8 @@ fn may_have_other_data(
         && directory.is_some_and(|directory| directory != Some(storage_node.directory()))
 }
 
-/// The command for a storage node that is lost, is back, or has other data. None if nothing changed.
+/// The command for a storage node that is lost, is back, or has other data. None if nothing
+/// changed.
 fn change_of(
     ctx: Context<'_>,
     cluster: &Cluster,
@@ -547,8 +551,8 @@ fn change_of(
     }
 }
 
-/// Whether a storage node has been silent for its lease. Silence counts only while this leader has a quorum
-/// and hears a majority of the servers. A node without an agent is left alone.
+/// Whether a storage node has been silent for its lease. Silence counts only while this leader has
+/// a quorum and hears a majority of the servers. A node without an agent is left alone.
 fn is_silent(ctx: Context<'_>, cluster: &Cluster, service: &ServiceName, node: NodeId) -> bool {
     let known = cluster.members.get(node);
     let instance = ctx.state.instance(service, node);

@@ -88,7 +88,8 @@ impl Orders {
         self.0.values_mut().flat_map(BTreeMap::values_mut)
     }
 
-    /// Notes progress of a node. Its orders that wait in a queue behind the running ones are not stuck.
+    /// Notes progress of a node. Its orders that wait in a queue behind the running ones are not
+    /// stuck.
     pub(super) fn queue_moved(&mut self, node: NodeId, now: Moment) {
         let of_node = self
             .0
@@ -112,8 +113,9 @@ impl Orders {
 
     /// Whether an order of this kind must wait for the end of one that it would undo.
     ///
-    /// A node repeats its result for as long as it has an order. If it deleted a copy while the result of the fetch is still
-    /// being committed, that old result could later make the catalog count a copy that is gone.
+    /// A node repeats its result for as long as it has an order. If it deleted a copy while the
+    /// result of the fetch is still being committed, that old result could later make the catalog
+    /// count a copy that is gone.
     pub(super) fn must_wait(&self, node: NodeId, kind: OrderKind, item: &ItemName) -> bool {
         let opposite = match kind {
             OrderKind::Fetch => OrderKind::Drop,
@@ -144,8 +146,9 @@ impl Orders {
         self.give(now, of.to, of.item, OrderKind::Fetch, order);
     }
 
-    /// Orders a node to read a copy that it may have. The leader treats the result as that of a fetch: the
-    /// copy becomes fresh if version and checksum match. Returns whether the order is new.
+    /// Orders a node to read a copy that it may have. The leader treats the result as that of a
+    /// fetch: the copy becomes fresh if version and checksum match. Returns whether the order is
+    /// new.
     pub(super) fn salvage(&mut self, now: Moment, name: ItemName, of: &Transfer) -> bool {
         let order = CopyOrder {
             checksum: of.checksum,

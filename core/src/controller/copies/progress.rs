@@ -1,4 +1,5 @@
-//! Progress of repair, rebalance and verification, as operators see it. Each new leader counts from zero.
+//! Progress of repair, rebalance and verification, as operators see it. Each new leader counts from
+//! zero.
 
 use crate::copies::ItemName;
 use crate::copies::repair::Waiting;
@@ -35,7 +36,8 @@ pub struct RepairProgress {
     pub done_bytes: u64,
     /// Bytes per second, as measured last; 0 when nothing was copied lately.
     pub bytes_per_second: u64,
-    /// The estimated seconds until no copies are missing, at the last measured rate. None when the rate is 0.
+    /// The estimated seconds until no copies are missing, at the last measured rate. None when the
+    /// rate is 0.
     pub seconds: Option<u64>,
     /// Transfers that have failed since this leader was elected.
     pub failed: u64,

@@ -1,5 +1,5 @@
-//! Handles nodes' reports on their orders. A fetched copy counts only if the leader ordered it. Its version
-//! and checksum must be exactly those of the order.
+//! Handles nodes' reports on their orders. A fetched copy counts only if the leader ordered it. Its
+//! version and checksum must be exactly those of the order.
 
 use super::orders::{Ordered, Stage};
 use super::{CopiesState, PER_ENTRY};
@@ -107,8 +107,8 @@ impl CopiesState {
         }
     }
 
-    /// Logs a node's report on an order that the node does not have. The report is late, or the node has
-    /// made it up.
+    /// Logs a node's report on an order that the node does not have. The report is late, or the
+    /// node has made it up.
     fn claim(&mut self, ctx: Context<'_>, node: NodeId, of: &OrderReport, effects: &mut Effects) {
         let says_done = matches!(of.progress, OrderProgress::Stored(_));
         let noted = self.tally.claimed_at;
@@ -152,7 +152,8 @@ impl CopiesState {
                 self.results.reports_of.push((node, key.clone()));
                 self.confirm(node, &key);
             }
-            // A writer has stored a later version here and not reported it yet. The copy to delete is gone.
+            // A writer has stored a later version here and not reported it yet. The copy to delete
+            // is gone.
             OrderKind::Drop if stored.version > order.version => {
                 self.missing(ctx, node, key, ordered);
             }
@@ -274,8 +275,8 @@ impl CopiesState {
         }
     }
 
-    /// Handles the log's answer to proposed results. If the outcome is unknown, the leader proposes the
-    /// results again.
+    /// Handles the log's answer to proposed results. If the outcome is unknown, the leader proposes
+    /// the results again.
     pub(super) fn decided(
         &mut self,
         ctx: Context<'_>,

@@ -1,7 +1,8 @@
-//! Has storage nodes read their copies in the background: all of them by schedule, and sooner those that are suspect.
+//! Has storage nodes read their copies in the background: all of them by schedule, and sooner those
+//! that are suspect.
 //!
-//! A new leader forgets the doubts. It takes its place in the schedule from the wall clock, so elections do not keep
-//! the last items from being read.
+//! A new leader forgets the doubts. It takes its place in the schedule from the wall clock, so
+//! elections do not keep the last items from being read.
 
 use super::{IDLE_EVERY, orders::Orders};
 use crate::controller::Context;
@@ -40,7 +41,8 @@ impl Scrub {
         self.storage_nodes.entry(node).or_default();
     }
 
-    /// Anything may have happened to the disk of a storage node that was away, also to the copies that were just read.
+    /// Anything may have happened to the disk of a storage node that was away, also to the copies
+    /// that were just read.
     pub(super) fn restart(&mut self, node: NodeId) {
         self.storage_nodes.insert(node, 0);
     }
@@ -145,7 +147,8 @@ impl Reads<'_> {
         self.orders.count(node, OrderKind::Verify) >= READS_PER_NODE
     }
 
-    /// Orders the node to read its copy, if that counts as fresh. Returns false if the node is busy.
+    /// Orders the node to read its copy, if that counts as fresh. Returns false if the node is
+    /// busy.
     fn order(&mut self, node: NodeId, id: ItemId) -> bool {
         if self.is_busy(node) {
             return false;

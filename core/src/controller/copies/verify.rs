@@ -60,7 +60,8 @@ impl Verification {
 }
 
 impl CopiesState {
-    /// Starts a verification in place of the last one. Returns about how many copies there are to read.
+    /// Starts a verification in place of the last one. Returns about how many copies there are to
+    /// read.
     pub(in crate::controller) fn begin_verification(
         &mut self,
         catalog: &Catalog,
@@ -149,7 +150,8 @@ impl CopiesState {
 }
 
 impl Verification {
-    /// Orders nodes to read all fresh copies of an item. Returns false if one of these nodes is at its limit of reads.
+    /// Orders nodes to read all fresh copies of an item. Returns false if one of these nodes is at
+    /// its limit of reads.
     fn read(
         &mut self,
         ctx: Context<'_>,

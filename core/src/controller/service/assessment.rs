@@ -53,7 +53,8 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
         .unwrap_or(Assessment::Fine)
 }
 
-/// The primary's node has joined again as a new incarnation. No process of the old incarnation is left.
+/// The primary's node has joined again as a new incarnation. No process of the old incarnation is
+/// left.
 fn rebooted(view: &View<'_>, observed: &Observed, primary: Member) -> Option<Assessment> {
     let current = view
         .ctx
@@ -92,8 +93,9 @@ fn exited(
     let (service, node) = (view.name.clone(), view.ctx.name_of(known.member.node));
     let evidence = match status.presence {
         Presence::Exited if status.report.health == Health::Failing => {
-            // A new agent process may be a non-member that got in while the node's own agent was silent. So
-            // the leader believes the linked replicas instead, for the length of the agent's grace.
+            // A new agent process may be a non-member that got in while the node's own agent was
+            // silent. So the leader believes the linked replicas instead, for the length of the
+            // agent's grace.
             let replicas = view.names(view.others().filter(|node| view.is_linked(*node)));
             if known.is_new(view.ctx) && !replicas.is_empty() {
                 return Some(Assessment::AgentGrace(Blocker::StillLinked {
@@ -121,8 +123,8 @@ fn exited(
     }))
 }
 
-/// The primary's write makes no progress. If a linked replica still advances, the primary works and only
-/// the probe's own write is stuck.
+/// The primary's write makes no progress. If a linked replica still advances, the primary works and
+/// only the probe's own write is stuck.
 fn stuck(
     view: &View<'_>,
     observed: &Observed,
@@ -130,8 +132,8 @@ fn stuck(
     status: &InstanceStatus,
 ) -> Option<Assessment> {
     let time_limit = view.stuck_after();
-    // A stall from before the promotion does not count. Otherwise two instances that were stuck would replace each other
-    // before either has tried a write.
+    // A stall from before the promotion does not count. Otherwise two instances that were stuck
+    // would replace each other before either has tried a write.
     if observed
         .promoted_at
         .is_some_and(|at| view.now.since(at) < time_limit)
@@ -160,8 +162,8 @@ fn stuck(
     }))
 }
 
-/// The primary is heard but takes no writes. It may be about to start serving, it may be stuck, or no grant reaches
-/// it.
+/// The primary is heard but takes no writes. It may be about to start serving, it may be stuck, or
+/// no grant reaches it.
 fn idle(
     view: &View<'_>,
     since: Moment,
@@ -204,8 +206,8 @@ fn programs_word(view: &View<'_>, node: &crate::NodeName) -> Option<Evidence> {
         .then_some(Evidence::ProgramFailed { node, note })
 }
 
-/// The primary's last word was that it has stopped for good. Without this, its silence would leave open whether it lives
-/// on pledges, and an instance that joins later could not take over.
+/// The primary's last word was that it has stopped for good. Without this, its silence would leave
+/// open whether it lives on pledges, and an instance that joins later could not take over.
 fn ended(view: &View<'_>, primary: Member) -> Option<Assessment> {
     let (service, node) = (view.name.clone(), view.ctx.name_of(primary.node));
     view.primary_says(|facts| facts.ended).then(|| {
@@ -220,8 +222,8 @@ fn ended(view: &View<'_>, primary: Member) -> Option<Assessment> {
     })
 }
 
-/// Promise 2: the end of a lease does not stop an instance that only its agent can stop. So another instance must have
-/// found that it does not answer, and none that it does.
+/// Promise 2: the end of a lease does not stop an instance that only its agent can stop. So another
+/// instance must have found that it does not answer, and none that it does.
 pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Blocker> {
     let Some(primary) = view
         .primary_node()
@@ -244,7 +246,8 @@ pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Blocker> {
 /// The leader has not heard the primary's agent within its lease.
 fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
     let (node, leader) = (view.ctx.name_of(primary.node), &view.cluster.lease);
-    // The primary's agent has not started yet. A survey would detach the replicas from a store that serves.
+    // The primary's agent has not started yet. A survey would detach the replicas from a store that
+    // serves.
     if view.primary().is_none() && (!primary.has_joined() || view.is_only_named()) {
         let service = view.name.clone();
         return Assessment::Watching(Blocker::NotReported { service, node });
@@ -267,7 +270,8 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
     }
     let grace = view.ctx.automation().agent_grace;
     let within_grace = silent < grace;
-    // The decision uses the silence minus the leader's own stalls. The report shows the whole silence.
+    // The decision uses the silence minus the leader's own stalls. The report shows the whole
+    // silence.
     let base = view.primary().map_or(leader.since, |known| known.heard_at);
     let silent = view.now.since(base);
     let (replicas, unanswered) = (view.reaching_primary(), view.missing_primary());
@@ -299,9 +303,11 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
     })
 }
 
-/// Promise 7: whether another agent shows that the silence is the primary's, and not that of the way to the servers.
+/// Promise 7: whether another agent shows that the silence is the primary's, and not that of the
+/// way to the servers.
 ///
-/// If all nodes fall silent together, one of them is still the first to be overdue, and another the first to return.
+/// If all nodes fall silent together, one of them is still the first to be overdue, and another the
+/// first to return.
 fn is_silent_alone(view: &View<'_>) -> bool {
     let is_missed = !view.missing_primary().is_empty();
     let heard = view.others().filter_map(|other| view.heard(other));
@@ -310,10 +316,12 @@ fn is_silent_alone(view: &View<'_>) -> bool {
         .any(|known| is_missed || known.is_heard_steadily(view.ctx))
 }
 
-/// Whether the primary seems to have failed together with the previous leader, as it does if they share a machine.
+/// Whether the primary seems to have failed together with the previous leader, as it does if they
+/// share a machine.
 ///
-/// A new leader has not witnessed the beginning of that silence. To wait for a whole lease again would add the election to
-/// the outage, so half of it is enough if the primary does not answer its replicas either.
+/// A new leader has not witnessed the beginning of that silence. To wait for a whole lease again
+/// would add the election to the outage, so half of it is enough if the primary does not answer its
+/// replicas either.
 fn is_lost_with_leader(view: &View<'_>, silent: Millis) -> bool {
     let lease = view.assignment.lease_limit.unwrap_or(view.primary_lease());
     let is_missed = view.reaching_primary().is_empty() && !view.missing_primary().is_empty();
@@ -322,8 +330,9 @@ fn is_lost_with_leader(view: &View<'_>, silent: Millis) -> bool {
         && (silent >= lease || (is_missed && silent.plus(silent) >= lease))
 }
 
-/// Whether a restarted primary may lack acknowledged writes. If it was chosen because it held all of them, the
-/// restart may have lost some. Where the policy allows loss, a candidate with more data also shows this.
+/// Whether a restarted primary may lack acknowledged writes. If it was chosen because it held all
+/// of them, the restart may have lost some. Where the policy allows loss, a candidate with more
+/// data also shows this.
 fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus) -> bool {
     let allows_loss = view.policy.loss != LossPolicy::Never;
     // A primary that has reported no position yet was chosen as it is, perhaps by an operator.
@@ -338,8 +347,8 @@ fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus
         && (was_complete(view) || (allows_loss && has_lost()))
 }
 
-/// Whether the primary was chosen after a restart that had lost nothing, has those data, and has not been promoted yet.
-/// Its agent reports an exit if it has been.
+/// Whether the primary was chosen after a restart that had lost nothing, has those data, and has
+/// not been promoted yet. Its agent reports an exit if it has been.
 fn is_as_chosen(view: &View<'_>, status: &InstanceStatus) -> bool {
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
     status.before_restart != Position::Unknown
@@ -347,8 +356,8 @@ fn is_as_chosen(view: &View<'_>, status: &InstanceStatus) -> bool {
         && receipt.is_some_and(|receipt| status.report.position.covers(receipt.chosen_at()))
 }
 
-/// Whether the primary may lack the data with which it was chosen. Its receipt bounds the loss by those data, so the
-/// receipt would understate the loss (promise 4).
+/// Whether the primary may lack the data with which it was chosen. Its receipt bounds the loss by
+/// those data, so the receipt would understate the loss (promise 4).
 fn lacks_chosen_data(view: &View<'_>, status: &InstanceStatus) -> bool {
     let Some(receipt) = view.ctx.state.receipt(view.name, view.assignment.epoch) else {
         return false;
@@ -360,8 +369,8 @@ fn lacks_chosen_data(view: &View<'_>, status: &InstanceStatus) -> bool {
     })
 }
 
-/// Whether a restarted primary must not resume its role in this epoch. To follow it, its replicas would discard the
-/// writes that it lost, and no receipt would say so.
+/// Whether a restarted primary must not resume its role in this epoch. To follow it, its replicas
+/// would discard the writes that it lost, and no receipt would say so.
 pub(super) fn must_not_resume(view: &View<'_>, observed: &Observed) -> bool {
     let idle = view
         .primary_status()
@@ -369,7 +378,8 @@ pub(super) fn must_not_resume(view: &View<'_>, observed: &Observed) -> bool {
     idle.is_some_and(|status| lost_acked_data(view, observed, status))
 }
 
-/// A restarted primary that may go on in a new epoch: the policy allows loss, and no candidate has more.
+/// A restarted primary that may go on in a new epoch: the policy allows loss, and no candidate has
+/// more.
 pub(super) fn may_go_on<'a>(view: &View<'a>, observed: &Observed) -> Option<Restarted<'a>> {
     let restarted = Restarted::of(view).filter(|_| view.primary().is_some())?;
     let status = restarted.status;

@@ -8,8 +8,8 @@ use crate::{
     PinKind, Position, Presence, Scope, limits::CONSIDERED_MAX,
 };
 
-/// How long an instance that was dropped waits for an in-sync one whose agent is back, but whose port is still closed.
-/// MySQL opens its port only after its crash recovery.
+/// How long an instance that was dropped waits for an in-sync one whose agent is back, but whose
+/// port is still closed. MySQL opens its port only after its crash recovery.
 const CRASH_RECOVERY_MAX: Millis = Millis(300_000);
 
 /// Who wants the change of primary.
@@ -17,17 +17,19 @@ const CRASH_RECOVERY_MAX: Millis = Millis(300_000);
 pub(super) enum Initiator {
     /// The leader acts by itself, so it gives no role to a paused node.
     Leader,
-    /// An operator has asked for the change, or has taken the node out of service. Pauses do not apply.
+    /// An operator has asked for the change, or has taken the node out of service. Pauses do not
+    /// apply.
     Operator,
 }
 
-/// What an automatic failover would decide on, if the latest heartbeats were the answers to a survey.
+/// What an automatic failover would decide on, if the latest heartbeats were the answers to a
+/// survey.
 pub(super) fn from_heartbeats<'a>(view: &View<'a>, observed: &Observed) -> FailoverInput<'a> {
     input(view, observed, None, Initiator::Leader)
 }
 
-/// The input of a failover's choice. Positions come from the answers to the survey, or else from the latest
-/// heartbeats.
+/// The input of a failover's choice. Positions come from the answers to the survey, or else from
+/// the latest heartbeats.
 pub(super) fn input<'a>(
     view: &View<'a>,
     observed: &Observed,
@@ -84,11 +86,13 @@ pub(super) fn others_have_more(view: &View<'_>, observed: &Observed) -> bool {
     another_has_more(&input, primary)
 }
 
-/// Blocks an automatic failover that loses writes, while an instance with more data may be about to return.
+/// Blocks an automatic failover that loses writes, while an instance with more data may be about to
+/// return.
 ///
-/// After a power cut, the machines come back one by one. The first may have the oldest data, and its promotion would
-/// overwrite the others. So the leader waits for the instances that were in sync: as long as they load their data, and
-/// otherwise for the agent's grace. `down_since` is the old primary's last sign of life.
+/// After a power cut, the machines come back one by one. The first may have the oldest data, and
+/// its promotion would overwrite the others. So the leader waits for the instances that were in
+/// sync: as long as they load their data, and otherwise for the agent's grace. `down_since` is the
+/// old primary's last sign of life.
 pub(super) fn none_awaited(
     view: &View<'_>,
     best: NodeId,
@@ -144,7 +148,8 @@ pub(super) fn primary_may_have_more(view: &View<'_>, primary: NodeId, best: Node
     }
 }
 
-/// Whether an instance is in sync, and has not restarted since. Any other may lack any number of writes.
+/// Whether an instance is in sync, and has not restarted since. Any other may lack any number of
+/// writes.
 pub(super) fn is_current(view: &View<'_>, node: NodeId) -> bool {
     view.assignment.in_sync.contains(&node)
         && view.status(node).is_some_and(|status| status.data_intact)
@@ -159,8 +164,8 @@ pub(super) fn primary_position<'a>(
     if *heard != Position::Unknown {
         return Some(heard);
     }
-    // Only a report as primary of this epoch names the history that the primary wrote. A report as a
-    // replica, or from another incarnation, may name another history.
+    // Only a report as primary of this epoch names the history that the primary wrote. A report as
+    // a replica, or from another incarnation, may name another history.
     let primary = view.assignment.primary?;
     let instance = view.instance(primary.node)?;
     let as_primary = instance.reported_in == primary.incarnation
@@ -168,8 +173,8 @@ pub(super) fn primary_position<'a>(
     as_primary.then_some(&instance.report.position)
 }
 
-/// Chooses a switchover's candidate. It must be in sync and linked, and its agent must not be about to stop. Then
-/// [`Candidate::rank`] and the name decide.
+/// Chooses a switchover's candidate. It must be in sync and linked, and its agent must not be about
+/// to stop. Then [`Candidate::rank`] and the name decide.
 pub(super) fn for_switchover(
     view: &View<'_>,
     named: Option<NodeId>,
@@ -181,7 +186,8 @@ pub(super) fn for_switchover(
         .filter(|node| named.is_none_or(|to| to == *node));
     for it in wanted.filter_map(|node| candidate(view, node, None, initiator)) {
         let in_sync = view.assignment.in_sync.contains(&it.node);
-        // A node that leaves must hand the role on at once. Two such nodes would pass it back and forth.
+        // A node that leaves must hand the role on at once. Two such nodes would pass it back and
+        // forth.
         let unfit = it
             .unfit
             .clone()

@@ -1,4 +1,5 @@
-//! What a failover and a switchover share: the timeline, the proposal, and the confirmation after it.
+//! What a failover and a switchover share: the timeline, the proposal, and the confirmation after
+//! it.
 
 use super::proposal::OpenProposal;
 use super::{RETRY_AFTER, View};
@@ -17,8 +18,8 @@ pub(super) struct Change {
     /// The old primary.
     pub primary: Member,
     pub request: Option<OpenRequest>,
-    /// The receipt's timeline counts from this moment: the old primary's last sign of life, or the pause of
-    /// its writes.
+    /// The receipt's timeline counts from this moment: the old primary's last sign of life, or the
+    /// pause of its writes.
     pub base: Moment,
     timeline: Timeline,
     /// Set for as long as the log may still commit the promotion.
@@ -71,7 +72,8 @@ impl Change {
     pub fn propose(&mut self, view: &View<'_>, mut promotion: Promotion, effects: &mut Effects) {
         let is_member =
             |node: &NodeId| *node == promotion.to.node || !super::replicas::is_reader(view, *node);
-        // A planned change must not stop the writes. Readers that stay for now are dropped once writes can do without them.
+        // A planned change must not stop the writes. Readers that stay for now are dropped once
+        // writes can do without them.
         let members = promotion
             .in_sync
             .union(&promotion.syncing)
@@ -131,7 +133,8 @@ impl Change {
     }
 }
 
-/// A node confirms a fence once the lease has run out, whatever its program does. The receipt must not claim more.
+/// A node confirms a fence once the lease has run out, whatever its program does. The receipt must
+/// not claim more.
 fn as_witnessed(view: &View<'_>, fence: FenceProof) -> FenceProof {
     let has_outstayed = view.primary_status().is_some_and(|status| {
         status.primary_state.writes_in().is_none()
@@ -156,7 +159,8 @@ pub(super) struct Unconfirmed {
 }
 
 impl Unconfirmed {
-    /// Takes over a receipt that an earlier leader left open. The wall clock gives the time since then.
+    /// Takes over a receipt that an earlier leader left open. The wall clock gives the time since
+    /// then.
     pub fn inherit(view: &View<'_>) -> Option<Self> {
         let receipt = open_receipt(view)?;
         let timeline = receipt.account.timeline.clone();
@@ -170,10 +174,11 @@ impl Unconfirmed {
         })
     }
 
-    /// Completes the receipt once the new primary says that it serves. Returns whether the wait is over.
+    /// Completes the receipt once the new primary says that it serves. Returns whether the wait is
+    /// over.
     ///
-    /// The anti-flap window starts only with a confirmed receipt. So the leader retries until the state has the
-    /// confirmation.
+    /// The anti-flap window starts only with a confirmed receipt. So the leader retries until the
+    /// state has the confirmation.
     pub fn complete(&mut self, view: &View<'_>, effects: &mut Effects) -> bool {
         if view.assignment.epoch != self.epoch {
             return view.assignment.epoch > self.epoch;

@@ -1,14 +1,16 @@
 //! Finds a primary that cannot replicate, while its replicas could serve without it (promise 12).
 //!
-//! Such a primary is heard, and is not stuck: it only waits for acknowledgements. That is no reason for a failover if the
-//! replicas are at fault. So the leader asks them whether they reach the instance that would take over.
+//! Such a primary is heard, and is not stuck: it only waits for acknowledgements. That is no reason
+//! for a failover if the replicas are at fault. So the leader asks them whether they reach the
+//! instance that would take over.
 
 use super::{View, assessment::Failed, candidates, observed::Observed, serving};
 use crate::decision::Evidence;
 use crate::planner::failover::choose;
 use crate::{Cause, Endpoint, Epoch, Health, Millis, Moment, NodeId, PrimaryState, Writes};
 
-/// The writes of every new primary fail until its replicas have attached. Probes would only delay that.
+/// The writes of every new primary fail until its replicas have attached. Probes would only delay
+/// that.
 const ASK_AFTER: Millis = Millis(300);
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -72,7 +74,8 @@ impl CutOff {
         }
         let is_unreachable =
             view.reaching_primary().len() < needed && !view.missing_primary().is_empty();
-        // Replicas that reach the primary may only be slow, or may have a fault that they would have with any primary.
+        // Replicas that reach the primary may only be slow, or may have a fault that they would
+        // have with any primary.
         let time_limit = match is_unreachable {
             true => view.stuck_after(),
             false if self.has_moved_in_vain(view) => return None,
@@ -99,8 +102,8 @@ impl CutOff {
     }
 }
 
-/// Whether a replica has all of the primary's writes, or is receiving them. A link alone proves nothing, because a store
-/// takes long to notice that its packets are dropped.
+/// Whether a replica has all of the primary's writes, or is receiving them. A link alone proves
+/// nothing, because a store takes long to notice that its packets are dropped.
 fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
     let (Some(own), Some(primary)) = (view.status(node), view.primary_status()) else {
         return false;

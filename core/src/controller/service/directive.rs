@@ -8,8 +8,8 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// Extra time for which the primary holds its writes back, beyond the switchover's budget. Without it the
-/// primary could resume writes before the leader cancels the switchover.
+/// Extra time for which the primary holds its writes back, beyond the switchover's budget. Without
+/// it the primary could resume writes before the leader cancels the switchover.
 const QUIESCE_SPARE: Millis = Millis(500);
 /// More replicas than a service can have, so that an interim primary refuses every write.
 const UNREACHABLE_ACKS: u32 = 1_000;
@@ -35,11 +35,13 @@ impl ServiceState {
         }
     }
 
-    /// Promise 1: the leader tells a member to take writes only while no other member may be taking them.
+    /// Promise 1: the leader tells a member to take writes only while no other member may be taking
+    /// them.
     fn for_primary(&self, view: &View<'_>, member: Member, standby: Directive) -> Directive {
         let quiesce = match &self.stage {
             Stage::Steady | Stage::RollCall(_) => None,
-            // The first primary has no predecessor to fence. Its assignment is committed, so it may serve.
+            // The first primary has no predecessor to fence. Its assignment is committed, so it may
+            // serve.
             Stage::Failover(failover) if failover.change.cause == Cause::First => None,
             Stage::Failover(_) => return standby,
             Stage::Switchover(switchover) => match switchover.step() {
@@ -53,10 +55,11 @@ impl ServiceState {
                 }
             },
         };
-        // A leader without a quorum must not stop a working primary. Its grants carry no lease, so the
-        // primary serves only until its lease ends.
+        // A leader without a quorum must not stop a working primary. Its grants carry no lease, so
+        // the primary serves only until its lease ends.
         let contested = view.may_grant() && self.observed.leases.others(member, view.now);
-        // The primary of an old epoch must not start again. One that serves is not stopped on another agent's word.
+        // The primary of an old epoch must not start again. One that serves is not stopped on
+        // another agent's word.
         let is_idle = view
             .primary_status()
             .is_none_or(|status| status.primary_state.writes_in().is_none());
@@ -105,8 +108,9 @@ impl ServiceState {
     }
 }
 
-/// Whether the primary's agent is about to stop, and its writes fail because all replicas are gone, as in a planned
-/// power-down. A fence then costs nothing, and gives the agent the final position, by which it knows the data later.
+/// Whether the primary's agent is about to stop, and its writes fail because all replicas are gone,
+/// as in a planned power-down. A fence then costs nothing, and gives the agent the final position,
+/// by which it knows the data later.
 fn is_last_to_stop(view: &View<'_>) -> bool {
     let fails = |status: &InstanceStatus| {
         status.writes == Writes::Failing && status.report.facts.unfit.is_none()
@@ -149,8 +153,8 @@ fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> DesiredRole {
     }
 }
 
-/// A replica may follow once the primary has confirmed its role and permits this replica to acknowledge
-/// writes. A replica that already follows keeps following while the primary is silent.
+/// A replica may follow once the primary has confirmed its role and permits this replica to
+/// acknowledge writes. A replica that already follows keeps following while the primary is silent.
 fn as_replica(view: &View<'_>, node: NodeId) -> Option<DesiredRole> {
     let epoch = view.assignment.epoch;
     let primary = view.instance(view.primary_node()?)?;
@@ -165,8 +169,8 @@ fn as_replica(view: &View<'_>, node: NodeId) -> Option<DesiredRole> {
         own.is_some_and(|status| status.report.role == Some((InstanceRole::Replica, epoch)));
     let linked = own.is_some_and(|status| status.linked);
     let exited = status.is_some_and(|status| status.presence == Presence::Exited);
-    // A restarted primary may have lost data, and its replicas would discard theirs to follow it. But an
-    // open link proves that the process lives, even if a second agent reports its exit.
+    // A restarted primary may have lost data, and its replicas would discard theirs to follow it.
+    // But an open link proves that the process lives, even if a second agent reports its exit.
     if exited && !(linked && view.primary().is_some_and(|known| known.is_new(view.ctx))) {
         return None;
     }
@@ -184,8 +188,8 @@ fn as_replica(view: &View<'_>, node: NodeId) -> Option<DesiredRole> {
     })
 }
 
-/// Whether the leader has not heard the primary for three heartbeats. Then it asks the replicas whether the
-/// primary answers them.
+/// Whether the leader has not heard the primary for three heartbeats. Then it asks the replicas
+/// whether the primary answers them.
 fn is_suspect(view: &View<'_>) -> bool {
     view.primary()
         .is_none_or(|known| known.is_suspect(view.ctx))

@@ -1,4 +1,5 @@
-//! Answers `explain` and `what-if` with the same functions that make real decisions. Nothing here changes any state.
+//! Answers `explain` and `what-if` with the same functions that make real decisions. Nothing here
+//! changes any state.
 
 use super::{
     RETRY_AFTER, ServiceState, Stage, View,
@@ -51,7 +52,8 @@ impl ServiceState {
         }
     }
 
-    /// Says whether the primary takes writes, what the leader does if not, and whether it would be replaced.
+    /// Says whether the primary takes writes, what the leader does if not, and whether it would be
+    /// replaced.
     fn of_primary(&self, view: &View<'_>) -> Vec<Finding> {
         let of = |what: Problem, severity| what.of(view.name.into(), severity);
         let doing = || self.activity(view).map_or_else(|| self.intent(view), Ok);
@@ -116,8 +118,8 @@ impl ServiceState {
         found
     }
 
-    /// The change of primary that will soon hold the writes back. Without this finding, `may-stop` would let the
-    /// successor go.
+    /// The change of primary that will soon hold the writes back. Without this finding, `may-stop`
+    /// would let the successor go.
     fn coming_change(&self, view: &View<'_>) -> Option<Problem> {
         let due = Activity::SwitchoverDue {
             cause: Cause::Drain,
@@ -175,7 +177,8 @@ impl ServiceState {
             .unwrap_or_default()
     }
 
-    /// The blocker that the loss of the primary would end in. A policy without replicas asks for no failover.
+    /// The blocker that the loss of the primary would end in. A policy without replicas asks for no
+    /// failover.
     fn unguarded(&self, view: &View<'_>) -> Option<Blocker> {
         match view.policy.replicas {
             0 => restraint::log_is_current(view).err(),
@@ -225,8 +228,8 @@ impl ServiceState {
         }
     }
 
-    /// Says whether another instance could take over. Without this, an operator reads that all is well until
-    /// the primary dies.
+    /// Says whether another instance could take over. Without this, an operator reads that all is
+    /// well until the primary dies.
     fn readiness(&self, view: &View<'_>, primary: NodeId) -> Blocker {
         let status = view.primary_status();
         if status.is_none_or(|status| status.primary_state.writes_in().is_none()) {
@@ -279,7 +282,8 @@ impl ServiceState {
             let (node, primary) = (view.ctx.name_of(lost), view.ctx.name_of(primary));
             return Some(Blocker::PledgeNeeded { node, primary });
         }
-        // A replica goes on confirming writes when its agent no longer sees it. Only failing writes rule that out.
+        // A replica goes on confirming writes when its agent no longer sees it. Only failing writes
+        // rule that out.
         let (writes, _) = serving::writes(view, primary);
         let may_confirm = view.is_linked(lost) || (is_member && writes != Writes::Failing);
         let too_few = self.has_spare(view, lost, lost).err();
@@ -287,7 +291,8 @@ impl ServiceState {
     }
 
     pub fn service_forecast(&self, view: &View<'_>) -> ServiceForecast {
-        // The leader retries a blocked change twice a second. Monitoring must keep showing the blocker during a retry.
+        // The leader retries a blocked change twice a second. Monitoring must keep showing the
+        // blocker during a retry.
         let blocked = if self.is_changing() {
             self.blocked.as_ref().map(|(blocker, _)| blocker.clone())
         } else {
@@ -307,15 +312,17 @@ impl ServiceState {
         }
     }
 
-    /// Decides as if the primary's node were lost now. The latest heartbeats take the place of a survey.
+    /// Decides as if the primary's node were lost now. The latest heartbeats take the place of a
+    /// survey.
     fn successor(&self, view: &View<'_>) -> Result<NodeId, Blocker> {
         restraint::check(view)?;
         let mut input = candidates::from_heartbeats(view, &self.observed);
         input.lossless = view
             .primary_node()
             .is_some_and(|node| view.cluster.would_be_storm(view.ctx, node));
-        // Between heartbeats, positions differ by the writes in flight. A real survey comes after the fence, when
-        // linked replicas have received them. So a linked replica counts as complete, if its position can be compared.
+        // Between heartbeats, positions differ by the writes in flight. A real survey comes after
+        // the fence, when linked replicas have received them. So a linked replica counts as
+        // complete, if its position can be compared.
         let primary_at = input.primary.clone();
         for candidate in &mut input.candidates {
             // An agent that cannot detach its instance would not answer the survey.
@@ -348,8 +355,8 @@ impl ServiceState {
                 candidate.position.clone_from(&primary_at);
             }
             if !view.is_linked(candidate.node) {
-                // The primary serves, so the agent attaches this replica again. That may discard what the
-                // replica has acknowledged but not applied.
+                // The primary serves, so the agent attaches this replica again. That may discard
+                // what the replica has acknowledged but not applied.
                 candidate.data_intact = false;
             }
         }
@@ -373,8 +380,8 @@ impl ServiceState {
         Ok(to)
     }
 
-    /// Whether enough replicas would confirm writes after the loss of a node. `gone` is the replica that this costs: the
-    /// lost one, or the one that takes the lost primary's place.
+    /// Whether enough replicas would confirm writes after the loss of a node. `gone` is the replica
+    /// that this costs: the lost one, or the one that takes the lost primary's place.
     fn has_spare(&self, view: &View<'_>, lost: NodeId, gone: NodeId) -> Result<(), Blocker> {
         // A replica that no grant reaches would not learn of the next primary.
         let would_follow = |node: &NodeId| {
@@ -395,7 +402,8 @@ impl ServiceState {
     }
 }
 
-/// A forecast distrusts a replica without a link as it would a restarted one, but must not say that it has restarted.
+/// A forecast distrusts a replica without a link as it would a restarted one, but must not say that
+/// it has restarted.
 fn as_forecast(view: &View<'_>, mut blocker: Blocker) -> Blocker {
     if let Blocker::NotProven {
         gap: ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing },
@@ -465,7 +473,8 @@ fn too_few_replicas(view: &View<'_>, observed: &Observed) -> impl Iterator<Item 
         .into_iter()
 }
 
-/// Says why replicas that look healthy do not count. That is a problem only while the service lacks replicas.
+/// Says why replicas that look healthy do not count. That is a problem only while the service lacks
+/// replicas.
 fn readers(view: &View<'_>) -> impl Iterator<Item = Problem> {
     let readers = view
         .others()
@@ -476,7 +485,8 @@ fn readers(view: &View<'_>) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// The members whose acknowledgements no failover can use, because their driver can do nothing about them.
+/// The members whose acknowledgements no failover can use, because their driver can do nothing
+/// about them.
 fn stranding(view: &View<'_>) -> impl Iterator<Item = Problem> {
     let strands = |node: &NodeId| {
         serving::acks_needed(view) > 0
@@ -528,7 +538,8 @@ fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
     if view.is_confirmed() {
         facts.extend(replicas::all(view, observed).into_iter().map(Fact::Replica));
     } else if view.primary_node().is_some() {
-        // Nothing is in sync with a primary that is gone. A failover rests on what was recorded before.
+        // Nothing is in sync with a primary that is gone. A failover rests on what was recorded
+        // before.
         let nodes = view.names(view.assignment.in_sync.iter().copied());
         facts.push(Fact::InSync { nodes });
         let nodes = view.names(view.assignment.syncing.iter().copied());
@@ -549,7 +560,8 @@ fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
     facts
 }
 
-/// How much longer a new leader would wait for the primary's lease. 0 if the leader cannot be lost with this node.
+/// How much longer a new leader would wait for the primary's lease. 0 if the leader cannot be lost
+/// with this node.
 fn wait_of_new_leader(view: &View<'_>, lost: NodeId) -> Millis {
     let longest = view.ctx.automation().longest_lease();
     let assumed = view.assignment.lease_limit.unwrap_or(longest);
@@ -589,7 +601,8 @@ fn service_lease_fact(view: &View<'_>) -> Option<Fact> {
 fn objective_fact(view: &View<'_>, observed: &Observed) -> Fact {
     let (objective, automation) = (view.policy.outage_ms, view.ctx.automation());
     let next = next_lease(view, view.primary_node());
-    // A longer lease from an earlier grant still runs until it expires. The prediction must use that lease.
+    // A longer lease from an earlier grant still runs until it expires. The prediction must use
+    // that lease.
     let left = view
         .assignment
         .primary
@@ -605,7 +618,8 @@ fn objective_fact(view: &View<'_>, observed: &Observed) -> Fact {
         node_lost,
         with_leader: node_lost.plus(view.ctx.server.raft_lease),
         exited: TAKEOVER,
-        // A frozen store fails the switchover and confirms no fence. Then the leader waits for its lease.
+        // A frozen store fails the switchover and confirms no fence. Then the leader waits for its
+        // lease.
         stuck: view
             .stuck_after()
             .plus(automation.switchover)

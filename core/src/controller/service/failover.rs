@@ -1,5 +1,5 @@
-//! Failover: replaces a primary that failed. The steps are a fence proof, a survey of the other instances,
-//! the choice, and the commit.
+//! Failover: replaces a primary that failed. The steps are a fence proof, a survey of the other
+//! instances, the choice, and the commit.
 
 use super::{
     View, assessment,
@@ -54,7 +54,8 @@ impl Failover {
         observed: &Observed,
         effects: &mut Effects,
     ) -> Result<(), Blocker> {
-        // A first primary, or one that goes on, needs no survey. A blocker here would leave its receipt unconfirmed.
+        // A first primary, or one that goes on, needs no survey. A blocker here would leave its
+        // receipt unconfirmed.
         if self.change.is_proposed() {
             return Ok(());
         }
@@ -111,8 +112,8 @@ impl Failover {
             return false;
         }
         match self.decide(view, observed, survey) {
-            // After a blocker the replicas try to follow the dead primary again, which delays their next answer too.
-            // Without this wait, a slow replica would miss every survey.
+            // After a blocker the replicas try to follow the dead primary again, which delays their
+            // next answer too. Without this wait, a slow replica would miss every survey.
             Err(_) => true,
             Ok(decision) if decision.completeness.is_lossless() => false,
             // A replica with fewer writes must not take over only because it answered first.
@@ -125,8 +126,8 @@ impl Failover {
     /// Promise 2: the proof that the old primary no longer serves. None while there is no proof.
     fn fence_proof(&self, view: &View<'_>, observed: &Observed) -> Option<FenceProof> {
         let over = view.now >= observed.leases.until(self.change.primary);
-        // A heartbeat from before the failover began proves nothing. The leader had not told the primary
-        // to stop yet.
+        // A heartbeat from before the failover began proves nothing. The leader had not told the
+        // primary to stop yet.
         let heard = view.primary().filter(|known| known.is_heard(view.ctx));
         let known = heard.filter(|known| known.heard_at >= self.since);
         let status = known.and_then(|known| known.status(view.name));
@@ -141,8 +142,8 @@ impl Failover {
         if self.vouched {
             return Some(FenceProof::Operator);
         }
-        // The lease of a primary that has stopped long ago is over too. But that proof needs an in-sync replica, and the
-        // primary's next heartbeat does not.
+        // The lease of a primary that has stopped long ago is over too. But that proof needs an
+        // in-sync replica, and the primary's next heartbeat does not.
         let has_stopped = |status: &InstanceStatus| status.primary_state.writes_in().is_none();
         if heard.is_some() && view.primary_status().is_some_and(has_stopped) {
             return None;
@@ -183,7 +184,8 @@ impl Failover {
         Ok(decision)
     }
 
-    /// Ends the failover if the primary has restarted with more data than `best`. The next attempt lets it go on.
+    /// Ends the failover if the primary has restarted with more data than `best`. The next attempt
+    /// lets it go on.
     ///
     /// The leader begins a failover if it expects a proof, and a replica may then fail to answer.
     fn primary_has_less(
@@ -204,15 +206,16 @@ impl Failover {
         ))
     }
 
-    /// Whether the old primary has stopped, as far as the leader knows. Without its agent, nothing stops one that
-    /// still answers.
+    /// Whether the old primary has stopped, as far as the leader knows. Without its agent, nothing
+    /// stops one that still answers.
     fn is_stopped(&self, view: &View<'_>) -> bool {
         let is_seen = matches!(self.fence, Some(FenceProof::Confirmed | FenceProof::Exited));
         let is_agent_gone = view.status(self.change.primary.node).is_none();
         is_seen || self.vouched || (self.change.cause == Cause::NodeLost && is_agent_gone)
     }
 
-    /// Bounds in time the writes that only the old primary may have. None if it was not seen to stop.
+    /// Bounds in time the writes that only the old primary may have. None if it was not seen to
+    /// stop.
     fn covered(
         &self,
         view: &View<'_>,
@@ -225,19 +228,21 @@ impl Failover {
             .iter()
             .find(|row| row.node == decision.to)?;
         let since = observed.covered_at(view, &chosen.position)?;
-        // The agent read the position before the leader heard of it. A lease is the longest such delay that counts.
+        // The agent read the position before the leader heard of it. A lease is the longest such
+        // delay that counts.
         let within = view.now.since(since).plus(view.primary_lease());
         let node = view.ctx.name_of(self.change.primary.node);
         (self.is_stopped(view) && fence != FenceProof::Operator)
             .then_some(Evidence::Covered { node, within })
     }
 
-    /// Whether the leader cannot rule out a storm yet. Other nodes may have been lost at the same moment,
-    /// and the leader notices them up to a heartbeat later.
+    /// Whether the leader cannot rule out a storm yet. Other nodes may have been lost at the same
+    /// moment, and the leader notices them up to a heartbeat later.
     fn may_be_storm(&self, view: &View<'_>) -> bool {
         let lost = matches!(self.change.cause, Cause::NodeLost | Cause::AgentLost);
         let noticed = view.ctx.tempo(true).1.plus(TICK).plus(TICK);
-        // The leader counts other nodes as lost only after the configured lease. The primary's lease may be shorter.
+        // The leader counts other nodes as lost only after the configured lease. The primary's
+        // lease may be shorter.
         let noticed = noticed.plus(view.ctx.primary_lease().minus(view.primary_lease()));
         lost && view.now.since(self.since) < noticed
     }
@@ -321,11 +326,11 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Whether every running instance has answered, or the time has run out. The survey waits longer while
-    /// a pledge may run.
+    /// Whether every running instance has answered, or the time has run out. The survey waits
+    /// longer while a pledge may run.
     fn is_over(self, view: &View<'_>, fence: FenceProof) -> bool {
-        // A freshly booted node refuses promotion for a while. So the survey waits for the old primary's
-        // node only if that node has the only instance.
+        // A freshly booted node refuses promotion for a while. So the survey waits for the old
+        // primary's node only if that node has the only instance.
         let awaited = |node| view.primary_node() != Some(node) || view.nodes().count() == 1;
         let (mut complete, mut is_pledged) = (true, false);
         for node in view
@@ -359,8 +364,8 @@ impl Survey {
             .filter(move |node| may_answer && is_late(node))
     }
 
-    /// An expired lease alone does not stop a primary that has pledges from all other members. So another
-    /// in-sync member must answer that it pledges nothing.
+    /// An expired lease alone does not stop a primary that has pledges from all other members. So
+    /// another in-sync member must answer that it pledges nothing.
     fn may_live_on_pledges(self, view: &View<'_>, fence: FenceProof) -> bool {
         let in_sync = view.assignment.in_sync.iter().copied();
         let others = in_sync.filter(|node| Some(*node) != view.primary_node());

@@ -1,8 +1,9 @@
 //! Measures replication lag by watching the primary's writes arrive at each replica.
 //!
-//! The primary's test writes move its position even without clients. The leader picks the latest one, waits until a
-//! replica reports it, and then picks the next, much as PostgreSQL measures `replay_lag`. Only the leader's clock is used,
-//! and it counts only while the primary moves on, so neither clock skew nor an outage looks like lag.
+//! The primary's test writes move its position even without clients. The leader picks the latest
+//! one, waits until a replica reports it, and then picks the next, much as PostgreSQL measures
+//! `replay_lag`. Only the leader's clock is used, and it counts only while the primary moves on, so
+//! neither clock skew nor an outage looks like lag.
 
 use super::View;
 use crate::decision::Lag;
@@ -23,7 +24,8 @@ pub(super) struct Lags {
 struct Arrivals {
     /// By the offsets of positions.
     received: Stopwatch<u64>,
-    /// By the test write that the replica's agent reads back. None if one of the two agents reports none.
+    /// By the test write that the replica's agent reads back. None if one of the two agents reports
+    /// none.
     applied: Option<Stopwatch<TestWrite>>,
 }
 
@@ -85,7 +87,8 @@ impl Lags {
         self.replicas
             .retain(|node, _| view.others().any(|other| other == *node));
         if std::mem::replace(&mut self.epoch, view.assignment.epoch) != self.epoch {
-            // The time without a primary is no lag, and the awaited writes may be gone with the old one.
+            // The time without a primary is no lag, and the awaited writes may be gone with the old
+            // one.
             for arrivals in self.replicas.values_mut() {
                 arrivals.received.awaited = None;
                 arrivals
@@ -123,7 +126,8 @@ impl Lags {
         Lag { received, applied }
     }
 
-    /// Whether a replica's data are too old for reads. Until this leader can tell, the previous answer stands.
+    /// Whether a replica's data are too old for reads. Until this leader can tell, the previous
+    /// answer stands.
     pub fn is_over_limit(&self, view: &View<'_>, node: NodeId) -> bool {
         let was_over = view
             .instance(node)

@@ -1,7 +1,8 @@
-//! Keeps a fitted lease in the log, so that an outage objective holds even if the leader is lost with the primary.
+//! Keeps a fitted lease in the log, so that an outage objective holds even if the leader is lost
+//! with the primary.
 //!
-//! Promise 1: a new leader relies on the recorded limit. So no grant may exceed a limit that is committed, or one that is
-//! proposed and may still be.
+//! Promise 1: a new leader relies on the recorded limit. So no grant may exceed a limit that is
+//! committed, or one that is proposed and may still be.
 
 use super::{RETRY_AFTER, View, observed::Observed};
 use crate::controller::effects::{Effects, Proposal};
@@ -10,7 +11,8 @@ use crate::{Command, Millis, Moment, Revision};
 #[derive(Debug, Clone, Default)]
 pub(super) struct LeaseLimit(Option<Proposed>);
 
-/// The proposals for one revision of the assignment. None of them can be committed once that has changed.
+/// The proposals for one revision of the assignment. None of them can be committed once that has
+/// changed.
 #[derive(Debug, Clone, Copy)]
 struct Proposed {
     expected: Revision,
@@ -35,7 +37,8 @@ impl LeaseLimit {
         let Some(primary) = view.primary().filter(|_| view.may_grant()) else {
             return;
         };
-        // An objective that needs no shorter lease must not wait for the longer lease of another service either.
+        // An objective that needs no shorter lease must not wait for the longer lease of another
+        // service either.
         let has_objective = primary.fitted.is_some() || view.policy.outage_ms > Millis(0);
         let limit = has_objective.then(|| primary.intervals(view.ctx).0);
         let is_due = match self.open(view) {

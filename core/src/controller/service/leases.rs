@@ -12,8 +12,8 @@ pub(super) struct OutstandingLeases {
 }
 
 impl OutstandingLeases {
-    /// The leases at the start of a leadership. The assigned primary may hold one from an earlier leader.
-    /// If no receipt proves that its predecessor was fenced, any member may hold one.
+    /// The leases at the start of a leadership. The assigned primary may hold one from an earlier
+    /// leader. If no receipt proves that its predecessor was fenced, any member may hold one.
     pub fn inherit(assigned: Option<Member>, proven: bool, until: Moment) -> Self {
         Self {
             until: assigned.into_iter().map(|member| (member, until)).collect(),
@@ -27,23 +27,24 @@ impl OutstandingLeases {
         *held = (*held).max(until);
     }
 
-    /// The member says that it takes no writes, so leases from this leader are void. A lease from an
-    /// earlier leader may still run, at most until `until`.
+    /// The member says that it takes no writes, so leases from this leader are void. A lease from
+    /// an earlier leader may still run, at most until `until`.
     pub fn release(&mut self, member: Member, until: Moment) {
         if let Some(held) = self.until.get_mut(&member) {
             *held = until.min(*held);
         }
     }
 
-    /// The node has joined as this incarnation, so no process of an earlier incarnation can take writes.
+    /// The node has joined as this incarnation, so no process of an earlier incarnation can take
+    /// writes.
     pub fn rejoined(&mut self, member: Member) {
         self.until.retain(|other, _| {
             other.node != member.node || other.incarnation >= member.incarnation
         });
     }
 
-    /// The member says that it may be taking writes. If this leader knows of no lease, it assumes one from
-    /// an earlier leader, until `until`.
+    /// The member says that it may be taking writes. If this leader knows of no lease, it assumes
+    /// one from an earlier leader, until `until`.
     pub fn claims(&mut self, member: Member, until: Moment) {
         self.until.entry(member).or_insert(until);
     }
@@ -59,7 +60,8 @@ impl OutstandingLeases {
         now < self.unknown_until || others.into_iter().any(|(_, until)| now < *until)
     }
 
-    /// The assigned primary holds its role in the current epoch, so no unknown member holds a lease.
+    /// The assigned primary holds its role in the current epoch, so no unknown member holds a
+    /// lease.
     pub fn rule_out_unknown(&mut self) {
         self.unknown_until = Moment(0);
     }

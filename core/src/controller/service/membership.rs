@@ -1,8 +1,8 @@
 //! Membership: which instances may acknowledge writes.
 //!
-//! The log names an instance as a member before the instance follows the primary. The log drops a member
-//! only after the primary has detached it. By then every remaining in-sync member has all that the dropped
-//! one may have acknowledged.
+//! The log names an instance as a member before the instance follows the primary. The log drops a
+//! member only after the primary has detached it. By then every remaining in-sync member has all
+//! that the dropped one may have acknowledged.
 
 use super::proposal::{Fate, OpenProposal};
 use super::{View, observed::Observed};
@@ -13,8 +13,9 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// After this many crashes without a link, a first synchronisation no longer excuses a member. A store that runs out of
-/// memory each time it loads its data would otherwise stay a member for ever.
+/// After this many crashes without a link, a first synchronisation no longer excuses a member. A
+/// store that runs out of memory each time it loads its data would otherwise stay a member for
+/// ever.
 const CRASHES_MAX: u32 = 3;
 
 /// The in-sync set and the syncing set.
@@ -35,18 +36,19 @@ pub(super) struct Membership {
     unfit: BTreeMap<NodeId, Unfit>,
     /// How often each member's store has exited since it last had a link.
     crashes: BTreeMap<NodeId, u32>,
-    /// The revision that set the current membership, and the latest grant number when this leader first saw
-    /// that revision.
+    /// The revision that set the current membership, and the latest grant number when this leader
+    /// first saw that revision.
     stated: Option<(Revision, u64)>,
-    /// The position that each member must reach to be in sync, with the membership revision for which it was set.
+    /// The position that each member must reach to be in sync, with the membership revision for
+    /// which it was set.
     goals: BTreeMap<NodeId, (Revision, Position)>,
     /// When instances that did not link may become members again.
     retries: BTreeMap<NodeId, Retry>,
 }
 
 impl Membership {
-    /// Proposes the next change of membership, if the primary serves and a change is due. The instances in `leaving`
-    /// are dropped without a grace, and stay out.
+    /// Proposes the next change of membership, if the primary serves and a change is due. The
+    /// instances in `leaving` are dropped without a grace, and stay out.
     pub fn step(
         &mut self,
         view: &View<'_>,
@@ -88,7 +90,8 @@ impl Membership {
             .take_if(|proposal| !matches!(proposal.settle(view, effects), Fate::Open));
     }
 
-    /// Discards a restarted member's goal: the position that it must reach to be in sync. It needs a new one.
+    /// Discards a restarted member's goal: the position that it must reach to be in sync. It needs
+    /// a new one.
     pub fn on_heartbeat(&mut self, view: &View<'_>, node: NodeId) {
         if view.status(node).is_some_and(|status| !status.data_intact) {
             self.goals.remove(&node);
@@ -143,11 +146,12 @@ impl Membership {
         }
     }
 
-    /// Adds every running instance that is in neither set to `syncing`. The leader tells its agent to
-    /// follow only after the commit.
+    /// Adds every running instance that is in neither set to `syncing`. The leader tells its agent
+    /// to follow only after the commit.
     ///
-    /// An instance that reports `Failing`, or did not link the last time, would only be dropped again. So a failing
-    /// instance waits until it is healthy. An instance that did not link waits for its retry delay.
+    /// An instance that reports `Failing`, or did not link the last time, would only be dropped
+    /// again. So a failing instance waits until it is healthy. An instance that did not link waits
+    /// for its retry delay.
     fn with_newcomers(&self, view: &View<'_>, leaving: &[NodeId]) -> Option<Sets> {
         let known = |node: NodeId| {
             view.assignment.in_sync.contains(&node) || view.assignment.syncing.contains(&node)
@@ -173,12 +177,12 @@ impl Membership {
         Some((view.assignment.in_sync.clone(), syncing))
     }
 
-    /// Sets the position that each waiting member must reach to be in sync. It is the primary's position
-    /// when the member is first seen to follow.
+    /// Sets the position that each waiting member must reach to be in sync. It is the primary's
+    /// position when the member is first seen to follow.
     ///
-    /// A goal that moves with the primary is never reached: under steady load a replica is always a little
-    /// behind. Each change of membership sets new goals. A dropped member may have acknowledged writes that
-    /// this member lacks.
+    /// A goal that moves with the primary is never reached: under steady load a replica is always a
+    /// little behind. Each change of membership sets new goals. A dropped member may have
+    /// acknowledged writes that this member lacks.
     fn note_goals(&mut self, view: &View<'_>, observed: &mut Observed, latest: u64) {
         let Assignment {
             epoch,
@@ -219,12 +223,12 @@ impl Membership {
         }
     }
 
-    /// The primary's position, if reported after the current membership was committed. The report must
-    /// also show that the primary lets only members acknowledge writes. Such a position covers every write
-    /// that an earlier membership acknowledged.
+    /// The primary's position, if reported after the current membership was committed. The report
+    /// must also show that the primary lets only members acknowledge writes. Such a position covers
+    /// every write that an earlier membership acknowledged.
     ///
-    /// For a restarted member, the report must also be newer than the heartbeat in which the member follows
-    /// again. Only then does the position cover what the member had acknowledged before.
+    /// For a restarted member, the report must also be newer than the heartbeat in which the member
+    /// follows again. Only then does the position cover what the member had acknowledged before.
     fn next_goal(
         &self,
         view: &View<'_>,
@@ -257,8 +261,9 @@ impl Membership {
 
     /// Moves each syncing member that has reached its goal to the in-sync set.
     ///
-    /// Promise 1: if an in-sync member has pledged nothing, a failover concludes that the primary has no pledges. A new
-    /// member was not asked for the earlier ones, so it must wait until a granted lease covers them.
+    /// Promise 1: if an in-sync member has pledged nothing, a failover concludes that the primary
+    /// has no pledges. A new member was not asked for the earlier ones, so it must wait until a
+    /// granted lease covers them.
     fn with_synced(&self, view: &View<'_>, observed: &Observed) -> Option<Sets> {
         if view.primary_status()?.has_uncovered_pledges {
             return None;
@@ -271,11 +276,11 @@ impl Membership {
         (!synced.is_empty()).then(|| (&view.assignment.in_sync | &synced, syncing))
     }
 
-    /// Drops a member that was silent, failing or not linked for longer than the replica grace. Enough
-    /// in-sync members must remain to acknowledge writes.
+    /// Drops a member that was silent, failing or not linked for longer than the replica grace.
+    /// Enough in-sync members must remain to acknowledge writes.
     ///
-    /// First the primary detaches the member. Then every remaining in-sync member must reach the primary's
-    /// position. Only then does the leader propose the change.
+    /// First the primary detaches the member. Then every remaining in-sync member must reach the
+    /// primary's position. Only then does the leader propose the change.
     fn without_lost(&mut self, view: &View<'_>, leaving: &[NodeId], latest: u64) -> Option<Sets> {
         let grace = view.ctx.automation().replica_grace;
         let overdue = |node: &NodeId| {
@@ -290,8 +295,8 @@ impl Membership {
         let needed = usize::try_from(view.policy.write_acks)
             .unwrap_or(usize::MAX)
             .max(1);
-        // With two lost replicas, the primary could detach the one that returns first. Then no write could be
-        // acknowledged. So only members that are not lost count as remaining.
+        // With two lost replicas, the primary could detach the one that returns first. Then no
+        // write could be acknowledged. So only members that are not lost count as remaining.
         let fit = stay
             .iter()
             .filter(|node| **node != primary && !overdue(node));
@@ -303,7 +308,8 @@ impl Membership {
             (self.detached_after, self.detached_at) = (latest, None);
         }
         let at_primary = view.status(primary)?;
-        // An older report may show an earlier detach of this member. A grant that withdrew it may still be on its way.
+        // An older report may show an earlier detach of this member. A grant that withdrew it may
+        // still be on its way.
         let is_fresh = view.primary()?.beat.heard > (view.cluster.term, self.detached_after);
         if !is_fresh {
             return None;
@@ -329,11 +335,13 @@ impl Membership {
         Some((stay, syncing))
     }
 
-    /// Decides when an instance that did not link may become a member again. The delay doubles each time, from 2 to
-    /// 16 times the replica grace, because no other instance can be proven complete while an unlinked one is a member.
+    /// Decides when an instance that did not link may become a member again. The delay doubles each
+    /// time, from 2 to 16 times the replica grace, because no other instance can be proven complete
+    /// while an unlinked one is a member.
     ///
-    /// An instance that was down during the grace has not had that long to link, as when it restarts after a copy. It may
-    /// try again at once, but only the first time. Otherwise one that keeps crashing would always be a member.
+    /// An instance that was down during the grace has not had that long to link, as when it
+    /// restarts after a copy. It may try again at once, but only the first time. Otherwise one that
+    /// keeps crashing would always be a member.
     fn delay_retry(&mut self, view: &View<'_>, node: NodeId, grace: Millis) {
         let epoch = view.assignment.epoch;
         let was_down = self.unfit.get(&node).is_some_and(|unfit| unfit.was_down);
@@ -349,9 +357,11 @@ impl Membership {
     }
 }
 
-/// Drops the standbys that have left. They have no data, and the primary would ask them for pledges in vain.
+/// Drops the standbys that have left. They have no data, and the primary would ask them for pledges
+/// in vain.
 ///
-/// The last in-sync one stays if it may come back. Should the primary die meanwhile, only its word can prove that.
+/// The last in-sync one stays if it may come back. Should the primary die meanwhile, only its word
+/// can prove that.
 fn without_departed(view: &View<'_>) -> Option<Sets> {
     if !view.policy.stateless {
         return None;
@@ -400,8 +410,9 @@ struct Unfit {
 
 /// Whether an instance follows the primary, or is in its first synchronisation.
 ///
-/// A member that never links blocks every failover: no survey can prove that the others hold what it
-/// acknowledged. A first synchronisation may take hours, and its agent reports `Starting` meanwhile.
+/// A member that never links blocks every failover: no survey can prove that the others hold what
+/// it acknowledged. A first synchronisation may take hours, and its agent reports `Starting`
+/// meanwhile.
 fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
     let syncing = view.assignment.syncing.contains(&node);
     view.status(node)
@@ -414,7 +425,8 @@ fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
 
 /// The position of a primary, if it covers every write that was acknowledged before this report.
 ///
-/// An agent that cannot read its instance repeats an old position, and the primary may have acknowledged more since.
+/// An agent that cannot read its instance repeats an old position, and the primary may have
+/// acknowledged more since.
 fn present_position(view: &View<'_>, primary: &InstanceStatus) -> Option<Position> {
     let position = view.position(&primary.report.position);
     let is_read = primary.presence == Presence::Running && primary.report.health.serves();

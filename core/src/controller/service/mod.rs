@@ -1,4 +1,5 @@
-//! One service with a primary, as a state machine. It reads a [`View`], and acts through [`Effects`].
+//! One service with a primary, as a state machine. It reads a [`View`], and acts through
+//! [`Effects`].
 //!
 //! ```text
 //!            primary failed, or operator asks
@@ -73,7 +74,8 @@ pub(super) struct ServiceState {
     rebuilds: Vec<Rebuild>,
     /// The latest decision not to act, and when the leader made it.
     blocked: Option<(Blocker, Moment)>,
-    /// When the leader last cancelled a switchover. This is separate from `blocked`, which a later hold overwrites.
+    /// When the leader last cancelled a switchover. This is separate from `blocked`, which a later
+    /// hold overwrites.
     aborted_at: Option<Moment>,
     /// Earliest moment for another attempt after a blocker.
     retry_at: Moment,
@@ -103,7 +105,8 @@ impl ServiceState {
         }
     }
 
-    /// Decides with everything that the leader knows now. Returns the nodes whose directives have changed.
+    /// Decides with everything that the leader knows now. Returns the nodes whose directives have
+    /// changed.
     pub fn step(&mut self, view: &View<'_>, effects: &mut Effects) -> Vec<NodeId> {
         self.observed.leases.forget_past(view.now);
         if roll_call::is_due(view) {
@@ -162,10 +165,12 @@ impl ServiceState {
         let vouched = call.vouched.take();
         self.stage = Stage::Steady;
         if let Some(primary) = view.assignment.primary {
-            // An earlier leader may have granted a lease until the primary's agent heard of this era.
+            // An earlier leader may have granted a lease until the primary's agent heard of this
+            // era.
             let lease = view.ctx.with_drift(view.ctx.automation().longest_lease());
             self.observed.leases.granted(primary, view.now.after(lease));
-            // Otherwise the leader would stop the primary, for fear that an unknown member has a lease.
+            // Otherwise the leader would stop the primary, for fear that an unknown member has a
+            // lease.
             if view.primary().is_some() {
                 self.observed.on_heartbeat(view, primary);
             }
@@ -268,8 +273,9 @@ impl ServiceState {
         Ok(Stage::Steady)
     }
 
-    /// Whether the latest switchover has failed for want of the primary's position, and the position is still unknown.
-    /// A drain that tried again at once would keep the writes paused for most of the time.
+    /// Whether the latest switchover has failed for want of the primary's position, and the
+    /// position is still unknown. A drain that tried again at once would keep the writes paused for
+    /// most of the time.
     fn would_pause_in_vain(&self, view: &View<'_>) -> bool {
         let Some((
             Blocker::SwitchoverTimedOut {
@@ -369,8 +375,8 @@ impl ServiceState {
         }
     }
 
-    /// Updates a member's directive without running the state machine. Also records the primary's position, because the
-    /// bound on a loss depends on it.
+    /// Updates a member's directive without running the state machine. Also records the primary's
+    /// position, because the bound on a loss depends on it.
     pub fn refresh(&mut self, view: &View<'_>, member: Member) {
         self.observed.note_position(view);
         self.update_directive(view, member);
@@ -390,13 +396,15 @@ impl ServiceState {
         self.lease_limit.in_force(view).filter(|_| is_primary)
     }
 
-    /// Hands out a member's directive for a grant. Records a primary's lease before the grant is sent.
+    /// Hands out a member's directive for a grant. Records a primary's lease before the grant is
+    /// sent.
     pub fn issue(&mut self, view: &View<'_>, member: Member) -> Option<Directive> {
         let is_silent = matches!(self.stage, Stage::RollCall(_)) || roll_call::is_due(view);
         let directive = self.directives.get(&member.node).filter(|_| !is_silent)?;
         if matches!(directive.wanted, DesiredRole::Primary { .. }) && view.may_grant() {
-            // The member counts from the heartbeat that the grant answers. If the leader counted from now, each new order
-            // for another service on a lost node would put the failover off.
+            // The member counts from the heartbeat that the grant answers. If the leader counted
+            // from now, each new order for another service on a lost node would put the failover
+            // off.
             let answered = view.cluster.members.member(member);
             let since = answered.map_or(view.now, |known| known.heard_at);
             let until = since.after(view.primary_lease());

@@ -26,12 +26,14 @@ pub(super) struct Observed {
     pub confirmed_since: Option<Moment>,
     /// When this leader promoted the primary. None if an earlier leader did.
     pub promoted_at: Option<Moment>,
-    /// The latest epoch whose primary has said that it exits cleanly. The next process of its node overwrites that report.
+    /// The latest epoch whose primary has said that it exits cleanly. The next process of its node
+    /// overwrites that report.
     pub clean_exit_in: Option<Epoch>,
-    /// The latest epoch whose primary has said that it wrote alone. That report may not be in the log yet.
+    /// The latest epoch whose primary has said that it wrote alone. That report may not be in the
+    /// log yet.
     wrote_alone_in: Option<Epoch>,
-    /// Restarted members that may lack writes which they had acknowledged. The value is the latest grant
-    /// number when the leader first heard the member follow again.
+    /// Restarted members that may lack writes which they had acknowledged. The value is the latest
+    /// grant number when the leader first heard the member follow again.
     pub restarted: BTreeMap<NodeId, Option<u64>>,
 }
 
@@ -40,10 +42,11 @@ struct LastPosition {
     /// The epoch in which the instance was primary.
     epoch: Epoch,
     position: Position,
-    /// `position`, or a later one in a history that the primary began while it did not serve. The next position
-    /// inherits its ancestors from this one.
+    /// `position`, or a later one in a history that the primary began while it did not serve. The
+    /// next position inherits its ancestors from this one.
     newest: Position,
-    /// Whether the primary may have taken writes for any time since, because it has served without a position.
+    /// Whether the primary may have taken writes for any time since, because it has served without
+    /// a position.
     is_outdated: bool,
 }
 
@@ -81,11 +84,12 @@ impl Observed {
         match status.primary_state {
             PrimaryState::Idle(_) if is_assigned && is_adopting(view) => {}
             PrimaryState::Idle(_) => {
-                // An earlier leader's grant in answer to this heartbeat may still arrive. The member
-                // accepts it until it has heard of this leader.
+                // An earlier leader's grant in answer to this heartbeat may still arrive. The
+                // member accepts it until it has heard of this leader.
                 let hears = known.beat.heard.0 >= view.cluster.term;
                 let until = if hears { Moment(0) } else { inherited };
-                // A new agent process cannot release the previous process's lease. That lease must expire.
+                // A new agent process cannot release the previous process's lease. That lease must
+                // expire.
                 let before = known.succeeded.map(|at| view.ctx.primary_lease_end(at));
                 let until = until.max(before.unwrap_or_default());
                 self.leases.release(member, until);
@@ -100,7 +104,8 @@ impl Observed {
         }
     }
 
-    /// Notes the primary's position. Until the primary has confirmed, it reports the position that it had as a replica.
+    /// Notes the primary's position. Until the primary has confirmed, it reports the position that
+    /// it had as a replica.
     pub fn note_position(&mut self, view: &View<'_>) {
         let epoch = view.assignment.epoch;
         let is_primary = |status: &&InstanceStatus| {
@@ -122,7 +127,8 @@ impl Observed {
             }
             return;
         };
-        // A repeated position may be from before the promotion. Replicas of the new history would then look foreign.
+        // A repeated position may be from before the promotion. Replicas of the new history would
+        // then look foreign.
         let is_read = status.report.health.serves();
         if let Some(last) = self.last.as_mut().filter(|_| !is_read)
             && position.history() != last.position.history()
@@ -149,7 +155,8 @@ impl Observed {
             // The agent of a primary that does not answer repeats the last position too.
             is_outdated: is_outdated && !is_read,
         });
-        // A repeated position may be of any age, so it must not count as one that the primary had now.
+        // A repeated position may be of any age, so it must not count as one that the primary had
+        // now.
         if is_read && self.trail.back().is_none_or(|(latest, _)| *latest < offset) {
             if self.trail.len() == TRAIL_MAX {
                 self.trail.pop_front();
@@ -159,8 +166,9 @@ impl Observed {
         }
     }
 
-    /// Notes a history that a fenced primary has begun, as in a promotion that failed halfway. Redis names only one
-    /// ancestor, so its next position would otherwise have no history in common with its replicas.
+    /// Notes a history that a fenced primary has begun, as in a promotion that failed halfway.
+    /// Redis names only one ancestor, so its next position would otherwise have no history in
+    /// common with its replicas.
     fn note_history(&mut self, view: &View<'_>, position: &Position) {
         let Some(last) = &mut self.last else {
             return;
@@ -171,8 +179,8 @@ impl Observed {
         }
     }
 
-    /// Notes since when the primary reports that it takes no writes, although this leader may grant it a
-    /// lease.
+    /// Notes since when the primary reports that it takes no writes, although this leader may grant
+    /// it a lease.
     pub fn note_idle(&mut self, view: &View<'_>) {
         let status = view.primary_status();
         let idle = status.is_some_and(|status| status.primary_state.writes_in().is_none());
@@ -221,8 +229,8 @@ impl Observed {
         self.restarted.clear();
     }
 
-    /// The latest moment at which the leader heard of a position of the primary that `has` covers. None if that is
-    /// longer ago than the leader remembers.
+    /// The latest moment at which the leader heard of a position of the primary that `has` covers.
+    /// None if that is longer ago than the leader remembers.
     pub fn covered_at(&self, view: &View<'_>, has: &Position) -> Option<Moment> {
         let primary = self.primary_position(view);
         let shared = has.seen_from(primary).shared_with(primary)?;
@@ -253,15 +261,15 @@ fn continued(view: &View<'_>, position: &Position, earlier: &Position) -> Positi
     position.continuing(earlier, |history| links_a_replica(view, earlier, history))
 }
 
-/// Whether this is the newest history that another instance has in common with the primary. The log also knows the
-/// position of an instance which is silent now.
+/// Whether this is the newest history that another instance has in common with the primary. The log
+/// also knows the position of an instance which is silent now.
 fn links_a_replica(view: &View<'_>, primary: &Position, history: &HistoryId) -> bool {
     let mut replicas = view.others().filter_map(|node| view.instance(node));
     replicas.any(|replica| replica.report.position.newest_shared(primary) == Some(history))
 }
 
-/// Promise 7: whether the leader's grants are late at every instance. That is no fault of the primary, and a successor
-/// could not serve either.
+/// Promise 7: whether the leader's grants are late at every instance. That is no fault of the
+/// primary, and a successor could not serve either.
 fn is_leader_late(view: &View<'_>) -> bool {
     let round_trip = |node| Some(view.heard(node)?.renewals.round_trip(view.now));
     let (Some(own), Some(slowest_other)) = (
@@ -278,8 +286,8 @@ fn is_leader_late(view: &View<'_>) -> bool {
 
 /// Whether the primary is the service's first one, and has not confirmed its role yet.
 ///
-/// It may have taken writes before Tenure managed it, and may keep doing so until its promotion. So its "not
-/// primary" reports do not release its lease before it has confirmed.
+/// It may have taken writes before Tenure managed it, and may keep doing so until its promotion. So
+/// its "not primary" reports do not release its lease before it has confirmed.
 pub(super) fn is_adopting(view: &View<'_>) -> bool {
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
     view.is_only_named()

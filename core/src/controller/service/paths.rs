@@ -1,5 +1,5 @@
-//! Judges what the agents' tests say about the paths of a service: between its instances, for pledges, and from its
-//! proxies to its replicas.
+//! Judges what the agents' tests say about the paths of a service: between its instances, for
+//! pledges, and from its proxies to its replicas.
 
 use super::View;
 use crate::{Fault, FaultKind, Millis, NodeId, Note, Problem};
@@ -12,7 +12,8 @@ fn faults<'a>(view: &View<'a>, node: NodeId) -> &'a [Fault] {
         .map_or(&[], |known| &known.beat.self_tests.faults)
 }
 
-/// Whether a failed test of the path to this node is news. A node that is down has a finding of its own.
+/// Whether a failed test of the path to this node is news. A node that is down has a finding of its
+/// own.
 fn is_up_for_long(view: &View<'_>, node: NodeId) -> bool {
     view.heard(node).is_some_and(|known| {
         let since = known.running_since(view.name);

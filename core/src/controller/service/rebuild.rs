@@ -1,6 +1,7 @@
-//! An operator's order to replace the data of one replica. The leader takes a working replica out of the members first,
-//! so that the others have all that it has acknowledged. Then it passes the order on, and waits until the replica's driver
-//! has noted it. The copy itself is an ordinary attach.
+//! An operator's order to replace the data of one replica. The leader takes a working replica out
+//! of the members first, so that the others have all that it has acknowledged. Then it passes the
+//! order on, and waits until the replica's driver has noted it. The copy itself is an ordinary
+//! attach.
 
 use super::{View, serving, start::find};
 use crate::controller::{Moved, effects::Effects};
@@ -9,7 +10,8 @@ use crate::{InstanceStatus, Millis, Moment, NodeId, NodeRef, Note, Position};
 
 /// How long the leader waits for the agent, which may be in the middle of another request.
 const ANSWERED_WITHIN: Millis = Millis(5_000);
-/// How long the leader waits for the replica to report its data as given up. Not every driver does that before the copy.
+/// How long the leader waits for the replica to report its data as given up. Not every driver does
+/// that before the copy.
 const GIVEN_UP_WITHIN: Millis = Millis(2_000);
 
 #[derive(Debug, Clone)]
@@ -61,7 +63,8 @@ impl Rebuild {
         })
     }
 
-    /// Promise 11: without a working primary, the replica may have the last copy of acknowledged writes.
+    /// Promise 11: without a working primary, the replica may have the last copy of acknowledged
+    /// writes.
     fn has_source(&self, view: &View<'_>) -> bool {
         view.primary_node() == Some(self.source.to)
             && view.assignment.epoch == self.source.epoch
@@ -75,8 +78,8 @@ impl Rebuild {
         (node == self.replica && !is_early && self.has_source(view)).then_some(self.order)
     }
 
-    /// Whether the replica should stay out a little longer. If it reported the loss of its data as a member, that would
-    /// block a failover for as long as the copy takes.
+    /// Whether the replica should stay out a little longer. If it reported the loss of its data as
+    /// a member, that would block a failover for as long as the copy takes.
     fn is_giving_up(&self, view: &View<'_>) -> bool {
         let has_given_up = |status: &InstanceStatus| {
             !status.data_intact && status.before_restart == Position::Empty

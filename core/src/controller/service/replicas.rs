@@ -1,8 +1,10 @@
-//! Evaluates each replica, and keeps acknowledged writes from being stranded on one that must not take over.
+//! Evaluates each replica, and keeps acknowledged writes from being stranded on one that must not
+//! take over.
 //!
-//! Such a replica follows as a *reader*, which acknowledges nothing. Where the store cannot do that, it stays a member. If
-//! it alone has the latest writes after a failure, it becomes an *interim primary*: it refuses all writes, and hands over
-//! as soon as another instance has caught up from it.
+//! Such a replica follows as a *reader*, which acknowledges nothing. Where the store cannot do
+//! that, it stays a member. If it alone has the latest writes after a failure, it becomes an
+//! *interim primary*: it refuses all writes, and hands over as soon as another instance has caught
+//! up from it.
 
 use super::{View, observed::Observed};
 use crate::decision::{PassedOver, Replica, ReplicaState};
@@ -60,7 +62,8 @@ pub(super) fn opt_out(view: &View<'_>, node: NodeId) -> Option<PassedOver> {
     }
 }
 
-/// Whether a replica should follow without acknowledging. It stays a member for as long as writes need it.
+/// Whether a replica should follow without acknowledging. It stays a member for as long as writes
+/// need it.
 pub(super) fn is_reader(view: &View<'_>, node: NodeId) -> bool {
     ack_control(view, node) == Some(AckControl::PerReplica) && opt_out(view, node).is_some()
 }
@@ -69,7 +72,8 @@ pub(super) fn ack_control(view: &View<'_>, node: NodeId) -> Option<AckControl> {
     view.facts(node)?.ack_control
 }
 
-/// Whether the primary only passes its data on. An operator can let it serve by undoing the setting that forbids that.
+/// Whether the primary only passes its data on. An operator can let it serve by undoing the setting
+/// that forbids that.
 pub(super) fn has_interim_primary(view: &View<'_>) -> bool {
     let Some(primary) = view.primary_node().and_then(|node| view.instance(node)) else {
         return false;

@@ -1,4 +1,5 @@
-//! A primary whose process has restarted: whether it has kept its data, and how it goes on in a new epoch.
+//! A primary whose process has restarted: whether it has kept its data, and how it goes on in a new
+//! epoch.
 
 use super::{
     Stage, View,
@@ -11,7 +12,8 @@ use crate::{
     Completeness, Considered, FenceProof, InstanceStatus, Member, NodeId, Phase, Position,
 };
 
-/// The primary's instance after a restart of its process or of its machine. It runs, and takes no writes.
+/// The primary's instance after a restart of its process or of its machine. It runs, and takes no
+/// writes.
 #[derive(Clone, Copy)]
 pub(super) struct Restarted<'a> {
     member: Member,
@@ -39,8 +41,9 @@ impl<'a> Restarted<'a> {
 
     /// Promises 3 and 12: whether the instance has every write that it had taken.
     ///
-    /// Its driver proves that the process left all data on disk. It cannot always tell whether somebody has put a backup
-    /// there since. So the replicas that a write needs must be back too, and none may have later data.
+    /// Its driver proves that the process left all data on disk. It cannot always tell whether
+    /// somebody has put a backup there since. So the replicas that a write needs must be back too,
+    /// and none may have later data.
     ///
     /// An equal test write does not rule out later data. So replicas that kept running, and whose
     /// positions cannot be compared, come first if they are enough to prove a failover.
@@ -83,7 +86,8 @@ impl<'a> Restarted<'a> {
             && !replicas().any(has_later_data)
     }
 
-    /// Proposes the new epoch. The role stays where it is, so no pause, pin or anti-flap window holds this back.
+    /// Proposes the new epoch. The role stays where it is, so no pause, pin or anti-flap window
+    /// holds this back.
     pub fn go_on(
         self,
         view: &View<'_>,

@@ -7,7 +7,8 @@ use crate::{
     decision::Blocker, status::count,
 };
 
-/// From this many crashes on, the starts of a program are a second apart. Each further crash doubles that.
+/// From this many crashes on, the starts of a program are a second apart. Each further crash
+/// doubles that.
 const CRASHES_IN_A_LOOP: u32 = 5;
 const CRASH_PAUSE_MAX: Millis = Millis(15_000);
 const CRASHES_COUNT_FOR: Millis = Millis(120_000);
@@ -37,7 +38,8 @@ pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
     anti_flap(view)
 }
 
-/// Promise 1: the primary of a leaving service may have no agent any more, and take writes without a lease or a replica.
+/// Promise 1: the primary of a leaving service may have no agent any more, and take writes without
+/// a lease or a replica.
 pub(super) fn not_leaving(view: &View<'_>) -> Result<(), Blocker> {
     if !view.ctx.state.is_leaving(view.name) {
         return Ok(());
@@ -74,7 +76,8 @@ pub(super) fn check_after(
 
 /// As [`check_after`]. Returns the only node that may take over, if there is such a limit.
 ///
-/// A pause or a pin keeps the role where it is. So a stateless primary goes on when its node has joined again.
+/// A pause or a pin keeps the role where it is. So a stateless primary goes on when its node has
+/// joined again.
 pub(super) fn limit_after(
     view: &View<'_>,
     observed: &Observed,
@@ -99,13 +102,15 @@ fn has_failed_lately(view: &View<'_>) -> bool {
     })
 }
 
-/// Promises 1 and 11: an agent that has heard more than the log holds proves that the servers were set back. A
-/// promotion would then give an epoch out twice, and the instances with the latest data would overwrite them.
+/// Promises 1 and 11: an agent that has heard more than the log holds proves that the servers were
+/// set back. A promotion would then give an epoch out twice, and the instances with the latest data
+/// would overwrite them.
 pub(super) fn log_is_current(view: &View<'_>) -> Result<(), Blocker> {
     later_epoch(view).and_then(|()| no_witness(view))
 }
 
-/// Fails if the agent of an instance proves that it has heard of a later log than this leader's, or if most of them say so.
+/// Fails if the agent of an instance proves that it has heard of a later log than this leader's, or
+/// if most of them say so.
 pub(super) fn no_witness(view: &View<'_>) -> Result<(), Blocker> {
     let mut unproven = 0_usize;
     for id in view.nodes() {
@@ -127,8 +132,8 @@ pub(super) fn no_witness(view: &View<'_>) -> Result<(), Blocker> {
 
 /// Fails if an agent has seen a later epoch than the assignment's.
 ///
-/// A claim without a signature must not stop a failover. It does stop a first primary, because the agent may remember an
-/// earlier cluster with the same data.
+/// A claim without a signature must not stop a failover. It does stop a first primary, because the
+/// agent may remember an earlier cluster with the same data.
 pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Blocker> {
     let own = view.assignment.epoch;
     let seen = view.members().filter_map(|known| {
@@ -148,8 +153,8 @@ pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Blocker> {
     }
 }
 
-/// Holds a second automatic failover until the anti-flap window is over. An operator's acknowledgement of
-/// the first one ends the window.
+/// Holds a second automatic failover until the anti-flap window is over. An operator's
+/// acknowledgement of the first one ends the window.
 pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
     let mut receipts = view.ctx.state.receipts(view.name).rev();
     let last = receipts.find(|receipt| receipt.account.is_failover());
@@ -168,8 +173,9 @@ pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
     }
 }
 
-/// Spaces the starts of a program that keeps failing. The pause counts from the latest start, so a program that has
-/// worked for a while is replaced at once. A handover or an operator's acknowledgement ends the series.
+/// Spaces the starts of a program that keeps failing. The pause counts from the latest start, so a
+/// program that has worked for a while is replaced at once. A handover or an operator's
+/// acknowledgement ends the series.
 pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
     let is_program = view
         .primary_node()
@@ -207,14 +213,15 @@ pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
 
 /// The rest of a window that began at `stamp`.
 ///
-/// Promise 12: a stamp that lies more than a window ahead comes from a wrong clock, and must not hold a failover back for
-/// as long as that clock was wrong.
+/// Promise 12: a stamp that lies more than a window ahead comes from a wrong clock, and must not
+/// hold a failover back for as long as that clock was wrong.
 fn window_left(view: &View<'_>, stamp: Timestamp, window: Millis) -> Millis {
     let (window, now) = (window.0, view.ctx.wall.0);
     if stamp.0.abs_diff(now) >= window {
         return Millis(0);
     }
-    // Every receipt is at least as old as the present epoch, however far the wall clock has gone back since.
+    // Every receipt is at least as old as the present epoch, however far the wall clock has gone
+    // back since.
     let seen = view.cluster.epochs_seen.get(view.name);
     let seen = seen.filter(|(epoch, _)| *epoch == view.assignment.epoch);
     let passed = seen.map_or(0, |(_, at)| view.now.since(*at).0);

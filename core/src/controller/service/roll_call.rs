@@ -1,11 +1,14 @@
-//! The roll call: how a leader learns a service's assignment from the nodes, after the log has lost decisions.
+//! The roll call: how a leader learns a service's assignment from the nodes, after the log has lost
+//! decisions.
 //!
 //! 1. The leader directs no instance. A healthy primary goes on by pledges.
-//! 2. Each agent that has heard of this era ignores all earlier leaders, and reports the latest membership record
-//!    that it has received, with that leader's signature.
-//! 3. The latest of all membership records names the members. Every change of primary or of members needs some of them. So once all
-//!    have answered, no earlier leader can change anything, and none has made a change that all of them missed.
-//! 4. One entry adopts that membership record. If its primary does not serve, an ordinary failover follows.
+//! 2. Each agent that has heard of this era ignores all earlier leaders, and reports the latest
+//!    membership record that it has received, with that leader's signature.
+//! 3. The latest of all membership records names the members. Every change of primary or of members
+//!    needs some of them. So once all have answered, no earlier leader can change anything, and
+//!    none has made a change that all of them missed.
+//! 4. One entry adopts that membership record. If its primary does not serve, an ordinary failover
+//!    follows.
 
 use super::{RETRY_AFTER, View};
 use crate::controller::OperatorRequest;
@@ -75,7 +78,8 @@ impl RollCall {
     }
 }
 
-/// Whether the service needs a roll call. One that an operator has added again may have a primary from a lost era.
+/// Whether the service needs a roll call. One that an operator has added again may have a primary
+/// from a lost era.
 pub(super) fn is_due(view: &View<'_>) -> bool {
     let is_lost = || {
         let floor = Epoch(view.ctx.state.era().floor());
@@ -110,7 +114,8 @@ pub(super) fn result(view: &View<'_>, absent: Absent) -> Result<MembershipRecord
     let restored = view.assignment.recovering.as_deref();
     let latest = latest_of(signed.iter().copied().chain(unsigned).chain(restored));
     let latest = latest.cloned().unwrap_or_default();
-    // An agent may have heard of an epoch without a record that proves its primary. Only an operator can overrule it.
+    // An agent may have heard of an epoch without a record that proves its primary. Only an
+    // operator can overrule it.
     let is_ahead = |node: &NodeId| {
         view.status(*node)
             .is_some_and(|status| status.primary_state.epoch() > latest.epoch)
@@ -157,8 +162,9 @@ fn latest_of<'a>(
     records.max_by_key(|record| (record.epoch, record.modified))
 }
 
-/// The latest record if no agent can prove one, as after a restore without the CA's key. One node's word is not enough then:
-/// all must have answered, and most of those with a record must have the same one.
+/// The latest record if no agent can prove one, as after a restore without the CA's key. One node's
+/// word is not enough then: all must have answered, and most of those with a record must have the
+/// same one.
 fn unsigned_record<'a>(view: &'a View<'_>, absent: Absent) -> Option<&'a MembershipRecord> {
     let all = Vec::from_iter(statuses(view).filter_map(|status| status.membership_record.as_ref()));
     let latest = latest_of(all.iter().copied())?;
@@ -186,7 +192,8 @@ pub(super) fn blocker(view: &View<'_>) -> Blocker {
         .unwrap_or_else(being_recorded)
 }
 
-/// A primary that still serves proves that it has no successor. Otherwise any instance may have taken over.
+/// A primary that still serves proves that it has no successor. Otherwise any instance may have
+/// taken over.
 fn missing(view: &View<'_>, latest: &MembershipRecord) -> BTreeSet<NodeId> {
     let primary = latest
         .primary
@@ -195,7 +202,8 @@ fn missing(view: &View<'_>, latest: &MembershipRecord) -> BTreeSet<NodeId> {
     let serves =
         status.is_some_and(|status| status.primary_state.writes_in() == Some(latest.epoch));
     let needed = latest.members().chain(view.nodes().filter(|_| !serves));
-    // A log that awaits its agents has not asked for their promises yet, so it blames only the silent ones.
+    // A log that awaits its agents has not asked for their promises yet, so it blames only the
+    // silent ones.
     let is_missing = |node: &NodeId| match view.ctx.state.awaits_agents() {
         true => view.heard(*node).is_none(),
         false => answer(view, *node).is_none(),

@@ -1,5 +1,5 @@
-//! Whether a primary takes writes now. Only a recent test write proves that; the assignment proves nothing
-//! (promise 10).
+//! Whether a primary takes writes now. Only a recent test write proves that; the assignment proves
+//! nothing (promise 10).
 
 use super::View;
 use crate::{Health, InstanceStatus, NodeId, Note, Presence, PrimaryState, Writes};
@@ -32,7 +32,8 @@ fn reported(view: &View<'_>, status: &InstanceStatus) -> Writes {
 /// Without its agent, only the replicas can show that a primary fails.
 fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
     let may_confirm = |node: &NodeId| {
-        // An agent that gets no grants reports no link, even while its replica goes on receiving writes.
+        // An agent that gets no grants reports no link, even while its replica goes on receiving
+        // writes.
         let may_miss_link = !view.hears_grants(*node) && advances(view, *node);
         may_miss_link || view.status(*node).is_none_or(may_be_linked)
     };
@@ -44,7 +45,8 @@ fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
     let may_go_on = (1..=silent.count()).contains(&acks_needed(view));
     let is_gone =
         view.reaching_primary().is_empty() && !view.missing_primary().is_empty() && !may_go_on;
-    // The agent may have repaired the store after its last report. Then the replicas receive writes again.
+    // The agent may have repaired the store after its last report. Then the replicas receive writes
+    // again.
     let is_reported = view.ctx.state.unheard_health(view.name, primary) == Health::Failing
         && !view.others().any(|node| advances(view, node));
     match is_gone || is_reported || (lacks_replicas && view.primary().is_some()) {

@@ -1,4 +1,5 @@
-//! Decides whether a change of primary begins: after a failure, for a drain, or at an operator's request.
+//! Decides whether a change of primary begins: after a failure, for a drain, or at an operator's
+//! request.
 
 use super::{
     Stage, View,
@@ -37,16 +38,17 @@ pub(super) fn on_failure(
     if cause == Cause::Exited && !matches!(failed.evidence[..], [Evidence::Resigned { .. }]) {
         restraint::crash_loop(view)?;
     }
-    // A new epoch records a restart. It does not help a stuck primary, which would get one after the other.
+    // A new epoch records a restart. It does not help a stuck primary, which would get one after
+    // the other.
     if cause == Cause::Exited
         && let Some(stage) = after_restart(view, observed, primary, &failed, is_blocked, effects)?
     {
         return Ok(stage);
     }
     let only = restraint::limit_after(view, observed, cause)?;
-    // A failover that cannot succeed would detach every replica on each retry. It would also fence a
-    // stuck primary that still holds its role, and cut its clients off. So the leader first does a dry
-    // run on the latest reports.
+    // A failover that cannot succeed would detach every replica on each retry. It would also fence
+    // a stuck primary that still holds its role, and cut its clients off. So the leader first does
+    // a dry run on the latest reports.
     let dry_run = || {
         let mut input = candidates::from_heartbeats(view, observed);
         input.only = only;
@@ -65,8 +67,9 @@ pub(super) fn on_failure(
     {
         return Ok(Stage::Switchover(switchover));
     }
-    // A stuck primary may only be slow, and a stale replica would overwrite its data. So it gets the agent's grace.
-    // The wait comes before the fence, because each fence would interrupt the primary and begin the grace anew.
+    // A stuck primary may only be slow, and a stale replica would overwrite its data. So it gets
+    // the agent's grace. The wait comes before the fence, because each fence would interrupt the
+    // primary and begin the grace anew.
     if cause == Cause::Stuck
         && !tried
         && view.now.since(failed.base) < view.ctx.automation().agent_grace
@@ -88,8 +91,8 @@ pub(super) fn on_failure(
             evidence,
         });
     }
-    // A grant in flight could let the primary serve again after it reported that it holds nothing. So
-    // that report is no fence proof while such a lease may run.
+    // A grant in flight could let the primary serve again after it reported that it holds nothing.
+    // So that report is no fence proof while such a lease may run.
     let same_incarnation = view.ctx.member(primary.node) == Some(primary);
     let may_serve = same_incarnation && view.now < observed.leases.until(primary);
     let change = Change::new(cause, primary, failed.base, None);
@@ -101,8 +104,8 @@ pub(super) fn on_failure(
     }))
 }
 
-/// Lets a restarted primary go on in a new epoch, if it may. A replica that is proven complete comes first, because the
-/// others can follow it without a copy.
+/// Lets a restarted primary go on in a new epoch, if it may. A replica that is proven complete
+/// comes first, because the others can follow it without a copy.
 fn after_restart(
     view: &View<'_>,
     observed: &Observed,
@@ -140,7 +143,8 @@ fn after_restart(
     Ok(Some(restarted.go_on(view, change, claim, effects)))
 }
 
-/// Promise 4: what the receipt must say that a restarted primary has lost. Fails if it must not go on with that loss.
+/// Promise 4: what the receipt must say that a restarted primary has lost. Fails if it must not go
+/// on with that loss.
 fn allowed_loss(
     view: &View<'_>,
     observed: &Observed,
@@ -170,7 +174,8 @@ fn allowed_loss(
     )
 }
 
-/// The node that becomes the first primary of a stateless service. With no data at stake, no operator has to name it.
+/// The node that becomes the first primary of a stateless service. With no data at stake, no
+/// operator has to name it.
 pub(super) fn first_of_stateless(view: &View<'_>, observed: &Observed) -> Result<NodeId, Blocker> {
     restraint::check(view)?;
     Ok(choose(&candidates::from_heartbeats(view, observed))?.to)
@@ -201,7 +206,8 @@ pub(super) fn must_hand_over(view: &View<'_>) -> bool {
     draining || view.primary().is_some_and(|known| known.beat.leaving)
 }
 
-/// Whether the primary must hand its role over, and an attempt to do so would begin a switchover now.
+/// Whether the primary must hand its role over, and an attempt to do so would begin a switchover
+/// now.
 pub(super) fn can_hand_over(view: &View<'_>) -> bool {
     must_hand_over(view)
         && restraint::not_leaving(view).is_ok()
@@ -352,8 +358,8 @@ fn fail_over(
     }))
 }
 
-/// Refuses a failover without a candidate. Otherwise the leader would fence the old primary, and nothing
-/// could replace it.
+/// Refuses a failover without a candidate. Otherwise the leader would fence the old primary, and
+/// nothing could replace it.
 fn check_candidate(
     view: &View<'_>,
     observed: &Observed,
@@ -375,8 +381,8 @@ fn check_candidate(
     }
 }
 
-/// Promotes the first primary of a service. There is no old primary to fence, and no earlier write that
-/// could be missing.
+/// Promotes the first primary of a service. There is no old primary to fence, and no earlier write
+/// that could be missing.
 fn first_primary(
     view: &View<'_>,
     to: Option<NodeId>,
@@ -386,7 +392,8 @@ fn first_primary(
 ) -> Result<Stage, Blocker> {
     let service = view.name.clone();
     let to = to.ok_or(Blocker::FirstNotNamed { service })?;
-    // An agent sends heartbeats before it has registered its instance. The log would reject the promotion.
+    // An agent sends heartbeats before it has registered its instance. The log would reject the
+    // promotion.
     if view.ctx.state.instance(view.name, to).is_none() {
         let (service, node) = (view.name.clone(), view.ctx.state.named(to));
         return Err(Blocker::NoInstance { service, node });
@@ -439,7 +446,8 @@ fn first_primary(
     Ok(Stage::Failover(Failover::new(change, Vec::new(), view.now)))
 }
 
-/// Holds the first promotion while it would disturb the replication that somebody has set up by hand.
+/// Holds the first promotion while it would disturb the replication that somebody has set up by
+/// hand.
 fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Blocker> {
     let Some(Unmanaged {
         attached, follows, ..
@@ -451,7 +459,8 @@ fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), 
     if follows && !accept_loss {
         return Err(Blocker::FirstFollows { node });
     }
-    // The new primary would cut all links to get rid of a replica that is no member yet, and then refuse writes.
+    // The new primary would cut all links to get rid of a replica that is no member yet, and then
+    // refuse writes.
     let serves = |node: &NodeId| {
         *node != to
             && view
@@ -475,12 +484,14 @@ fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), 
     }
 }
 
-/// Holds the first promotion while the data record an epoch that this service has yet to reach. Positions name their
-/// history by the latest recorded epoch, so instances that diverge later would seem to share one history.
+/// Holds the first promotion while the data record an epoch that this service has yet to reach.
+/// Positions name their history by the latest recorded epoch, so instances that diverge later would
+/// seem to share one history.
 fn check_recorded_epochs(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Blocker> {
     let first = view.ctx.state.epoch_after(view.assignment);
     for node in std::iter::once(to).chain(view.nodes()) {
-        // A replica that has yet to receive the removal of those records would count as diverged, and be copied.
+        // A replica that has yet to receive the removal of those records would count as diverged,
+        // and be copied.
         if let Some(found) = view.facts(node).and_then(|facts| facts.unmanaged)
             && (node == to || !accept_loss)
             && let Some(epoch) = found.recorded_epoch.filter(|epoch| *epoch >= first)

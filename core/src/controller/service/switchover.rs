@@ -6,7 +6,8 @@
 //! commits the change. If the budget runs out before that is proposed, the leader cancels the
 //! switchover and the old primary keeps its role. Afterwards, only the log can end the pause.
 //!
-//! A program has no data. It is asked to stop, and its lease is renewed until it has, for at most `stop_timeout`.
+//! A program has no data. It is asked to stop, and its lease is renewed until it has, for at most
+//! `stop_timeout`.
 
 use super::{
     View,
@@ -20,7 +21,8 @@ use crate::{
     NodeId, Phase, Position, Presence, PrimaryState,
 };
 
-/// How long a candidate may take to come close behind the primary. Writes continue during that time.
+/// How long a candidate may take to come close behind the primary. Writes continue during that
+/// time.
 const APPROACH: Millis = Millis(10_000);
 /// Pause between two surveys of a candidate that is still behind, while writes continue.
 const ASK_AGAIN_AFTER: Millis = Millis(50);
@@ -91,7 +93,8 @@ fn goal_of(status: &InstanceStatus) -> Option<&Position> {
     Some(&status.report.position).filter(|position| **position != Position::Unknown)
 }
 
-/// No candidate has to catch up with a stateless primary, but it may take the rest of its lease to stop.
+/// No candidate has to catch up with a stateless primary, but it may take the rest of its lease to
+/// stop.
 fn stateless_fence_time(view: &View<'_>) -> Millis {
     view.ctx.automation().switchover.plus(view.primary_lease())
 }
@@ -125,7 +128,8 @@ impl Switchover {
             Initiator::Operator
         };
         let to = candidates::for_switchover(view, to, initiator)?;
-        // A stuck primary takes no writes, and a stateless one has none. There is nothing to wait for.
+        // A stuck primary takes no writes, and a stateless one has none. There is nothing to wait
+        // for.
         let (step, budget) = match goal_of(status).filter(|_| !is_stuck && !view.policy.stateless) {
             Some(at) => (Step::Approach(Goal::new(at, view.now, effects)), APPROACH),
             None => (
@@ -220,8 +224,9 @@ impl Switchover {
 
     /// Takes the next step, if the candidate has reached its goal quickly.
     ///
-    /// A replica is in sync when it has received the writes. It may still need seconds to apply them. The
-    /// pause would be too short for that, and the switchover would have stopped writes for nothing.
+    /// A replica is in sync when it has received the writes. It may still need seconds to apply
+    /// them. The pause would be too short for that, and the switchover would have stopped writes
+    /// for nothing.
     fn end_approach_if_near(&mut self, view: &View<'_>, effects: &mut Effects) {
         let (now, pause) = (view.now, view.ctx.automation().switchover);
         let primary = view.status(self.change.primary.node);

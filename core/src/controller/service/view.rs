@@ -19,7 +19,8 @@ pub(in crate::controller) struct View<'a> {
     pub name: &'a ServiceName,
     pub policy: PrimaryPolicy,
     pub assignment: &'a Assignment,
-    // A step reads these fields many times, and a lookup among thousands of names is slow. So they are cached.
+    // A step reads these fields many times, and a lookup among thousands of names is slow. So they
+    // are cached.
     instances: Option<&'a BTreeMap<NodeId, Arc<Instance>>>,
     primary: Option<&'a MemberState>,
     primary_status: Option<&'a InstanceStatus>,
@@ -72,8 +73,8 @@ impl<'a> View<'a> {
         .map(|instance| instance.node)
     }
 
-    /// The nodes of all instances but the primary. If the primary's node has joined again, it is one of
-    /// them. Its new process may have kept the data, and may be the only candidate.
+    /// The nodes of all instances but the primary. If the primary's node has joined again, it is
+    /// one of them. Its new process may have kept the data, and may be the only candidate.
     pub fn others(&self) -> impl Iterator<Item = NodeId> {
         let lives = |member: &Member| {
             self.ctx
@@ -142,7 +143,8 @@ impl<'a> View<'a> {
             && self.primary().is_some_and(lives)
     }
 
-    /// Whether a topology or an operator has named the first primary, and that primary does not serve under Tenure yet.
+    /// Whether a topology or an operator has named the first primary, and that primary does not
+    /// serve under Tenure yet.
     pub fn is_only_named(&self) -> bool {
         let has_role = |node| {
             self.instance(node)
@@ -154,7 +156,8 @@ impl<'a> View<'a> {
             && !self.primary_node().is_some_and(has_role)
     }
 
-    /// Whether the primary is from an earlier era, and may have got its role in the lost part of the log.
+    /// Whether the primary is from an earlier era, and may have got its role in the lost part of
+    /// the log.
     pub fn has_lost_receipt(&self) -> bool {
         (2..self.ctx.state.era().floor()).contains(&self.assignment.epoch.0)
     }
@@ -169,7 +172,8 @@ impl<'a> View<'a> {
         self.heard(node)?.status(self.name)
     }
 
-    /// A reported position. The instances of a stateless service have no data, whatever they report.
+    /// A reported position. The instances of a stateless service have no data, whatever they
+    /// report.
     pub fn position<'p>(&self, reported: &'p Position) -> &'p Position {
         match self.policy.stateless {
             true => &Position::Empty,
@@ -207,10 +211,12 @@ impl<'a> View<'a> {
         self.ctx.automation().control_loss == ControlLoss::Pledge && !self.policy.needs_quorum
     }
 
-    /// Whether a primary may be asking for pledges now. Its agent begins when half of the granted lease is left.
+    /// Whether a primary may be asking for pledges now. Its agent begins when half of the granted
+    /// lease is left.
     pub fn may_depend_on_pledges(&self, primary: NodeId) -> bool {
         let lacks_grants = |known: &MemberState| {
-            // `hears_at` begins at the first heartbeat to this leader, which confirms none of its grants.
+            // `hears_at` begins at the first heartbeat to this leader, which confirms none of its
+            // grants.
             known.beat.heard.0 != self.cluster.term
                 || self.now.since(known.hears_at) >= known.half_lease(self.ctx)
                 || known.gets_grants_late(self.ctx)

@@ -1,4 +1,5 @@
-//! Judges the answers to a survey: which of them a proof may use, and which instance has the most data.
+//! Judges the answers to a survey: which of them a proof may use, and which instance has the most
+//! data.
 
 use super::{Candidate, FailoverInput};
 use crate::{Position, TestWrite, decision::Unusable};
@@ -15,10 +16,12 @@ pub(super) struct Answer<'a> {
     pub data: Data,
 }
 
-/// How much data an instance is expected to have. More is greater, and the fields count in their order.
+/// How much data an instance is expected to have. More is greater, and the fields count in their
+/// order.
 ///
-/// Positions alone cannot order all instances: after a power cut, each may be in a history of its own. An instance
-/// inherits the evidence of every other one that it covers. So where positions do compare, they decide.
+/// Positions alone cannot order all instances: after a power cut, each may be in a history of its
+/// own. An instance inherits the evidence of every other one that it covers. So where positions do
+/// compare, they decide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Data {
     evidence: SurveyEvidence,
@@ -30,7 +33,8 @@ pub(super) struct Data {
 struct SurveyEvidence {
     test_write: Option<TestWrite>,
     has_data: bool,
-    /// A member that cannot tell its position has still received writes for longer than an instance that was dropped.
+    /// A member that cannot tell its position has still received writes for longer than an instance
+    /// that was dropped.
     is_member: bool,
     knows_position: bool,
     standing: SyncStatus,
@@ -47,7 +51,8 @@ enum SyncStatus {
     Following,
     /// The old primary itself, after a restart.
     Primary,
-    /// A replica that is in sync, and whose position shows how much of the old primary's writes it has.
+    /// A replica that is in sync, and whose position shows how much of the old primary's writes it
+    /// has.
     Measured,
 }
 
@@ -110,7 +115,8 @@ fn unusable(
     }
     match position {
         Position::Unknown => Some(Unusable::NoPosition),
-        // A new replica has acknowledged nothing yet. One that is in sync has lost its data without a restart.
+        // A new replica has acknowledged nothing yet. One that is in sync has lost its data without
+        // a restart.
         Position::Empty => {
             let is_in_sync = input.assignment.in_sync.contains(&candidate.node);
             is_in_sync.then_some(Unusable::NoData)
@@ -119,9 +125,11 @@ fn unusable(
     }
 }
 
-/// Whether a position has nothing in common with the old primary. Somebody has then replaced the instance's data.
+/// Whether a position has nothing in common with the old primary. Somebody has then replaced the
+/// instance's data.
 ///
-/// Not every store reports an ancestry. So the history in which the primary was chosen counts as its own too.
+/// Not every store reports an ancestry. So the history in which the primary was chosen counts as
+/// its own too.
 fn is_foreign(input: &FailoverInput<'_>, position: &Position) -> bool {
     input.primary.history().is_some()
         && position.shared_with(&input.primary).is_none()

@@ -100,7 +100,8 @@ fn stays(state: &State, instance: &Instance, is_primary: bool) -> Option<Obstacl
     } else if copies > 0 {
         Some(Obstacle::HasCopies { copies })
     } else {
-        // A wrong file must not take the replicas from a primary that serves, or the peers from their clients.
+        // A wrong file must not take the replicas from a primary that serves, or the peers from
+        // their clients.
         serves_beside_others(instance).then_some(Obstacle::AgentRuns)
     }
 }

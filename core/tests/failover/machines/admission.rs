@@ -1,4 +1,5 @@
-//! Which steps of a plan may be taken: by their kind, maintenance, their preconditions and the journal.
+//! Which steps of a plan may be taken: by their kind, maintenance, their preconditions and the
+//! journal.
 
 use tenure_core::{
     Endpoint, Timestamp,

@@ -102,7 +102,8 @@ fn the_failover_of_an_idle_primary_needs_no_dry_run() {
     assert!(matches!(scene.after(0), Ok(Activity::Surveying { .. })));
 }
 
-/// A scene in which the primary reports a write that has hung for 2 s. The replicas advance no further.
+/// A scene in which the primary reports a write that has hung for 2 s. The replicas advance no
+/// further.
 fn stalled() -> Scene {
     let mut scene = Scene::steady(&strict());
     scene.says(
@@ -323,7 +324,8 @@ fn a_primary_that_only_its_agent_can_stop_must_be_missed_by_one_replica_and_seen
     }
 }
 
-/// Promise 7: if all nodes fall silent at about the same time, the fault is on the way to the servers.
+/// Promise 7: if all nodes fall silent at about the same time, the fault is on the way to the
+/// servers.
 #[test]
 fn a_replica_that_has_been_silent_for_half_a_lease_is_no_witness() {
     let mut scene = Scene::steady(&strict());

@@ -77,7 +77,8 @@ impl Bench {
         self.tell(ControllerInput::Voters(voters));
     }
 
-    /// A heartbeat that claims a grant of the future confirms all grants so far. The claim would prove a lost log.
+    /// A heartbeat that claims a grant of the future confirms all grants so far. The claim would
+    /// prove a lost log.
     pub fn tell(&mut self, mut input: ControllerInput) -> Vec<ControllerOutput> {
         if let ControllerInput::Heartbeat { beat, .. } = &mut input {
             beat.heard = beat.heard.min((self.term, self.granted));

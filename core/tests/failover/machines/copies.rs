@@ -234,7 +234,8 @@ fn assigning_a_copy_again_cancels_its_delete_order() {
     }
 }
 
-/// The node is back before the leader misses it. Only the new directory id shows that the data are gone.
+/// The node is back before the leader misses it. Only the new directory id shows that the data are
+/// gone.
 #[test]
 fn the_copies_on_a_replaced_disk_no_longer_count() {
     let mut bench = Bench::new(20, 600_000);

@@ -1,4 +1,5 @@
-//! The agent at the edges of its rules: exact moments, and orders that arrive in the middle of others.
+//! The agent at the edges of its rules: exact moments, and orders that arrive in the middle of
+//! others.
 
 use super::member::{
     Bench, one, other, pause_of, primary, proof, replica, requests, running, standby, surveyed,

@@ -1,4 +1,5 @@
-//! The agent keeps the store's replicas and primary as the leader names them, also when their endpoints change.
+//! The agent keeps the store's replicas and primary as the leader names them, also when their
+//! endpoints change.
 
 use super::member::{
     Bench, followed_by, members_of, one, primary, proof, replica, requests, running, unknown,
@@ -19,8 +20,8 @@ fn moved() -> Endpoint {
     Endpoint::new("n2:2").expect("a valid value")
 }
 
-/// The primary's store knows replicas by their endpoint. Without a new permission a replica that came
-/// back on another port stays locked out.
+/// The primary's store knows replicas by their endpoint. Without a new permission a replica that
+/// came back on another port stays locked out.
 #[test]
 fn a_primary_permits_a_replica_again_at_its_new_endpoint() {
     let mut bench = Bench::new();
@@ -112,7 +113,8 @@ fn a_primary_that_keeps_its_role_after_a_failed_fence_is_promoted_again() {
     assert!(what.promotion().is_some(), "{what:?}");
 }
 
-/// The store may have carried out the failed action. It would then lock out a replica that the leader counts on.
+/// The store may have carried out the failed action. It would then lock out a replica that the
+/// leader counts on.
 #[test]
 fn a_failed_permit_is_undone_when_the_earlier_members_are_wanted_again() {
     let mut bench = Bench::new();

@@ -110,7 +110,8 @@ fn a_take_over_without_an_outcome_is_proposed_again_after_half_a_second() {
     assert_eq!(pauses, [Millis(500); 2]);
 }
 
-/// The leader evaluates a service when a heartbeat names it, or at its next tick. Neither has happened here.
+/// The leader evaluates a service when a heartbeat names it, or at its next tick. Neither has
+/// happened here.
 #[test]
 fn no_instance_is_directed_before_the_roll_call_has_begun() {
     let mut bench = Scene::steady(&strict()).bench;

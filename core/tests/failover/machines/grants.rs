@@ -291,7 +291,8 @@ fn a_storage_node_that_a_grant_leaves_out_has_no_orders_any_more() {
     }
 }
 
-/// The store has seen its lease end, so it takes no more writes although a renewal has reached the agent.
+/// The store has seen its lease end, so it takes no more writes although a renewal has reached the
+/// agent.
 #[test]
 fn a_lease_that_has_lapsed_for_the_store_causes_a_fence() {
     let mut bench = Bench::new();

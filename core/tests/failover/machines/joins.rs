@@ -22,8 +22,8 @@ fn hearing_after(bench: &Bench, span: u64) -> Vec<Hearing> {
         .expect("a leader")
 }
 
-/// Two reports prove that a node had an agent: a role, and a silent agent's unknown health. An operator reports
-/// neither.
+/// Two reports prove that a node had an agent: a role, and a silent agent's unknown health. An
+/// operator reports neither.
 #[test]
 fn a_new_leader_protects_a_node_that_had_an_agent() {
     for (logged, had_agent) in [

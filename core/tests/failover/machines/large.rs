@@ -10,7 +10,8 @@ use tenure_core::{
     Policy, ServerId, ServiceKind, ServiceName, Surveyed, decision::Activity,
 };
 
-/// Commits the commands in large batches, because the bench checks the whole state after each entry.
+/// Commits the commands in large batches, because the bench checks the whole state after each
+/// entry.
 fn commit_all(bench: &mut Bench, commands: impl Iterator<Item = Command>) {
     for part in commands.collect::<Vec<_>>().chunks(1_000) {
         bench.commit(Command::Batch(part.to_vec()));

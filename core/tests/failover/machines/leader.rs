@@ -17,7 +17,8 @@ fn a_leader_without_a_fresh_quorum_grants_and_revokes_nothing() {
     bench.quorum();
     let grant = bench.answer(1, beat(7, 2, (5, 1), serving(1)));
     assert_eq!(message(&grant).1, Millis(1_000));
-    // The leader trusts its quorum for the Raft lease, minus drift and a margin. Then another leader may be elected.
+    // The leader trusts its quorum for the Raft lease, minus drift and a margin. Then another
+    // leader may be elected.
     bench.now = bench.now.after(Millis(133));
     let grant = bench.answer(1, beat(7, 3, (5, 1), serving(1)));
     assert_eq!(message(&grant).1, Millis(1_000));
@@ -236,7 +237,8 @@ fn a_promotion_waits_for_a_pledge_to_expire() {
     assert_eq!(bench.promotions(), [2]);
 }
 
-/// Until it confirms its role, a new primary reports its position as a replica. That position is in an older history.
+/// Until it confirms its role, a new primary reports its position as a replica. That position is in
+/// an older history.
 #[test]
 fn a_position_from_before_the_primary_confirmed_is_ignored() {
     let mut bench = heard();

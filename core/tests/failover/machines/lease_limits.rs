@@ -30,7 +30,8 @@ fn a_recorded_limit_shortens_the_lease_of_the_primary_only() {
     }
 }
 
-/// A gap of 0 means that no voter has heard an earlier leader. Servers that have just started may have an old log.
+/// A gap of 0 means that no voter has heard an earlier leader. Servers that have just started may
+/// have an old log.
 #[test]
 fn a_new_leader_trusts_the_limit_only_within_a_second_of_its_predecessor() {
     for (gap, trusts) in [(0, false), (1, true), (999, true), (1_000, false)] {

@@ -23,7 +23,8 @@ fn latest() -> Position {
     child("h1", 130, ("h0", 50))
 }
 
-/// The loss in the receipt of a successor at offset 100, after these further reports of the primary.
+/// The loss in the receipt of a successor at offset 100, after these further reports of the
+/// primary.
 fn loss_after(reports: &[(Health, Position)]) -> Option<u64> {
     let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
     scene.says(3, exited());
@@ -46,7 +47,8 @@ fn loss_after(reports: &[(Health, Position)]) -> Option<u64> {
     None
 }
 
-/// The agent of a primary that does not answer repeats a position, which may be from before the promotion.
+/// The agent of a primary that does not answer repeats a position, which may be from before the
+/// promotion.
 #[test]
 fn a_repeated_position_of_another_history_counts_only_if_it_is_later() {
     for (repeated, loss) in [

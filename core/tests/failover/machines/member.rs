@@ -225,7 +225,8 @@ impl Bench {
         self.status()
     }
 
-    /// Ends a request. The reporter has given up a request that a later one has replaced, so only the agent hears of its end.
+    /// Ends a request. The reporter has given up a request that a later one has replaced, so only
+    /// the agent hears of its end.
     pub fn conclude(&mut self, id: u64, outcome: Result<Proof, RequestError>) -> Vec<AgentOutput> {
         if id == self.latest_request {
             self.reporter.conclude(&outcome);

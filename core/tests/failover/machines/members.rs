@@ -253,7 +253,8 @@ fn a_new_history_of_the_primary_sets_a_new_goal() {
     assert_eq!(of.stated(), Some((nodes(&[1, 2, 3]), nodes(&[]))));
 }
 
-/// A scene in which n3 has just become a syncing member, and reports `status`. It has no link to the primary.
+/// A scene in which n3 has just become a syncing member, and reports `status`. It has no link to
+/// the primary.
 fn with_unlinked_n3(status: InstanceStatus) -> Scene {
     let mut scene = Scene::steady(&strict());
     scene.says(3, status);
@@ -290,7 +291,8 @@ fn a_replica_that_does_not_link_stays_out_for_longer_each_time() {
     }
 }
 
-/// A store restarts after it has been copied, and needs a moment to link. The grace may end at any point of that.
+/// A store restarts after it has been copied, and needs a moment to link. The grace may end at any
+/// point of that.
 #[test]
 fn a_replica_that_was_down_during_its_grace_may_try_again_at_once() {
     for down_for in [1_000, 4_000, 4_900] {

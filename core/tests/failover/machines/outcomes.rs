@@ -154,7 +154,8 @@ fn an_expired_pause_is_followed_by_a_resume() {
     assert_eq!(requests(&bench.conclude(id, Ok(proof()))), []);
 }
 
-/// A store may apply the whole goal when it is asked for the pause. The policy and the members then change back.
+/// A store may apply the whole goal when it is asked for the pause. The policy and the members then
+/// change back.
 #[test]
 fn a_pause_puts_the_other_parts_in_doubt_if_they_differ() {
     type Change = fn(&mut u32, &mut BTreeSet<NodeId>);
@@ -252,7 +253,8 @@ fn a_replica_that_cannot_probe_any_more_withdraws_its_last_answer() {
     assert_eq!(bench.status().sees_primary, None);
 }
 
-/// A probe of a frozen primary lasts until its timeout. Without a pause, the instance would never be observed.
+/// A probe of a frozen primary lasts until its timeout. Without a pause, the instance would never
+/// be observed.
 #[test]
 fn the_pause_between_probes_counts_from_the_end_of_one() {
     let mut bench = Bench::new();

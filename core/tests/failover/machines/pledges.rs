@@ -154,7 +154,8 @@ fn pledged_time_is_kept_and_reported_until_a_grant_covers_it() {
     }
 }
 
-/// Otherwise no replica would become in sync while grants are so slow that the primary always has pledges.
+/// Otherwise no replica would become in sync while grants are so slow that the primary always has
+/// pledges.
 #[test]
 fn pledges_of_all_members_need_no_grant_to_cover_them() {
     let (mut bench, request) = asking();

@@ -301,7 +301,8 @@ fn a_serving_first_primary_is_fenced_if_no_grant_confirms_it() {
     let fenced = fenced.map(|(_, what)| what);
     assert_eq!(fenced, Some(FULL_FENCE));
 
-    // The agent must fence if another instance is the first primary, or if this is not the first epoch.
+    // The agent must fence if another instance is the first primary, or if this is not the first
+    // epoch.
     for directive in [replica(1), standby(1), primary(2)] {
         let mut bench = Bench::new();
         bench.see(running(1, Observed::Writable));

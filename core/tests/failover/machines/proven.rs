@@ -1,4 +1,5 @@
-//! Which proofs about an instance outlast a restart of its agent, another request, or an observation.
+//! Which proofs about an instance outlast a restart of its agent, another request, or an
+//! observation.
 
 use super::member::{Bench, one, other, primary, proof, requests, running, unknown};
 use crate::failover::world::service;

@@ -1,4 +1,5 @@
-//! An agent's answers to its leader. Each must last as long as its question, because a stale one would count as evidence.
+//! An agent's answers to its leader. Each must last as long as its question, because a stale one
+//! would count as evidence.
 
 use super::member::{Bench, DETACH, endpoint, one, proof, replica, requests, standby, surveyed};
 use tenure_core::store::{Observation, Proof, RequestError, StoreRequest};

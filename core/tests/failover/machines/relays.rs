@@ -1,4 +1,5 @@
-//! Through which server the leader answers a member. A member may reach a server that does not reach it.
+//! Through which server the leader answers a member. A member may reach a server that does not
+//! reach it.
 
 use super::controller::{Bench, beat, member};
 use super::scene::{Scene, following, strict};

@@ -47,7 +47,8 @@ fn the_primary_detaches_neither_of_two_lost_replicas() {
     assert!(detached(scene.says(1, serving(1))).is_empty());
 }
 
-/// The primary may still get the grant that withdrew the first detach. n3 could then acknowledge writes again.
+/// The primary may still get the grant that withdrew the first detach. n3 could then acknowledge
+/// writes again.
 #[test]
 fn a_report_of_an_earlier_detach_drops_no_replica() {
     let mut scene = without_n3();

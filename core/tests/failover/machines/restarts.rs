@@ -14,7 +14,8 @@ fn available() -> Setup {
     Setup::new(1, LossPolicy::Available)
 }
 
-/// An instance that runs again at `offset`. `before_restart` is what its agent knows of the earlier process.
+/// An instance that runs again at `offset`. `before_restart` is what its agent knows of the earlier
+/// process.
 fn restarted(offset: u64, before_restart: Position) -> InstanceStatus {
     let mut status = InstanceStatus {
         data_intact: false,
@@ -25,7 +26,8 @@ fn restarted(offset: u64, before_restart: Position) -> InstanceStatus {
     status
 }
 
-/// Whether the leader tells `node` to be primary after this report, while no other instance may take over.
+/// Whether the leader tells `node` to be primary after this report, while no other instance may
+/// take over.
 fn may_resume(mut scene: Scene, node: u64, mut status: InstanceStatus) -> bool {
     scene.pause();
     status.primary_state = PrimaryState::Idle(scene.bench.state.assignment().epoch);
@@ -180,7 +182,8 @@ fn a_restarted_replica_is_no_witness_just_because_it_follows_again() {
     }
 }
 
-/// The primary and n3 have no process, and n2 has just started. Returns how long the failover to n2 waits for them.
+/// The primary and n3 have no process, and n2 has just started. Returns how long the failover to n2
+/// waits for them.
 fn waits_for_the_others(in_sync: &[u64], syncing: &[u64]) -> Option<Millis> {
     let mut scene = Scene::steady(&available());
     scene.set_members(in_sync, syncing);
@@ -216,7 +219,8 @@ fn a_restarted_member_waits_a_grace_for_the_others_and_one_that_was_no_member_wa
     assert_eq!(waits_for_the_others(&[1, 3], &[]), None);
 }
 
-/// n1 has exited and n2 has restarted. Returns the promotions within `span` milliseconds, if n3 never answers a survey.
+/// n1 has exited and n2 has restarted. Returns the promotions within `span` milliseconds, if n3
+/// never answers a survey.
 fn without_an_answer_of_n3(span: u64) -> Vec<u64> {
     let mut scene = Scene::steady(&available());
     scene.statuses.insert(2, restarted(100, Position::Unknown));

@@ -39,7 +39,8 @@ fn an_agent_that_knows_a_later_log_is_not_even_asked_whether_it_is_alive() {
     assert_eq!(scene.bench.beat(2, of_earlier_session), None);
 }
 
-/// What the leader does about an exited primary, after the agents of `nodes` have claimed to know a later log.
+/// What the leader does about an exited primary, after the agents of `nodes` have claimed to know a
+/// later log.
 fn after_claims(nodes: &[u64], mark: Mark) -> Result<Activity, Blocker> {
     let mut scene = Scene::steady(&Setup::of(1, 5, policy(LossPolicy::Never)));
     scene.pause();
@@ -76,7 +77,8 @@ fn following_in(epoch: u64) -> InstanceStatus {
     status
 }
 
-/// Lets the primary on `from` exit, and `to` take over with all others in sync. The wall clock is that of the receipt.
+/// Lets the primary on `from` exit, and `to` take over with all others in sync. The wall clock is
+/// that of the receipt.
 fn fail_over(scene: &mut Scene, from: u64, to: u64, exit: InstanceStatus) {
     let epoch = scene.bench.state.assignment().epoch.0;
     let primary_state = PrimaryState::Idle(Epoch(epoch));
@@ -176,7 +178,8 @@ fn log_primary(scene: &mut Scene, node: u64, status: InstanceStatus) {
     scene.says(node, status);
 }
 
-/// A stateless service whose primaries on n1 and n2 have crashed four times in turn. Each reported `report`.
+/// A stateless service whose primaries on n1 and n2 have crashed four times in turn. Each reported
+/// `report`.
 fn after_four_crashes(report: fn(InstanceStatus) -> InstanceStatus) -> Scene {
     let mut scene = stateless();
     for (from, to) in [(1, 2), (2, 1), (1, 2), (2, 1)] {
@@ -238,7 +241,8 @@ fn a_pause_lets_no_primary_with_data_go_on_after_a_reboot() {
     assert!(matches!(scene.after(0), Err(Blocker::Paused { .. })));
 }
 
-/// The next process of the node overwrites the report of the exit before the leader has acted on it.
+/// The next process of the node overwrites the report of the exit before the leader has acted on
+/// it.
 #[test]
 fn a_clean_exit_is_remembered_across_the_next_start() {
     for is_clean in [false, true] {
@@ -305,7 +309,8 @@ fn a_paused_node_takes_over_for_a_drain_but_not_from_a_stuck_primary() {
     }
 }
 
-/// Its position may be behind the writes that it has acknowledged, so only a failover can replace it.
+/// Its position may be behind the writes that it has acknowledged, so only a failover can replace
+/// it.
 #[test]
 fn a_switchover_ends_when_the_process_of_the_primary_exits() {
     let mut scene = Scene::steady(&strict());

@@ -57,7 +57,8 @@ impl Scene {
         scene
     }
 
-    /// The same leader later. The leases of earlier leaders have expired, and it has just heard all nodes.
+    /// The same leader later. The leases of earlier leaders have expired, and it has just heard all
+    /// nodes.
     pub fn steady(setup: &Setup) -> Self {
         let mut scene = Self::elected(setup);
         scene.bench.pass(1_200);

@@ -106,7 +106,8 @@ fn a_restarted_agent_is_accepted_at_once_if_the_old_session_has_ended() {
     assert_eq!(bench.beat(1, beat(7, 2, (5, 1), idle())), None);
 }
 
-/// The second agent speaks through another server, so the leader hears both when one connection breaks.
+/// The second agent speaks through another server, so the leader hears both when one connection
+/// breaks.
 #[test]
 fn a_second_process_does_not_take_over_when_the_first_loses_its_connection() {
     let mut bench = heard();
@@ -142,7 +143,8 @@ fn a_restarted_agent_is_accepted_after_three_heartbeats_at_the_latest() {
     assert!(is_primary(&bench.answer(1, beat(8, 2, (0, 0), serving(1)))));
 }
 
-/// A forger may get in with a huge session number while the agent is silent. That number must not lock the agent out.
+/// A forger may get in with a huge session number while the agent is silent. That number must not
+/// lock the agent out.
 #[test]
 fn a_session_number_does_not_outlive_its_session() {
     let mut bench = heard();

@@ -329,7 +329,8 @@ impl Bench {
         orders.last().unwrap_or_default()
     }
 
-    /// Lets time pass while these nodes beat each second, or every 100 ms if they also run a service with a primary.
+    /// Lets time pass while these nodes beat each second, or every 100 ms if they also run a
+    /// service with a primary.
     pub fn pass(&mut self, span: u64, alive: &[u64]) {
         let has_primary = self.state.assignment(&redis(1)).is_some();
         let ticks_per_beat = if has_primary { 5 } else { 50 };

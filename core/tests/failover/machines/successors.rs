@@ -85,7 +85,8 @@ fn a_new_leader_takes_the_history_only_from_a_report_as_primary() {
         scene.says(3, other);
         scene.run(1_160);
         scene.answer(0);
-        // Either way node 3 may have writes that node 2 lacks. With the history known, it is clear which one is astray.
+        // Either way node 3 may have writes that node 2 lacks. With the history known, it is clear
+        // which one is astray.
         let Err(Blocker::NotProven { gap, .. }) = scene.after(0) else {
             panic!("promoted: {:?}", scene.bench.promotions());
         };
@@ -252,7 +253,8 @@ fn a_switchover_needs_a_quorum_and_passes_over_an_unlinked_replica() {
     assert!(scene.says(3, following()).survey.is_some());
 }
 
-/// The agent forgets what it saw when its machine reboots, and so does a leader when it is replaced.
+/// The agent forgets what it saw when its machine reboots, and so does a leader when it is
+/// replaced.
 #[test]
 fn that_a_primary_wrote_alone_outlasts_its_reboot_and_the_leader() {
     for wrote_alone in [false, true] {
@@ -316,7 +318,8 @@ fn the_oldest_release_takes_over_and_its_patch_level_does_not_count() {
     }
 }
 
-/// Whether n2 is promoted once the survey's time is over, although n3 is healthy and has not answered.
+/// Whether n2 is promoted once the survey's time is over, although n3 is healthy and has not
+/// answered.
 fn goes_on_without_n3(setup: &Setup, in_sync: &[u64], syncing: &[u64]) -> bool {
     let mut scene = Scene::steady(setup);
     scene.set_members(in_sync, syncing);

@@ -1,4 +1,5 @@
-//! The leader and storage nodes whose disks differ from the catalog, or whose transfers are slow or fail.
+//! The leader and storage nodes whose disks differ from the catalog, or whose transfers are slow or
+//! fail.
 
 use super::storage_nodes::{Bench, item, report, service, stored, sum};
 use std::collections::BTreeSet;

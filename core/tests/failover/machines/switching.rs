@@ -147,8 +147,8 @@ fn the_steps_of_a_switchover_wait_for_one_another() {
     assert_eq!(account.completeness, Completeness::Equal);
 }
 
-/// A replica that is in sync may still have seconds of work to apply. Pausing writes meanwhile would block clients
-/// needlessly.
+/// A replica that is in sync may still have seconds of work to apply. Pausing writes meanwhile
+/// would block clients needlessly.
 #[test]
 fn writes_continue_until_the_candidate_is_close_behind() {
     let mut of = Move::asked_for();
@@ -162,7 +162,8 @@ fn writes_continue_until_the_candidate_is_close_behind() {
     );
     let second = of.to(30, Some(first)).unwrap();
     assert!(second > first);
-    // The candidate took 600 ms to reach the primary's position. That is more than half of the allowed write pause.
+    // The candidate took 600 ms to reach the primary's position. That is more than half of the
+    // allowed write pause.
     let third = of.to(90, Some(second)).unwrap();
     assert!(
         third > second,

@@ -1,5 +1,6 @@
-//! The assessment says only what the leader hears now, and nothing is destroyed on a guess (promises 10 and 11). The
-//! prober checks the severity in every world. These tests check what the findings say.
+//! The assessment says only what the leader hears now, and nothing is destroyed on a guess
+//! (promises 10 and 11). The prober checks the severity in every world. These tests check what the
+//! findings say.
 
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, policy, service};

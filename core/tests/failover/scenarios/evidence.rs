@@ -219,7 +219,8 @@ fn a_node_that_hears_nothing_is_replaced_though_it_is_heard() {
     done(world);
 }
 
-/// A follower that has lost its connection with the first agent relays the second one to the leader.
+/// A follower that has lost its connection with the first agent relays the second one to the
+/// leader.
 #[test]
 fn a_second_agent_moves_nothing_while_the_first_is_heard() {
     let mut world = world(125);
@@ -257,7 +258,8 @@ fn stalls_of_half_a_second_move_nothing() {
     done(world);
 }
 
-/// Promise 10. The agent's last act may have been to repair the store that it had reported as failing.
+/// Promise 10. The agent's last act may have been to repair the store that it had reported as
+/// failing.
 #[test]
 fn the_last_report_of_a_failure_holds_until_replicas_receive_writes() {
     for (is_repaired, expected) in [(false, Severity::Critical), (true, Severity::Unknown)] {

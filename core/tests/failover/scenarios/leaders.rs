@@ -26,7 +26,8 @@ fn a_new_leader_declares_no_member_dead_before_it_has_listened() {
     world.run(Millis(800));
     world.kill_server(1);
     let election = world.run_until(Millis(500), |world| is_elected(world, 2));
-    // The node has been silent for over a lease. But for all that this leader knows, the old one has renewed it to the end.
+    // The node has been silent for over a lease. But for all that this leader knows, the old one
+    // has renewed it to the end.
     world.run(Millis(1_000 - election.0));
     assert_eq!(world.epoch(), 1);
     world.run_until(Millis(500), |world| world.moved_to(2));

@@ -87,8 +87,8 @@ fn a_new_leader_waits_for_a_lease_that_was_removed() {
     is_replaced_late(world);
 }
 
-/// Promise 1. A primary without members renews its own lease. The leader does not know of that time, and the members
-/// that join later have pledged nothing.
+/// Promise 1. A primary without members renews its own lease. The leader does not know of that
+/// time, and the members that join later have pledged nothing.
 #[test]
 fn a_new_member_does_not_replace_a_primary_that_has_renewed_a_long_lease_alone() {
     for restarts_agent in [false, true] {
@@ -150,7 +150,8 @@ fn a_restore_from_before_the_lease_was_set_keeps_one_primary() {
     done(world);
 }
 
-/// Promise 7. The primary has not heard of the shorter lease, so it goes on asking for long pledges.
+/// Promise 7. The primary has not heard of the shorter lease, so it goes on asking for long
+/// pledges.
 #[test]
 fn replicas_that_hear_of_a_shorter_lease_first_go_on_pledging() {
     let mut world = world(511);
@@ -242,7 +243,8 @@ fn the_health_does_not_wait_for_a_long_lease() {
     }
 }
 
-/// Promise 7. A grant that is slower than its lease is of no use to any node, so a successor could not serve either.
+/// Promise 7. A grant that is slower than its lease is of no use to any node, so a successor could
+/// not serve either.
 #[test]
 fn slow_servers_move_no_primary() {
     for control_loss in [ControlLoss::Fence, ControlLoss::Pledge] {
@@ -261,7 +263,8 @@ fn slow_servers_move_no_primary() {
     }
 }
 
-/// Promise 7. The leader notices the silence of one node first, and hears one of them first afterwards.
+/// Promise 7. The leader notices the silence of one node first, and hears one of them first
+/// afterwards.
 #[test]
 fn a_silence_of_all_nodes_moves_no_primary() {
     for silence in [700, 900, 1_100, 1_500, 3_000, 15_000].map(Millis) {
@@ -281,7 +284,8 @@ fn a_silence_of_all_nodes_moves_no_primary() {
     }
 }
 
-/// Promise 7. Agents reconnect to restarted servers after pauses of their own, so the primary's may be the last.
+/// Promise 7. Agents reconnect to restarted servers after pauses of their own, so the primary's may
+/// be the last.
 #[test]
 fn a_slow_return_to_restarted_servers_moves_no_primary() {
     for late in [700, 1_000, 1_100, 1_500, 3_000, 15_000].map(Millis) {
@@ -304,7 +308,8 @@ fn a_slow_return_to_restarted_servers_moves_no_primary() {
     }
 }
 
-/// Promise 7. The nodes and their stores work and reach each other, and the faults end within the agent's grace.
+/// Promise 7. The nodes and their stores work and reach each other, and the faults end within the
+/// agent's grace.
 #[test]
 fn faults_of_the_servers_alone_move_no_primary() {
     // In seed 96, the only agent that the leader heard got no grants.

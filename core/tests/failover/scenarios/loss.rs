@@ -11,7 +11,8 @@ use tenure_core::{
     decision::Evidence,
 };
 
-/// A world that has lost the primary and the only up-to-date replica. The remaining replica lags behind.
+/// A world that has lost the primary and the only up-to-date replica. The remaining replica lags
+/// behind.
 fn behind(loss: LossPolicy, seed: u64) -> World {
     let mut world = begun(&Setup::new(seed, loss));
     world.net.cut_both(Place::Node(1), Place::Node(3));
@@ -200,8 +201,8 @@ fn a_primary_that_restarts_with_less_resumes_if_no_replica_has_more() {
     assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
-/// A world after a power cut. Node 1 was dead for a whole epoch before it, and only its store runs again. The primary's
-/// node has booted, but its store is still down.
+/// A world after a power cut. Node 1 was dead for a whole epoch before it, and only its store runs
+/// again. The primary's node has booted, but its store is still down.
 fn stale_node_boots_first(flavor: Flavor, seed: u64) -> World {
     let mut world = begun(&Setup {
         flavor,
@@ -217,7 +218,8 @@ fn stale_node_boots_first(flavor: Flavor, seed: u64) -> World {
     world
 }
 
-/// Whether the primary has the writes that were acknowledged in epoch 2, apart from the last ones before the power cut.
+/// Whether the primary has the writes that were acknowledged in epoch 2, apart from the last ones
+/// before the power cut.
 fn has_kept_the_later_epoch(world: &World) -> bool {
     let is_of_epoch_2 = |number: &u64| {
         world
@@ -337,8 +339,8 @@ fn a_stuck_primary_gets_some_time_before_a_stale_replica_replaces_it() {
     assert_eq!((world.epoch(), lost(&world)), (1, 0));
 }
 
-/// Redis forgets its position when it restarts from its append-only file. Only the test writes compare then, and the
-/// primary and a lagging replica often have the same one.
+/// Redis forgets its position when it restarts from its append-only file. Only the test writes
+/// compare then, and the primary and a lagging replica often have the same one.
 #[test]
 fn a_primary_that_restarts_with_all_its_data_is_preferred_to_a_replica_that_lags() {
     for offset in 0..20 {

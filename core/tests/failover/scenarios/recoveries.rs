@@ -73,7 +73,8 @@ fn a_reseed_ends_the_outage_after_a_crash_of_all_and_leaves_the_policy() {
     }
 }
 
-/// No replica is in sync, so none can say that it has stopped pledging. The primary's own word must do.
+/// No replica is in sync, so none can say that it has stopped pledging. The primary's own word must
+/// do.
 #[test]
 fn a_reseed_does_not_call_a_primary_silent_between_two_of_its_heartbeats() {
     let mut blocked = world(5);

@@ -37,7 +37,8 @@ fn a_primary_that_the_backup_does_not_know_keeps_its_role() {
     recovers(world, Era(1));
 }
 
-/// No instance has a role in such a backup, and there is no receipt. That does not make it a service without agents.
+/// No instance has a role in such a backup, and there is no receipt. That does not make it a
+/// service without agents.
 #[test]
 fn a_backup_from_before_the_first_role_leads_to_a_roll_call() {
     let mut world = World::new(&Setup::new(409, LossPolicy::Never));
@@ -257,7 +258,8 @@ fn nodes_remember_their_primary_across_a_reboot() {
     assert_eq!(world.epoch(), Era(1).floor());
 }
 
-/// Only the nodes can tell the servers of the later era, so they must not wait for an incarnation of it.
+/// Only the nodes can tell the servers of the later era, so they must not wait for an incarnation
+/// of it.
 #[test]
 fn nodes_that_reboot_into_an_earlier_era_need_no_operator() {
     let mut world = begun(&Setup::new(407, LossPolicy::Available));

@@ -130,8 +130,8 @@ fn a_machine_that_is_off_comes_back_as_a_replica() {
     done(world);
 }
 
-/// A restarted replica may have lost what it acknowledged. While it counts as an acknowledger and never links, no
-/// other instance can be proven complete.
+/// A restarted replica may have lost what it acknowledged. While it counts as an acknowledger and
+/// never links, no other instance can be proven complete.
 #[test]
 fn a_replica_that_cannot_reach_the_primary_blocks_no_failover() {
     let mut world = world(95);
@@ -175,8 +175,9 @@ fn a_return_is_noted_in_the_receipt() {
     done(world);
 }
 
-/// A replica may be the most advanced only in an outdated history. The leader must not choose that replica. This holds
-/// even if the last primary returns with the outdated history, under a new leader.
+/// A replica may be the most advanced only in an outdated history. The leader must not choose that
+/// replica. This holds even if the last primary returns with the outdated history, under a new
+/// leader.
 #[test]
 fn the_history_of_a_primary_is_what_it_wrote_as_primary() {
     for seed in 130..134 {
@@ -226,7 +227,8 @@ fn a_candidate_that_restarts_before_its_promotion_does_not_serve() {
     done(world);
 }
 
-/// The only candidate restarts before its promotion. The leader holds the service until an operator decides.
+/// The only candidate restarts before its promotion. The leader holds the service until an operator
+/// decides.
 #[test]
 fn the_last_candidate_waits_for_an_operator_after_a_restart() {
     let mut tried = 0;
@@ -276,7 +278,8 @@ fn a_replica_that_has_not_caught_up_again_does_not_count() {
     }
 }
 
-/// An agent restarts. A new leader hears the new process first, and then late heartbeats of the old process.
+/// An agent restarts. A new leader hears the new process first, and then late heartbeats of the old
+/// process.
 #[test]
 fn an_earlier_session_is_not_mistaken_for_a_later_one() {
     let mut world = world(110);
@@ -331,7 +334,8 @@ fn pledges_are_asked_for_once_a_heartbeat() {
     done(world);
 }
 
-/// Each attempt to replace a primary that is cut off ends with a new replication ID, while the replicas stay in the first.
+/// Each attempt to replace a primary that is cut off ends with a new replication ID, while the
+/// replicas stay in the first.
 #[test]
 fn replicas_stay_comparable_however_often_their_primary_has_resumed() {
     let policy = PrimaryPolicy {
@@ -354,7 +358,8 @@ fn replicas_stay_comparable_however_often_their_primary_has_resumed() {
     assert_eq!(world.lost(), Vec::<u64>::new());
 }
 
-/// A promotion that fails halfway begins a history too, and the primary names it only while it is fenced.
+/// A promotion that fails halfway begins a history too, and the primary names it only while it is
+/// fenced.
 #[test]
 fn replicas_stay_comparable_after_a_history_that_never_served() {
     let policy = PrimaryPolicy {

@@ -21,8 +21,8 @@ fn require(world: &mut World, write_acks: u32) {
     });
 }
 
-/// With `write_acks` 2, both replicas have every new write. An earlier write, under `write_acks` 1, may be on only one
-/// replica.
+/// With `write_acks` 2, both replicas have every new write. An earlier write, under `write_acks` 1,
+/// may be on only one replica.
 #[test]
 fn a_higher_number_of_acknowledgements_proves_nothing_about_earlier_writes() {
     let mut world = world(60);

@@ -1,5 +1,5 @@
-//! Messages of a broken or malicious sender. The parser either refuses a message and names the field, or returns a
-//! value that survives a round trip.
+//! Messages of a broken or malicious sender. The parser either refuses a message and names the
+//! field, or returns a value that survives a round trip.
 
 use super::{
     automation, operate,
@@ -17,8 +17,8 @@ use tenure_core::{
 };
 use tenure_garble::{frugally, garbled};
 
-/// Decodes and parses some bytes, with memory in proportion to their length. An accepted value must survive a round
-/// trip. A refusal must name its field.
+/// Decodes and parses some bytes, with memory in proportion to their length. An accepted value must
+/// survive a round trip. A refusal must name its field.
 fn parsed<W, T>(bytes: &[u8])
 where
     W: Message + Default + for<'a> TryFrom<&'a T, Error: Debug>,

@@ -1,4 +1,5 @@
-//! Receipts, operators' requests, holds, explanations and forecasts: round trips, and invalid messages.
+//! Receipts, operators' requests, holds, explanations and forecasts: round trips, and invalid
+//! messages.
 
 use super::{
     Wrong, refused,

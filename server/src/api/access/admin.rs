@@ -18,7 +18,8 @@ use crate::caller::Author;
 use crate::clock;
 use crate::consensus::MembershipError;
 
-/// Maximum number of server addresses in a join token. The invited caller needs only one server that answers.
+/// Maximum number of server addresses in a join token. The invited caller needs only one server
+/// that answers.
 const ADDRESSES: usize = 3;
 
 impl Service {
@@ -85,7 +86,8 @@ impl Service {
         Ok(AccessCommand::AddCa { succeeds, ca })
     }
 
-    /// Every server must have the new key first. Otherwise the loss of one disk could lock everybody out.
+    /// Every server must have the new key first. Otherwise the loss of one disk could lock
+    /// everybody out.
     pub(super) async fn retirement(&self, force: bool) -> Result<AccessCommand, Status> {
         let access = self.lead().await?;
         let keep = self

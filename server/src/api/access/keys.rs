@@ -12,8 +12,8 @@ use crate::api::{parse, refusal};
 use crate::caller::{Author, Caller};
 use crate::clock;
 
-/// Without a limit, 10,000 agents would keep the leader busy with `Standing` requests.
-/// So the leader sets a pause between requests: this many milliseconds for each identity in the cluster.
+/// Without a limit, 10,000 agents would keep the leader busy with `Standing` requests. So the
+/// leader sets a pause between requests: this many milliseconds for each identity in the cluster.
 const STANDING_EVERY_MS: u64 = 10;
 
 impl Service {
@@ -134,7 +134,8 @@ impl Service {
                     .unwrap_or_default(),
             })
         };
-        // The leader's clock set the key's creation time. So only the leader can tell the key's age.
+        // The leader's clock set the key's creation time. So only the leader can tell the key's
+        // age.
         refusal::unless_leading(&self.consensus)?;
         let (_, standing) = self.reads.read(None, look).await?;
         standing.ok_or_else(|| {

@@ -72,7 +72,8 @@ impl Upkeep {
         all.filter(|peer| peer.id != self.consensus.id()).collect()
     }
 
-    /// Closes the connections whose key is no longer valid. Runs after each entry in the history, and every second.
+    /// Closes the connections whose key is no longer valid. Runs after each entry in the history,
+    /// and every second.
     async fn cut_connections(&self) {
         let (mut seen, mut at) = (None, Instant::now());
         loop {
@@ -119,12 +120,14 @@ impl Upkeep {
         }
     }
 
-    /// Fetches the newest CA's key, and updates this server's certificate and trust to match the state.
+    /// Fetches the newest CA's key, and updates this server's certificate and trust to match the
+    /// state.
     async fn follow_cas(&self) {
         let mut followed = None;
         loop {
             sleep(ROUND).await;
-            // A server that replays its log would trust retired CAs again. So wait for a current state.
+            // A server that replays its log would trust retired CAs again. So wait for a current
+            // state.
             if !self.is_current() {
                 continue;
             }
@@ -132,7 +135,8 @@ impl Upkeep {
             let Some(newest) = all.last().map(|ca| ca.key) else {
                 continue;
             };
-            // The newest key may be lost with its leader. Then fetch an older key, to endorse the next CA.
+            // The newest key may be lost with its leader. Then fetch an older key, to endorse the
+            // next CA.
             for wanted in all.iter().rev().filter(|ca| ca.trusted) {
                 if self.access.keyring.holds(wanted.key).is_some() || self.fetch(wanted.key).await {
                     break;
@@ -211,7 +215,8 @@ impl Upkeep {
         seen.insert(keyring.id, keyring.tls_identity.own().key);
         self.read(|state| {
             let Some(newest) = state.access().cas.last() else {
-                // After this entry, the cluster refuses a server without a record. So wait until every server has one.
+                // After this entry, the cluster refuses a server without a record. So wait until
+                // every server has one.
                 group
                     .iter()
                     .all(|server| state.servers().contains_key(&server.peer.id))

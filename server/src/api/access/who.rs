@@ -22,7 +22,8 @@ pub(super) fn entries(state: &State, places: &BTreeMap<Principal, BTreeSet<Strin
     let newest = registry.cas.last().map(|ca| ca.key);
     let mut entries = Vec::new();
     for (who, identity) in &registry.identities {
-        // A server renews its own certificate without telling the state. So a server never counts as outdated.
+        // A server renews its own certificate without telling the state. So a server never counts
+        // as outdated.
         let is_behind =
             Some(identity.key.ca) != newest && identity.rights.role != AccessRole::Server;
         let standing = match state.identity(who, now) {

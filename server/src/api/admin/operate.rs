@@ -1,4 +1,5 @@
-//! Operators' requests to the leader: commit a command, move a primary, explain a decision, list receipts.
+//! Operators' requests to the leader: commit a command, move a primary, explain a decision, list
+//! receipts.
 
 use super::Service;
 use crate::api::{command, parse, refusal};
@@ -13,8 +14,8 @@ use tenure_proto::v1;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-/// Extra time for a change of primary, on top of what the cluster's settings allow. It covers proposals and
-/// one or two surveys.
+/// Extra time for a change of primary, on top of what the cluster's settings allow. It covers
+/// proposals and one or two surveys.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// How long to wait for the new primary to confirm. After that the answer has no receipt.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
@@ -31,7 +32,8 @@ fn said(actor: &str, reason: String) -> String {
     }
 }
 
-/// Describes a command that leaves no entry in the history, for the audit log. None for any other command.
+/// Describes a command that leaves no entry in the history, for the audit log. None for any other
+/// command.
 fn without_history(command: &Command) -> Option<String> {
     if let Command::Acknowledge { service, epoch } = command {
         return Some(format!(
@@ -137,8 +139,8 @@ impl Service {
         })
     }
 
-    /// Waits until the new primary has confirmed, and returns the receipt of the change. None when that takes
-    /// too long.
+    /// Waits until the new primary has confirmed, and returns the receipt of the change. None when
+    /// that takes too long.
     async fn confirmed(&self, service: &ServiceName, epoch: Epoch) -> Option<Arc<Receipt>> {
         let reader = self.consensus.reader();
         let until = Instant::now() + CONFIRMED_WITHIN;
@@ -198,7 +200,8 @@ impl Service {
         })
     }
 
-    /// Refuses a command with which a second agent would take over a node whose own agent is still heard.
+    /// Refuses a command with which a second agent would take over a node whose own agent is still
+    /// heard.
     async fn admit(&self, author: &Author, command: &Command) -> Result<(), Status> {
         if !matches!(command, Command::JoinNode { .. } | Command::Batch(_)) {
             return Ok(());
@@ -228,8 +231,8 @@ impl Service {
     }
 }
 
-/// Receipts of one service or of all, newest first. Within one service they are sorted by epoch, otherwise by
-/// the wall clocks of the leaders that wrote them.
+/// Receipts of one service or of all, newest first. Within one service they are sorted by epoch,
+/// otherwise by the wall clocks of the leaders that wrote them.
 fn latest(state: &State, service: Option<&ServiceName>, limit: usize) -> Vec<Arc<Receipt>> {
     let newest = |name| state.receipts(name).rev().take(limit).cloned();
     let mut receipts: Vec<Arc<Receipt>> = match service {

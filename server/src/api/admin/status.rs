@@ -28,10 +28,12 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 const LAG_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long the other servers may take to notice that a server has started.
 const RECONNECTED_WITHIN: Millis = Millis(3_000);
-/// Each round opens connections to the other servers. Without this pause, one caller could use up their ports.
+/// Each round opens connections to the other servers. Without this pause, one caller could use up
+/// their ports.
 const ROUND_EVERY: Duration = Duration::from_millis(50);
 
-/// Answers `Admin.Status`. All callers that wait share one round, so many callers cost no more than one.
+/// Answers `Admin.Status`. All callers that wait share one round, so many callers cost no more than
+/// one.
 pub(in crate::api) struct HealthRounds {
     consensus: Consensus,
     control: Control,
@@ -77,7 +79,8 @@ impl HealthRounds {
         }
     }
 
-    /// A caller who may not read receipts and explanations gets the same findings, but some without their reason.
+    /// A caller who may not read receipts and explanations gets the same findings, but some without
+    /// their reason.
     pub(super) async fn answer(
         &self,
         author: &Author,
@@ -157,7 +160,8 @@ impl HealthRounds {
             }
             sleep_until(began + ROUND_EVERY).await;
         }
-        // The start counts before the round ends. Otherwise a caller who cancels each call would escape the pause.
+        // The start counts before the round ends. Otherwise a caller who cancels each call would
+        // escape the pause.
         (latest.began, latest.health) = (Some(Instant::now()), None);
         Ok(latest.health.insert(self.round(view).await?).clone())
     }
@@ -226,7 +230,8 @@ impl HealthRounds {
             let lags: Vec<Finding> = all
                 .filter_map(|log| log.finding(LogIndex(group.committed), &own))
                 .collect();
-            // A server that hangs delays the first look. That time must not count against the others.
+            // A server that hangs delays the first look. That time must not count against the
+            // others.
             if lags.is_empty()
                 || first_look.get_or_insert_with(Instant::now).elapsed() >= LAG_TIMEOUT
             {
@@ -272,7 +277,8 @@ impl HealthRounds {
             in_sync.insert(name, count_in_sync(&health));
             findings.extend(health.findings);
         }
-        // A pause has its own finding. A pause of the cluster would otherwise be repeated for each service.
+        // A pause has its own finding. A pause of the cluster would otherwise be repeated for each
+        // service.
         findings
             .retain(|finding| !matches!(finding.what, Problem::Unguarded(Blocker::Paused { .. })));
         drop_repeated_disks(&mut findings);
@@ -347,7 +353,8 @@ impl HealthRounds {
     }
 }
 
-/// The primaries of these services. `findings` has the worst first, and is None without the leader's evidence.
+/// The primaries of these services. `findings` has the worst first, and is None without the
+/// leader's evidence.
 fn primaries<'a>(
     state: &State,
     names: impl Iterator<Item = &'a ServiceName>,
@@ -391,7 +398,8 @@ fn disk_findings(log: &v1::RaftStatusResponse) -> Vec<Finding> {
     disk.findings(server).chain(failing).chain(late).collect()
 }
 
-/// The servers that answer here, but do not reach each other. Without this server, they could not elect a leader.
+/// The servers that answer here, but do not reach each other. Without this server, they could not
+/// elect a leader.
 fn link_findings(logs: &[v1::RaftStatusResponse]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for to in logs
@@ -472,7 +480,8 @@ fn server_state(status: PeerStatus) -> v1::ServerState {
 pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
     let group = consensus.group();
     let written = consensus.reader().checkpointed_at();
-    // A simulation would not be reproducible: the kernel dates the file by the real clock, not the simulated one.
+    // A simulation would not be reproducible: the kernel dates the file by the real clock, not the
+    // simulated one.
     let written = written.filter(|_| !tenure_proto::net::is_simulated());
     let written = written.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
     let sync = consensus.meters().sync_p99();
@@ -512,8 +521,8 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
     }
 }
 
-/// Each service of a node reports its disk, which they may share. A finding does not name the disk, so two of the same
-/// size count as one.
+/// Each service of a node reports its disk, which they may share. A finding does not name the disk,
+/// so two of the same size count as one.
 fn drop_repeated_disks(findings: &mut Vec<Finding>) {
     let mut seen = Vec::new();
     findings.retain(|finding| {

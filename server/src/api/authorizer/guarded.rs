@@ -49,7 +49,8 @@ impl Service<Request> for Guarded {
 }
 
 impl Authorizer {
-    /// The fast path for reads and writes with a valid key, which are nearly all requests. It allocates no future.
+    /// The fast path for reads and writes with a valid key, which are nearly all requests. It
+    /// allocates no future.
     fn admits_at_once(&self, request: &Request) -> bool {
         let ask = match table::rule(request.uri().path()) {
             Some(Rule::Identity) => None,
@@ -67,7 +68,8 @@ impl Authorizer {
 
     async fn admit(&self, request: &mut Request) -> Result<(), Status> {
         let uri = request.uri().clone();
-        // Refuse an unknown method first. Any code but `Unimplemented` would give it its own series in the metrics.
+        // Refuse an unknown method first. Any code but `Unimplemented` would give it its own series
+        // in the metrics.
         rule(uri.path())?;
         let mut caller: Caller = request.extensions().get().cloned().unwrap_or_default();
         if let Some(named) = self.named(&caller, request.headers_mut()).await? {
@@ -94,7 +96,8 @@ impl Authorizer {
             Rule::Surface(surface) => self.surface(caller, surface).await.map(drop),
             Rule::Needs(ask) => {
                 self.check(caller, Some(ask), path).await?;
-                // Some calls leave no entry in the history, such as a transfer of leadership. So log them here.
+                // Some calls leave no entry in the history, such as a transfer of leadership. So
+                // log them here.
                 if let (Ask::Operate | Ask::Administer, Some(name)) = (ask, caller.name()) {
                     tracing::info!(target: "audit", from = %caller.address(), "{name} calls {path}");
                 }

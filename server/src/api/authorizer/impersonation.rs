@@ -1,8 +1,9 @@
 //! Lets a server call the API on behalf of an HTTP caller.
 //!
-//! A follower must ask the leader for many answers of `/v1`, and lacks the caller's key. So the follower connects with
-//! the server's key, and names the caller in the user agent. The authorizer then checks only that caller's rights.
-//! The authorizer trusts the server to name the right caller.
+//! A follower must ask the leader for many answers of `/v1`, and lacks the caller's key. So the
+//! follower connects with the server's key, and names the caller in the user agent. The authorizer
+//! then checks only that caller's rights. The authorizer trusts the server to name the right
+//! caller.
 
 use std::sync::Arc;
 
@@ -73,7 +74,8 @@ fn parse(cluster: &str, text: &str) -> Option<Caller> {
 }
 
 impl Authorizer {
-    /// The caller for whom a server makes this request, if there is one. Takes the name out of the headers.
+    /// The caller for whom a server makes this request, if there is one. Takes the name out of the
+    /// headers.
     pub(super) async fn named(
         &self,
         caller: &Caller,

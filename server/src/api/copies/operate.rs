@@ -71,7 +71,8 @@ impl Service {
         Ok(v1::RebalanceResponse::default())
     }
 
-    /// Counts the moves of a rebalance. Works in parts, so that the server can apply entries in between.
+    /// Counts the moves of a rebalance. Works in parts, so that the server can apply entries in
+    /// between.
     async fn dry_run(&self, service: &ServiceName) -> Result<v1::RebalanceResponse, Status> {
         let check = |state: &State| check_kind(state, service);
         let (_, checked) = self.reads.read(None, check).await?;

@@ -96,8 +96,8 @@ impl Service {
         })
     }
 
-    /// The items' locations in this server's current state. That state contains every change that this server has
-    /// answered.
+    /// The items' locations in this server's current state. That state contains every change that
+    /// this server has answered.
     pub(super) fn located_now(
         &self,
         service: &ServiceName,

@@ -9,8 +9,8 @@ use tenure_core::{
 };
 use tokio::time::Instant;
 
-/// A client that hears "no primary" sleeps, or caches the answer. Most failovers end sooner than that.
-/// So the last primary stays listed for this long. Its fence protects the data.
+/// A client that hears "no primary" sleeps, or caches the answer. Most failovers end sooner than
+/// that. So the last primary stays listed for this long. Its fence protects the data.
 const DOWN_AFTER: Duration = Duration::from_secs(1);
 
 /// The state of a service's primary.
@@ -87,7 +87,8 @@ pub(crate) fn host_and_port(endpoint: &str) -> (&str, u16) {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Listing {
     pub(crate) kind: ServiceKind,
-    /// The last primary that has confirmed, with its epoch. Without such a primary, the assigned one.
+    /// The last primary that has confirmed, with its epoch. Without such a primary, the assigned
+    /// one.
     pub(crate) primary: Option<(Entry, Epoch)>,
     pub(crate) standing: Standing,
     /// All other instances.
@@ -210,7 +211,8 @@ fn entry(state: &State, kind: ServiceKind, instance: &Instance) -> Option<Entry>
 fn is_replica(state: &State, instance: &Instance) -> bool {
     match instance.report.role {
         Some((role, _)) => role == InstanceRole::Replica,
-        // Replicas detach during a failover, but reads must go on. So an in-sync instance without a role counts.
+        // Replicas detach during a failover, but reads must go on. So an in-sync instance without a
+        // role counts.
         None => state
             .assignment(&instance.service)
             .is_some_and(|assignment| assignment.in_sync.contains(&instance.node)),

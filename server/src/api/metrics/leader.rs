@@ -15,11 +15,13 @@ use crate::consensus::Consensus;
 use crate::control::{Control, ControlError};
 use crate::meters::{Page, names};
 
-/// Scrapes reuse the answers for this multiple of the time that they took. So frequent scrapes add little work.
+/// Scrapes reuse the answers for this multiple of the time that they took. So frequent scrapes add
+/// little work.
 const REUSE_FACTOR: u32 = 20;
 /// After this long, a scrape asks again in any case.
 const REUSE_MAX: Duration = Duration::from_secs(5);
-/// A busy controller must not fail the scrape. After this long, the scrape takes the previous answers.
+/// A busy controller must not fail the scrape. After this long, the scrape takes the previous
+/// answers.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 /// No scrape takes older answers. Prometheus scrapes once a minute by default.
 const AGE_MAX: Duration = Duration::from_secs(90);
@@ -107,7 +109,8 @@ impl View {
 impl Asker {
     async fn answers(self, term: u64) -> Option<Answers> {
         let began = Instant::now();
-        // The health waits for servers that hang. So it comes first, and the rest is not older than it must be.
+        // The health waits for servers that hang. So it comes first, and the rest is not older than
+        // it must be.
         let findings = self.health_rounds.findings().await.ok()?;
         let asked = Instant::now();
         let (mut page, took) = (self.ask().await.ok()?, asked.elapsed());
@@ -164,7 +167,8 @@ impl Asker {
             reader.read(|state| (state.nodes().clone(), **state.automation()));
         let longest = automation.slow_lease.max(automation.fast_lease);
         for hearing in heard {
-            // The leader never declares a node lost while it is in maintenance. So a long silence counts as down too.
+            // The leader never declares a node lost while it is in maintenance. So a long silence
+            // counts as down too.
             let down = hearing.lost || hearing.silent > longest;
             // A new leader knows nothing about a node before it has listened for a lease.
             if let Some(node) = nodes.get(&hearing.node).filter(|_| down || hearing.known) {

@@ -20,7 +20,8 @@ const CODES: [&str; 17] = [
     "internal", "unavailable", "data_loss", "unauthenticated",
 ];
 
-/// Counts a request when its response starts. A method gets its own series once an answer shows that it exists.
+/// Counts a request when its response starts. A method gets its own series once an answer shows
+/// that it exists.
 pub(in crate::api) async fn count(
     State(meters): State<Arc<Meters>>,
     request: Request,

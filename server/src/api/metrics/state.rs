@@ -1,6 +1,7 @@
 //! The metrics of the replicated state.
 //!
-//! A long read of the state would block `apply`. So a scrape reads one service at a time, and may mix revisions.
+//! A long read of the state would block `apply`. So a scrape reads one service at a time, and may
+//! mix revisions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -45,13 +45,15 @@ pub(super) fn reply(
     Some((fit(reply, if over_tcp { u16::MAX } else { udp })?, code))
 }
 
-/// Whether the message has one question without a pointer, and nothing else but EDNS.
-/// A loop or a panic in a parser would stop the server. So anonymous clients reach only this small part of the library.
+/// Whether the message has one question without a pointer, and nothing else but EDNS. A loop or a
+/// panic in a parser would stop the server. So anonymous clients reach only this small part of the
+/// library.
 fn is_plain(header: &[u8; HEADER_BYTES], mut body: &[u8]) -> bool {
     while let [length @ 1..64, rest @ ..] = body {
         body = rest.get(usize::from(*length)..).unwrap_or_default();
     }
-    // The four counts. Then the end of the name, its type and class, and the empty name and the type of EDNS.
+    // The four counts. Then the end of the name, its type and class, and the empty name and the
+    // type of EDNS.
     matches!(
         (header, body),
         ([.., 0, 1, 0, 0, 0, 0, 0, 0], [0, _, _, _, _, ..])
@@ -59,7 +61,8 @@ fn is_plain(header: &[u8; HEADER_BYTES], mut body: &[u8]) -> bool {
     )
 }
 
-/// Drops the additional records of a reply that is too long. If that is not enough, tells the client to use TCP.
+/// Drops the additional records of a reply that is too long. If that is not enough, tells the
+/// client to use TCP.
 fn fit(mut reply: Packet<'_>, most: u16) -> Option<Vec<u8>> {
     let encode = |reply: &Packet<'_>| {
         reply

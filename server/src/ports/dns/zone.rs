@@ -33,13 +33,15 @@ impl<'a> Zone<'a> {
         };
         let code = match self.find(labels) {
             Some((service, mut entries)) => {
-                // Most clients take the first record. The query's id is random, so it spreads the load.
+                // Most clients take the first record. The query's id is random, so it spreads the
+                // load.
                 let first = usize::from(reply.id()) % entries.len().max(1);
                 entries.rotate_left(first);
                 self.fill(question, service, &entries, reply);
                 RCODE::NoError
             }
-            // This server is stale, and the name may exist by now. SERVFAIL sends the resolver to another server.
+            // This server is stale, and the name may exist by now. SERVFAIL sends the resolver to
+            // another server.
             None if self.is_stale => return RCODE::ServerFailure,
             None => RCODE::NameError,
         };
@@ -61,7 +63,8 @@ impl<'a> Zone<'a> {
             .take_while(|label| label.starts_with('_'))
             .count();
         match labels[prefixes..] {
-            // A resolver may read NXDOMAIN as "no name below exists either". So parent names get an empty answer.
+            // A resolver may read NXDOMAIN as "no name below exists either". So parent names get an
+            // empty answer.
             [] | ["service" | "instance"] => Some(("", Vec::new())),
             [service, "instance"] => listings.find(service).map(|_| (service, Vec::new())),
             [service, "service"] => Some((service, listings.find(service)?.group(Group::Default))),

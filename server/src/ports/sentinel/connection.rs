@@ -49,7 +49,8 @@ pub(super) async fn serve(
             Err(Unparsed::Incomplete) => tokio::select! {
                 biased;
                 events = session.subscriptions.next() => {
-                    // A change wakes all subscribers. Without turns, a question would wait behind thousands of writes.
+                    // A change wakes all subscribers. Without turns, a question would wait behind
+                    // thousands of writes.
                     let _turn = port.turns.acquire().await;
                     tokio::task::yield_now().await;
                     session.subscriptions.messages(&events.ok_or(io::ErrorKind::TimedOut)?)

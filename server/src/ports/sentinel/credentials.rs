@@ -1,4 +1,5 @@
-//! The password and the certificates of the port. Changed files apply to new connections, without a restart.
+//! The password and the certificates of the port. Changed files apply to new connections, without a
+//! restart.
 
 use std::fmt::Display;
 use std::path::Path;

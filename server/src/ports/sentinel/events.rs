@@ -12,7 +12,8 @@ use super::records::endpoint;
 use super::{Event, Port, queries};
 use crate::api::listings::{Listing, host_and_port};
 
-/// The polling interval. The listings signals neither a new server nor that this server has caught up.
+/// The polling interval. The listings signals neither a new server nor that this server has caught
+/// up.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) async fn publish(port: Arc<Port>) {
@@ -21,7 +22,8 @@ pub(super) async fn publish(port: Arc<Port>) {
     let mut announced_servers = queries::other_servers(&port);
     loop {
         let _quiet = timeout(LOOK_EVERY, listings.changed()).await;
-        // A restarted server replays old failovers, and some clients would follow each one. So publish nothing yet.
+        // A restarted server replays old failovers, and some clients would follow each one. So
+        // publish nothing yet.
         if !port.listings.has_caught_up() {
             continue;
         }
@@ -30,8 +32,8 @@ pub(super) async fn publish(port: Arc<Port>) {
         let mut before = std::mem::take(&mut announced);
         for (name, listing) in listed {
             let before = before.remove(&name).unwrap_or_else(|| listing.clone());
-            // Any event makes node-redis look for the primary, and sleep for a second if it finds none.
-            // So hold the events back while the primary changes.
+            // Any event makes node-redis look for the primary, and sleep for a second if it finds
+            // none. So hold the events back while the primary changes.
             let now = if listing.is_changing() {
                 before.clone()
             } else {

@@ -1,4 +1,5 @@
-//! `SENTINEL FAILOVER`: a switchover. The protocol has no redirect, so this server asks the leader itself.
+//! `SENTINEL FAILOVER`: a switchover. The protocol has no redirect, so this server asks the leader
+//! itself.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! The patterns of `PSUBSCRIBE`: `*`, `?`, `[a-c]`, `[^a]` and `\`.
 
-/// Whether the pattern matches the whole text. Only the latest `*` is retried, so no pattern takes exponential time.
+/// Whether the pattern matches the whole text. Only the latest `*` is retried, so no pattern takes
+/// exponential time.
 pub(super) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     let mut retry = None;
     loop {

@@ -14,21 +14,24 @@ use crate::api::listings::{Listing, Listings, host_and_port};
 
 /// The longest delay of an answer. Some clients wait only 100 ms for a Sentinel.
 const ANSWER_WITHIN: Duration = Duration::from_millis(60);
-/// The same limit for `SENTINEL MASTER` during a failover. node-redis uses that command, and sleeps for 1 s if it gets
-/// a dead primary.
+/// The same limit for `SENTINEL MASTER` during a failover. node-redis uses that command, and sleeps
+/// for 1 s if it gets a dead primary.
 const RECORD_WITHIN: Duration = Duration::from_millis(400);
 /// How long `CKQUORUM` waits for a quorum to confirm.
 const QUORUM_WITHIN: Duration = Duration::from_millis(500);
 
-/// Waits briefly for a current answer about a service. After the wait, the server answers from its local state.
+/// Waits briefly for a current answer about a service. After the wait, the server answers from its
+/// local state.
 async fn settle(port: &Port, service: Option<&ServiceName>, within: Duration) {
     let began = Instant::now();
     let until = began + ANSWER_WITHIN;
     if !port.listings.confirm(until).await {
-        // Some clients ask all servers and take the first answer. A server without a quorum must lose that race.
+        // Some clients ask all servers and take the first answer. A server without a quorum must
+        // lose that race.
         return sleep_until(until).await;
     }
-    // A client that gets the old primary fails and sleeps. The new primary is often only milliseconds away.
+    // A client that gets the old primary fails and sleeps. The new primary is often only
+    // milliseconds away.
     let settled = |listings: &Listings| {
         let listing = service.and_then(|service| listings.services.get(service));
         listing.is_none_or(|listing| !listing.is_changing())
@@ -168,7 +171,8 @@ pub(super) fn role(port: &Port) -> Reply {
     Reply::Array(vec![text("sentinel"), Reply::Array(names.collect())])
 }
 
-/// `SENTINEL RESET` counts the matching services. Tenure remembers nothing that a reset would clear.
+/// `SENTINEL RESET` counts the matching services. Tenure remembers nothing that a reset would
+/// clear.
 pub(super) fn reset(port: &Port, pattern: &[u8]) -> Reply {
     let names = listed(port).into_iter().map(|(name, _)| name);
     Reply::Number(

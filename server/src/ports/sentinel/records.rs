@@ -1,7 +1,7 @@
 //! The records of primaries, replicas and servers.
 //!
-//! Some clients read fields by position. So each record has all of Sentinel's fields, in Sentinel's order.
-//! The fields about Sentinel's own pings are constants.
+//! Some clients read fields by position. So each record has all of Sentinel's fields, in Sentinel's
+//! order. The fields about Sentinel's own pings are constants.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -19,7 +19,8 @@ pub(super) struct Counts {
 struct Fields(Vec<(&'static str, Reply)>);
 
 impl Fields {
-    /// The fields that all records begin with. Some clients treat an instance as down if a field of `down` exists.
+    /// The fields that all records begin with. Some clients treat an instance as down if a field of
+    /// `down` exists.
     fn new(
         listing: &Listing,
         [name, endpoint, id, flags]: [&str; 4],

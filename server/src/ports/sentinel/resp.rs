@@ -104,7 +104,8 @@ impl Reply {
     pub(super) fn encode(&self, resp3: bool, out: &mut Vec<u8>) {
         match self {
             Self::Status(status) => head('+', status, out),
-            // An error may repeat the client's words. A line break there would forge a second reply.
+            // An error may repeat the client's words. A line break there would forge a second
+            // reply.
             Self::Error(error) => head('-', &error.replace(['\r', '\n'], " "), out),
             Self::Number(number) => head(':', number, out),
             Self::Bulk(bytes) => bulk(bytes, out),

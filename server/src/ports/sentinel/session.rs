@@ -79,7 +79,8 @@ impl Session {
         let meters = self.port.listings.consensus.meters();
         meters.request("sentinel", name, code, began.elapsed());
         if self.is_authenticated && result.is_ok() {
-            // A client that finds no free slot stays in its temporary one. So it can still ask for the primary.
+            // A client that finds no free slot stays in its temporary one. So it can still ask for
+            // the primary.
             self.permit.keep();
         }
         result.unwrap_or_else(Reply::Error)

@@ -82,8 +82,8 @@ impl Subscriptions {
         Reply::Push(vec![text(command), name, Reply::Number(self.names.len())])
     }
 
-    /// Waits for the events of the next change. Cancelling is safe. None if the client has missed a change. The
-    /// protocol can signal that gap only by closing the connection.
+    /// Waits for the events of the next change. Cancelling is safe. None if the client has missed a
+    /// change. The protocol can signal that gap only by closing the connection.
     pub(super) async fn next(&mut self) -> Option<Arc<[Event]>> {
         let Some((events, _)) = &mut self.events else {
             return std::future::pending().await;

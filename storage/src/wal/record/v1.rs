@@ -1,4 +1,5 @@
-//! The bodies of records as they are stored, format version 1. Frozen: a change needs a new version.
+//! The bodies of records as they are stored, format version 1. Frozen: a change needs a new
+//! version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,8 @@ pub(super) struct CheckpointV1 {
     pub(super) last: Option<IdV1>,
 }
 
-/// The addresses are borrowed, because for a `String` bincode allocates whatever length the record claims.
+/// The addresses are borrowed, because for a `String` bincode allocates whatever length the record
+/// claims.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ServerV1<'a> {
     pub(super) id: u64,

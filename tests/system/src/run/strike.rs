@@ -117,7 +117,8 @@ impl Run<'_> {
             };
             self.probes[server].restores.order(order);
             others.retain(|other| *other != server);
-            // Otherwise the old servers would usually be back in time to make the last attempt needless.
+            // Otherwise the old servers would usually be back in time to make the last attempt
+            // needless.
             others_until += ATTEMPT * restore.kills.len() as u32;
         }
         self.take_down(&others, None, others_until)
@@ -138,7 +139,8 @@ impl Run<'_> {
         self.take_down(&[server], None, until)
     }
 
-    /// Asks the first server, counting from `first`, that has a state to give and that the operator reaches.
+    /// Asks the first server, counting from `first`, that has a state to give and that the operator
+    /// reaches.
     fn back_up_in_trouble(&mut self, first: usize, disk: Trouble) -> Result<(), Failure> {
         let (operator, set_up) = (self.links.index(OPERATOR), self.backups.borrow().set_up);
         let can_answer = |server: &usize| {
@@ -176,7 +178,8 @@ impl Run<'_> {
             .sum()
     }
 
-    /// Ends the processes of servers that are out. Only a restore may put a real server out: no lie, drill or clock may.
+    /// Ends the processes of servers that are out. Only a restore may put a real server out: no
+    /// lie, drill or clock may.
     pub(super) fn reap(&mut self) -> Result<(), Failure> {
         if self.drill.take_last_words().is_some() {
             self.sim.crash(host(DRILL));

@@ -1,4 +1,5 @@
-//! Pairs of faults: the second one hits an event of the recovery from the first, while one replica lags.
+//! Pairs of faults: the second one hits an event of the recovery from the first, while one replica
+//! lags.
 
 use super::kinds::start_agent;
 use crate::world::World;

@@ -199,7 +199,8 @@ pub fn change_objective(world: &mut World) {
     }
 }
 
-/// Often takes a backup, and sometimes restores any of them. The old leader may live on, and reach some nodes.
+/// Often takes a backup, and sometimes restores any of them. The old leader may live on, and reach
+/// some nodes.
 pub fn back_up_or_restore(world: &mut World) {
     if world.backups.is_empty() || world.dice.percent(20) {
         world.backups.push(world.state.clone());

@@ -190,7 +190,8 @@ pub const FAULTS: &[FaultKind] = &[
         let is_mute = world.dice.percent(50);
         let store = world.store_mut(node);
         (store.is_broken, store.is_mute) = (true, is_mute);
-        // A primary shows this only once it is fenced, as MariaDB does with settings that it cannot keep.
+        // A primary shows this only once it is fenced, as MariaDB does with settings that it cannot
+        // keep.
         store.fenced |= store.writable && !is_mute;
     }),
     (3, "agent's login refused", |world, node, _| {

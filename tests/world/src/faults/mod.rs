@@ -191,7 +191,8 @@ pub fn further_seeds() -> Seeds {
     Box::new(FIXED + 1..=ENOUGH + FIXED)
 }
 
-/// Runs the seeds, and panics at the first broken promise. Without a real plan, each store applies a goal in one step.
+/// Runs the seeds, and panics at the first broken promise. Without a real plan, each store applies
+/// a goal in one step.
 pub fn check(mut seeds: Seeds, real: Option<RealPlan>) {
     if let Some(real) = real {
         seeds = Box::new(seeds.filter(move |seed| setting::stores(*seed).0 == real.flavor));

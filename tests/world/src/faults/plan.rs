@@ -7,7 +7,8 @@ use tenure_core::Millis;
 /// One fault, and the pause after it.
 #[derive(Debug, Clone)]
 pub struct Step {
-    /// The step's number in the whole plan, from 1. The number stays the same when a replay skips other steps.
+    /// The step's number in the whole plan, from 1. The number stays the same when a replay skips
+    /// other steps.
     pub number: u64,
     /// The index in the table of fault kinds.
     pub kind: usize,

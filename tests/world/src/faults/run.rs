@@ -19,7 +19,8 @@ use std::{
 };
 use tenure_core::{LossPolicy, Millis};
 
-/// A copy of the world is left to settle after one in this many steps. Each trial costs as much as several steps.
+/// A copy of the world is left to settle after one in this many steps. Each trial costs as much as
+/// several steps.
 const SETTLED_EVERY: u64 = 5;
 
 /// A failed check of a run.

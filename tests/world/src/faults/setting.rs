@@ -24,8 +24,8 @@ pub fn is_named_by_hand(seed: u64) -> bool {
     seed % NAMED_BY_HAND == 3
 }
 
-/// In one of this many seeds, operators restore earlier states. Services with copies are left out, because nothing rebuilds
-/// their catalog yet.
+/// In one of this many seeds, operators restore earlier states. Services with copies are left out,
+/// because nothing rebuilds their catalog yet.
 const RESTORES: u64 = 4;
 
 pub fn has_restores(seed: u64) -> bool {
@@ -93,7 +93,8 @@ pub fn setting(seed: u64) -> Setup {
     let mut setup = Setup::of(seed, nodes, of_first);
     setup.automation = automation(&mut dice);
     if is_named_by_hand(seed) {
-        // An operator may name an instance that the primary does not ask for pledges. So pledges are unsafe here.
+        // An operator may name an instance that the primary does not ask for pledges. So pledges
+        // are unsafe here.
         setup.automation.control_loss = ControlLoss::Fence;
     }
     for zone in &mut setup.zones {

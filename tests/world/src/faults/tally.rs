@@ -83,7 +83,8 @@ pub const SOMETIMES: &[&str] = &[
     "second fault at: Copy",
 ];
 
-/// The kinds of observation that real stores have given. The testkit fails on one that is not listed.
+/// The kinds of observation that real stores have given. The testkit fails on one that is not
+/// listed.
 const SHAPES: &str = include_str!("../../shapes.txt");
 
 #[derive(Default)]

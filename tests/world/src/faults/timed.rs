@@ -82,7 +82,8 @@ pub fn answers_on_their_way(world: &mut World, node: u64) {
 /// Cuts the primary's node off from the servers only, for good. Another node must take over, or a
 /// hold must say why not.
 pub fn outlives_a_cut_that_stays(world: &mut World) {
-    // A lease that ended just as the faults healed may have moved the role since. The cut must be the only fault.
+    // A lease that ended just as the faults healed may have moved the role since. The cut must be
+    // the only fault.
     world.run_until(heals_within(world), World::is_whole);
     let (primary, epoch) = (world.primary(), world.epoch());
     if primary == 0 {

@@ -132,8 +132,9 @@ impl World {
         (!storm).then_some(gap)
     }
 
-    /// Whether the first service's primary has restarted, while no other instance has finished its copy of all data. No
-    /// instance can prove anything then, but the leader only says that it has no candidate.
+    /// Whether the first service's primary has restarted, while no other instance has finished its
+    /// copy of all data. No instance can prove anything then, but the leader only says that it has
+    /// no candidate.
     pub fn has_only_unfinished_copies(&self) -> bool {
         let Some(Blocker::NoCandidate { excluded }) = self.blocked() else {
             return false;

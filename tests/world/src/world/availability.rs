@@ -1,5 +1,5 @@
-//! The oracle of promise 12: a service that can safely serve, does. It looks at the stores, the network and the log, and
-//! shares no code with the leader's decisions.
+//! The oracle of promise 12: a service that can safely serve, does. It looks at the stores, the
+//! network and the log, and shares no code with the leader's decisions.
 
 use super::{Place, World};
 use crate::store::{Flavor, Process, common};
@@ -22,7 +22,8 @@ pub enum Excuse {
     TooFewInstances,
     /// An acknowledged write may be only on instances that are away, or that have crashed since.
     NotProvable,
-    /// Under `loss=bounded`, only a leader that has heard the primary to its end can bound the loss.
+    /// Under `loss=bounded`, only a leader that has heard the primary to its end can bound the
+    /// loss.
     BoundNotShown,
     /// The replica with the most data must not become primary.
     BestIsIneligible,
@@ -52,7 +53,8 @@ impl World {
         }
     }
 
-    /// The longest outage that the leader predicts for the loss of a node, and the time for a copy, which it cannot know.
+    /// The longest outage that the leader predicts for the loss of a node, and the time for a copy,
+    /// which it cannot know.
     pub(super) fn forecast_outage(&self, node: u64) -> Millis {
         let forecasts = self.what_if_lost(node);
         let forecast = forecasts
@@ -64,7 +66,8 @@ impl World {
         }
     }
 
-    /// The sum of the documented waits that may precede a failover, and the time for a copy after it.
+    /// The sum of the documented waits that may precede a failover, and the time for a copy after
+    /// it.
     fn serves_within(&self) -> Millis {
         let automation = self.state.automation();
         let waits = [
@@ -146,8 +149,9 @@ impl World {
         let reached = replicas
             .iter()
             .filter(|replica| self.net.talk(Place::Node(primary), Place::Node(**replica)));
-        // Only a replica can show that somebody has restored a backup during a restart.
-        // If none was in sync yet, the unacknowledged writes of its predecessor look like the sign of such a restore.
+        // Only a replica can show that somebody has restored a backup during a restart. If none was
+        // in sync yet, the unacknowledged writes of its predecessor look like the sign of such a
+        // restore.
         let is_outrun = self.assignment().in_sync.len() == 1
             && self
                 .node_ids()
@@ -198,7 +202,8 @@ impl World {
         (!has_successor).then_some(Excuse::BestIsIneligible)
     }
 
-    /// Whether a replica has all that it has acknowledged, and can say how much of the primary's writes that is.
+    /// Whether a replica has all that it has acknowledged, and can say how much of the primary's
+    /// writes that is.
     fn can_testify(&self, node: u64) -> bool {
         let store = self.store(node);
         let is_comparable = store.follows_history_of(self.assignment().epoch)

@@ -66,8 +66,8 @@ const PROMOTIONS_MAX: usize = 10;
 const PROMOTIONS_WINDOW: Millis = Millis(100);
 
 impl World {
-    /// Checks that the leader does not repeat a promotion that changes nothing. Each takes an epoch, and pushes an earlier
-    /// receipt out of the state.
+    /// Checks that the leader does not repeat a promotion that changes nothing. Each takes an
+    /// epoch, and pushes an earlier receipt out of the state.
     pub(super) fn check_promotion_rate(&mut self, service: usize, node: u64) {
         let now = self.now;
         let recent = self.checks.promotions.entry((service, node)).or_default();
@@ -216,7 +216,8 @@ impl World {
         }
     }
 
-    /// Promise 4, where loss is allowed: whether no receipt since the latest acknowledged write admits a loss.
+    /// Promise 4, where loss is allowed: whether no receipt since the latest acknowledged write
+    /// admits a loss.
     fn claims_no_loss(&self, node: u64, service: usize) -> bool {
         let latest = self.checks.latest.get(&service);
         let (Some(store), Some(latest)) = (self.store_of(node, service), latest) else {

@@ -1,5 +1,6 @@
-//! The reconciler of each instance, in simulated time. It has the rules of the real one, and the same pure code decides
-//! whether a step may be taken and what the report says. Here a step or its answer may also be lost, or come late.
+//! The reconciler of each instance, in simulated time. It has the rules of the real one, and the
+//! same pure code decides whether a step may be taken and what the report says. Here a step or its
+//! answer may also be lost, or come late.
 
 use super::{Event, World, checks::Fence};
 use crate::model::{At, Model, OneStep, refused};
@@ -43,7 +44,8 @@ pub struct Order {
     id: u64,
     request: StoreRequest,
     only_run: Option<u64>,
-    /// The process that the agent had observed last. Only the checks use this, because they must not trust `only_run`.
+    /// The process that the agent had observed last. Only the checks use this, because they must
+    /// not trust `only_run`.
     run: u64,
 }
 
@@ -186,7 +188,8 @@ impl<M: Model> Driver<M> {
             if let Err(why) = world.store_at(at).refusal() {
                 return Progress::Ended(Err(refused(why)));
             }
-            // A frozen store is still read, as if it had frozen just after that. Its step then comes late.
+            // A frozen store is still read, as if it had frozen just after that. Its step then
+            // comes late.
             let is_frozen = world.store_at(at).process == Process::Frozen;
             if !is_frozen {
                 world.store_at(at).abandoned = None;
@@ -456,7 +459,8 @@ impl World {
         }
     }
 
-    /// Promise 3: a primary's request is fulfilled only by the process for which the agent has made it.
+    /// Promise 3: a primary's request is fulfilled only by the process for which the agent has made
+    /// it.
     fn check_same_process(&mut self, order: &Order) {
         let is_restarted = order.run != 0 && order.run != self.store_at(order.at).run;
         if let Some((_, aspect)) = order.request.of_primary().filter(|_| is_restarted) {

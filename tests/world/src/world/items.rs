@@ -178,7 +178,8 @@ impl World {
         let _ = self.ask(CopiesCommand::Rebalance(step));
     }
 
-    /// An operator removes all copies from a node. The cluster rejects this if a copy is still needed.
+    /// An operator removes all copies from a node. The cluster rejects this if a copy is still
+    /// needed.
     pub fn empty_storage_node(&mut self, node: u64) {
         let node = NodeId(node);
         let accept_loss = false;
@@ -218,7 +219,8 @@ impl World {
         );
     }
 
-    /// Replaces a storage node's orders. The storage node abandons orders that are no longer listed.
+    /// Replaces a storage node's orders. The storage node abandons orders that are no longer
+    /// listed.
     pub(super) fn ordered(&mut self, node: u64, orders: Vec<CopyOrder>) {
         let keys: BTreeSet<OrderKey> = orders.iter().map(key).collect();
         self.check_orders(node, &orders);
@@ -285,8 +287,8 @@ impl World {
         self.items.local_stores.iter().any(has)
     }
 
-    /// Whether a node has the current data of an item, other than in a copy that is dropped already. The order to delete
-    /// such a copy may be on its way, and cannot be taken back.
+    /// Whether a node has the current data of an item, other than in a copy that is dropped
+    /// already. The order to delete such a copy may be on its way, and cannot be taken back.
     fn is_kept(&self, item: &Item) -> bool {
         let mut local_stores = self.node_ids().zip(&self.items.local_stores);
         local_stores.any(|(node, local_store)| {

@@ -36,7 +36,8 @@ pub struct Network {
     /// The links that are cut, each in one direction.
     pub cuts: BTreeSet<(Place, Place)>,
     pub weather: Weather,
-    /// How long each message of a server waits before it leaves for a node, as it does on an overloaded machine.
+    /// How long each message of a server waits before it leaves for a node, as it does on an
+    /// overloaded machine.
     pub server_queue: Millis,
     /// When the latest message of a relay arrives: a stream keeps its order.
     streams: BTreeMap<(u64, u64), Moment>,

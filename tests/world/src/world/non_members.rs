@@ -75,11 +75,11 @@ impl World {
         }
     }
 
-    /// A second agent speaks for a node's member at every server. Sometimes it has an old state directory, and
-    /// speaks for an earlier incarnation of the node.
+    /// A second agent speaks for a node's member at every server. Sometimes it has an old state
+    /// directory, and speaks for an earlier incarnation of the node.
     ///
-    /// A follower has just lost its connection with the node's own agent. So it lets the second one in, and
-    /// relays it to the leader. The other servers still hear the first one.
+    /// A follower has just lost its connection with the node's own agent. So it lets the second one
+    /// in, and relays it to the leader. The other servers still hear the first one.
     pub fn impersonate(&mut self, node: u64, server: u64) {
         let own = self.node(node).session;
         if own == 0 {
@@ -103,7 +103,8 @@ impl World {
         }
     }
 
-    /// A second agent with an empty state directory asks to join under the name of a node that the leader hears.
+    /// A second agent with an empty state directory asks to join under the name of a node that the
+    /// leader hears.
     pub fn join_again(&mut self, node: u64) {
         let lease = self.state.automation().fast_lease;
         let Some(leader) = self.leader().filter(|leader| self.is_awake(*leader)) else {
@@ -131,9 +132,9 @@ impl World {
 
     /// Whether a heartbeat reaches the leader's controller.
     ///
-    /// While the node's own agent is silent, the controller would believe a non-member. Only certificates prevent
-    /// that. So a non-member's heartbeat arrives only while the leader hears the agent, or for an earlier
-    /// incarnation.
+    /// While the node's own agent is silent, the controller would believe a non-member. Only
+    /// certificates prevent that. So a non-member's heartbeat arrives only while the leader hears
+    /// the agent, or for an earlier incarnation.
     pub(super) fn is_reported(
         &mut self,
         leader: u64,
@@ -163,8 +164,8 @@ impl World {
     /// Checks that a leader answers no non-member, and records the session of each grant.
     pub(super) fn check_granted(&mut self, leader: u64, grant: &Grant) {
         let (member, session) = (grant.member, grant.session);
-        // After a restore, every process of a node is asked to leave its earlier leader. The restored log cannot tell which
-        // is the real one, and that one must not be left out.
+        // After a restore, every process of a node is asked to leave its earlier leader. The
+        // restored log cannot tell which is the real one, and that one must not be left out.
         let asks_for_promise = grant.directives.is_empty() && self.state_of(leader).awaits_agents();
         if is_strange(session) && !asks_for_promise {
             let what = format!("s{leader} answers a second agent of n{}", member.node.0);
@@ -176,8 +177,8 @@ impl World {
         }
     }
 
-    /// How long ago the leader heard a node's running agent. None if the leader never heard that agent, or still
-    /// mistakes an earlier process for it.
+    /// How long ago the leader heard a node's running agent. None if the leader never heard that
+    /// agent, or still mistakes an earlier process for it.
     fn own_silence(&self, leader: u64, node: u64) -> Option<Millis> {
         let it = self.server(leader);
         let own = self.node(node).session;
@@ -274,8 +275,8 @@ impl World {
         }
     }
 
-    /// Deletes a replica's account at the primary. The link breaks, and the replica cannot attach until an operator
-    /// restores the account.
+    /// Deletes a replica's account at the primary. The link breaks, and the replica cannot attach
+    /// until an operator restores the account.
     pub fn bar(&mut self, node: u64) {
         let store = self.store_mut(node);
         store.barred = true;

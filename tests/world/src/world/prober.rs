@@ -1,5 +1,5 @@
-//! The oracle of promise 10. A prober looks at the stores themselves, and shares no code with the health. Every
-//! world runs it, so no test has to ask for it.
+//! The oracle of promise 10. A prober looks at the stores themselves, and shares no code with the
+//! health. Every world runs it, so no test has to ask for it.
 
 use super::{Place, World};
 use crate::store::Process;
@@ -20,7 +20,8 @@ pub(super) struct Taken {
     pub when: Moment,
     /// Whether an agent ran that could have stopped the primary.
     pub has_agent: bool,
-    /// A frozen machine that wakes up takes writes without a lease until its agent has fenced it. No bound covers those.
+    /// A frozen machine that wakes up takes writes without a lease until its agent has fenced it.
+    /// No bound covers those.
     pub has_lease: bool,
 }
 
@@ -40,7 +41,8 @@ pub struct Prober {
 }
 
 impl World {
-    /// How long news may take to reach the health. A silent node is noticed only when its lease has ended.
+    /// How long news may take to reach the health. A silent node is noticed only when its lease has
+    /// ended.
     fn settles_within(&self) -> Millis {
         Millis((2 * self.longest_lease.0).max(2_000) + 2_000)
     }
@@ -139,7 +141,8 @@ impl World {
         (needed > 0 || !self.node_ids().any(is_cut_off)).then_some(true)
     }
 
-    /// Checks a receipt's bound on the writes that no replica had confirmed, when its primary begins to take writes.
+    /// Checks a receipt's bound on the writes that no replica had confirmed, when its primary
+    /// begins to take writes.
     pub(super) fn check_bound(&mut self, node: u64, service: usize) {
         let taken = self.prober.taken.remove(&service).unwrap_or_default();
         let epoch = self.store_of(node, service).expect("it was promoted").epoch;
@@ -190,7 +193,8 @@ impl World {
         }
     }
 
-    /// Whether the health says that the first service serves, and would survive the loss of its primary.
+    /// Whether the health says that the first service serves, and would survive the loss of its
+    /// primary.
     fn is_said_to_survive(&self) -> bool {
         let is_harmless = |finding: &Finding| {
             finding.severity == Severity::Warning
@@ -208,7 +212,8 @@ impl World {
         health.map(|health| health.findings)
     }
 
-    /// Lets a copy of this world settle without further faults, and checks there what takes time to show.
+    /// Lets a copy of this world settle without further faults, and checks there what takes time to
+    /// show.
     pub fn check_settled(&mut self) {
         let mut copy = self.clone();
         (copy.net.weather, copy.noting) = Default::default();
@@ -229,7 +234,8 @@ impl World {
         }
     }
 
-    /// Ends the faults that only the tests of real agents find: closed paths between replicas, and a jam at a replica.
+    /// Ends the faults that only the tests of real agents find: closed paths between replicas, and
+    /// a jam at a replica.
     fn heal_unmodelled(&mut self) {
         let is_between_nodes =
             |cut: &(Place, Place)| matches!(cut, (Place::Node(_), Place::Node(_)));
@@ -256,8 +262,8 @@ impl World {
         Some(obstacles.is_empty() && stopping::of_cluster(&findings).is_empty())
     }
 
-    /// Switches off a node that may stop. Without a replica, writes must not even pause. The world itself checks that no
-    /// write is lost.
+    /// Switches off a node that may stop. Without a replica, writes must not even pause. The world
+    /// itself checks that no write is lost.
     fn check_may_stop(&mut self, settled: &Self) {
         // The dice must stay as they are, or this check would change the faults of each seed.
         let node = 1 + settled.state.revision().0 % settled.node_ids().end();
@@ -289,7 +295,8 @@ impl World {
         }
     }
 
-    /// If the health says that the first service would survive the loss of its primary, that node is switched off.
+    /// If the health says that the first service would survive the loss of its primary, that node
+    /// is switched off.
     fn check_forecast(&mut self, mut copy: Self) {
         let (primary, epoch) = (copy.primary(), copy.epoch());
         if !copy.is_said_to_survive() || copy.checks.clocks_broken {
@@ -302,7 +309,8 @@ impl World {
         let serves = |world: &World| world.epoch() > epoch && world.works(0) == Some(true);
         let survived = copy.comes(within, serves);
         self.count("forecast tried");
-        // Before it notices the loss, the leader may let a broken replica try again. The health had named that replica.
+        // Before it notices the loss, the leader may let a broken replica try again. The health had
+        // named that replica.
         let has_tried_again =
             copy.epoch() == epoch && !copy.assignment().syncing.is_subset(&syncing);
         if !survived && !has_tried_again {

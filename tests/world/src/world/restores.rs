@@ -67,8 +67,9 @@ impl World {
         }
     }
 
-    /// If agents follow another restore, an admin decides for these servers, as the finding says. Returns whether that was
-    /// needed. It must not be needed against a restore of the same era that most agents ignore.
+    /// If agents follow another restore, an admin decides for these servers, as the finding says.
+    /// Returns whether that was needed. It must not be needed against a restore of the same era
+    /// that most agents ignore.
     pub fn overrule_other_restore(&mut self) -> bool {
         let era = self.state.era();
         let findings = self.leader().and_then(|leader| {
@@ -85,7 +86,8 @@ impl World {
         let is_divided = 2 * others.len() >= self.node_ids().count();
         let followed = others.into_iter().max();
         let followed = followed.filter(|other| *other > era || is_divided);
-        // The agent of a node that has only joined a later restore gives the same advice in its log.
+        // The agent of a node that has only joined a later restore gives the same advice in its
+        // log.
         let joined = self
             .node_ids()
             .map(|node| self.member(node).incarnation.era());

@@ -27,7 +27,8 @@ impl World {
         self.node(node).stores[service].as_ref()
     }
 
-    /// Makes the instances of the first service, which is stateless, programs that take this long to stop.
+    /// Makes the instances of the first service, which is stateless, programs that take this long
+    /// to stop.
     pub fn run_programs(&mut self, stop_time: Millis) {
         for store in self
             .nodes
@@ -171,7 +172,8 @@ impl World {
             && store.is_some_and(|store| store.process == Process::Running)
     }
 
-    /// Lets a store take writes, which wait for `acks` replicas. Checks that it has all that it must have.
+    /// Lets a store take writes, which wait for `acks` replicas. Checks that it has all that it
+    /// must have.
     pub fn promote_store(&mut self, at: At, epoch: Epoch, acks: u32) {
         let history = self.new_history();
         self.store_at(at).promote(epoch, acks, history);
@@ -203,7 +205,8 @@ impl World {
         self.store_at(at).detach();
     }
 
-    /// Points a store at a primary. If it was a primary itself, this returns how their histories compare.
+    /// Points a store at a primary. If it was a primary itself, this returns how their histories
+    /// compare.
     pub fn follow(&mut self, at: At, primary: &Endpoint) -> Option<Rejoin> {
         let primary = node_of(primary);
         let own = self

@@ -49,7 +49,8 @@ fn visible(state: &State) -> BTreeMap<Key, Record> {
 }
 
 impl World {
-    /// Lets the watchers read after an entry. Checks promise 8: a watch has no gap, or reports the gap.
+    /// Lets the watchers read after an entry. Checks promise 8: a watch has no gap, or reports the
+    /// gap.
     pub(super) fn tell_watchers(&mut self, events: &[Event]) {
         if events.is_empty() {
             return;

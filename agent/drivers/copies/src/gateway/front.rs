@@ -1,4 +1,5 @@
-//! The command line as an ordinary client of a storage node, which checks its rights and acts for it.
+//! The command line as an ordinary client of a storage node, which checks its rights and acts for
+//! it.
 
 use super::{Gateway, NEEDED_WITHIN};
 use crate::{
@@ -14,7 +15,8 @@ use hyper::{Method, Response, http::request::Builder};
 use std::{io, time::Duration};
 use tokio::{io::AsyncWriteExt, time::timeout};
 
-/// Marks a request whose body comes from another program as that writes it: an SSH session, or a pipe into `put`.
+/// Marks a request whose body comes from another program as that writes it: an SSH session, or a
+/// pipe into `put`.
 pub(crate) const SESSION_HEADER: &str = "tenure-session";
 /// Names the person for whom an SSH gateway pushes.
 pub(crate) const ON_BEHALF_HEADER: &str = "tenure-on-behalf-of";
@@ -45,7 +47,8 @@ impl Gateway {
             .map(drop)
     }
 
-    /// A storage node that has just answered. Those that the servers count as healthy come first, in random order.
+    /// A storage node that has just answered. Those that the servers count as healthy come first,
+    /// in random order.
     pub(super) async fn front(&self) -> Result<Peer, Error> {
         let list = self.node_list.lock().clone();
         let mut peers = list.peers;
@@ -98,11 +101,12 @@ impl Gateway {
         )
     }
 
-    /// Serves one connection of `git` on stdin and stdout, as a forced command of sshd. `command` is what the client has
-    /// asked sshd to run, and `user` goes into the log of ref changes.
+    /// Serves one connection of `git` on stdin and stdout, as a forced command of sshd. `command`
+    /// is what the client has asked sshd to run, and `user` goes into the log of ref changes.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`] for any command but a fetch or a push. Git itself shows why a push was refused.
+    /// [`ErrorKind::Invalid`] for any command but a fetch or a push. Git itself shows why a push
+    /// was refused.
     pub async fn serve_ssh(
         &self,
         command: &str,
@@ -151,7 +155,8 @@ impl Gateway {
     }
 }
 
-/// The runtime would wait for one of its own threads, and git may keep stdin open until this process ends.
+/// The runtime would wait for one of its own threads, and git may keep stdin open until this
+/// process ends.
 fn send_stdin(mut pipe: stream::Pipe) {
     let runtime = tokio::runtime::Handle::current();
     std::thread::spawn(move || {

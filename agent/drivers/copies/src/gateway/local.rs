@@ -79,8 +79,8 @@ fn with_condition(head: Builder, condition: Condition) -> Builder {
 }
 
 impl Gateway {
-    /// Stores all that `data` has as a file. `sent` counts the bytes. If the transfer of a regular file breaks, another
-    /// storage node is asked.
+    /// Stores all that `data` has as a file. `sent` counts the bytes. If the transfer of a regular
+    /// file breaks, another storage node is asked.
     ///
     /// # Errors
     /// See [`ErrorKind`]. After any but [`ErrorKind::Unavailable`], the item is as it was.
@@ -154,9 +154,11 @@ impl Gateway {
     /// Removes an item. Tenure's own storage nodes keep it in their trash.
     ///
     /// # Errors
-    /// [`ErrorKind::Absent`], [`ErrorKind::Unexpected`], or [`ErrorKind::Raced`] if a write came in between. A retry is safe.
+    /// [`ErrorKind::Absent`], [`ErrorKind::Unexpected`], or [`ErrorKind::Raced`] if a write came in
+    /// between. A retry is safe.
     pub async fn remove(&self, name: &ItemName, condition: Condition) -> Result<(), Error> {
-        // An operator needs no storage node for this, but an application may not change the catalog itself.
+        // An operator needs no storage node for this, but an application may not change the catalog
+        // itself.
         match self.remove_from_catalog(name, condition).await {
             Err(error) if error.kind == ErrorKind::Denied && self.kind().is_some() => {
                 let head = with_condition(request(Method::DELETE, name.as_str()), condition);
@@ -204,8 +206,8 @@ impl Gateway {
         })
     }
 
-    /// Like [`Gateway::get`], into a file. A regular file is replaced only by the whole item. If a transfer breaks, another storage node
-    /// is asked.
+    /// Like [`Gateway::get`], into a file. A regular file is replaced only by the whole item. If a
+    /// transfer breaks, another storage node is asked.
     ///
     /// # Errors
     /// See [`ErrorKind`]. The file is as it was. A retry is safe.
@@ -250,8 +252,8 @@ impl Gateway {
         outcome
     }
 
-    /// Stores each file, or each repository, below a directory. It changes nothing in the directory and replaces no item, so
-    /// it may be repeated.
+    /// Stores each file, or each repository, below a directory. It changes nothing in the directory
+    /// and replaces no item, so it may be repeated.
     ///
     /// # Errors
     /// The directory cannot be listed, or the service has no storage node yet.

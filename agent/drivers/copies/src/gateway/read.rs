@@ -51,7 +51,8 @@ impl Gateway {
         // The copies may have moved since the first round.
         for effort in [Effort::Usual, Effort::LastResort] {
             let mut target = self.read_target(name).await?;
-            // Damaged repositories are still served. The kind is unknown until the storage nodes have reported it.
+            // Damaged repositories are still served. The kind is unknown until the storage nodes
+            // have reported it.
             if effort == Effort::LastResort
                 && target.peers.is_empty()
                 && self.kind() != Some(ItemKind::Files)
@@ -82,7 +83,8 @@ impl Gateway {
             .reword(|why| format!("no up-to-date copy of {name} can be read; {why}")))
     }
 
-    /// Like [`Self::ask_fresh`]. If the item does not exist, any storage node gets the request, without a version.
+    /// Like [`Self::ask_fresh`]. If the item does not exist, any storage node gets the request,
+    /// without a version.
     pub(crate) async fn ask_fresh_or_any(
         &self,
         name: &ItemName,
@@ -168,7 +170,8 @@ impl Gateway {
         })
     }
 
-    /// Promise 7. Storage nodes commit before a write is answered, so the highest version among them is the best guess.
+    /// Promise 7. Storage nodes commit before a write is answered, so the highest version among
+    /// them is the best guess.
     async fn read_target_without_quorum(&self, name: &ItemName) -> Result<ReadTarget, Error> {
         let request = PeerRequest::Item(name.clone(), ItemRequest::CurrentVersion);
         let pending = self.ask_all::<VersionId>(&self.peers(), &request, &Bytes::new());

@@ -88,8 +88,8 @@ impl Gateway {
         }
     }
 
-    /// Fails if a write needs more storage nodes than are `available`; `error` says why others are not. Returns how many
-    /// it needs.
+    /// Fails if a write needs more storage nodes than are `available`; `error` says why others are
+    /// not. Returns how many it needs.
     fn ensure_enough_nodes(
         &self,
         name: &ItemName,
@@ -182,7 +182,8 @@ impl Gateway {
             )
             .await;
             match self.report(name, &placement, staged).await {
-                // Only a report that certainly had no effect is refused so. One whose answer was lost is `Unavailable`.
+                // Only a report that certainly had no effect is refused so. One whose answer was
+                // lost is `Unavailable`.
                 Err(error) if error.kind == ErrorKind::Raced && began.elapsed() < RACE_FOR => {}
                 outcome => return outcome,
             }
@@ -258,8 +259,8 @@ fn no_result() -> Error {
     )
 }
 
-/// Copies the data into each pipe, and leaves out those that fail or stall. Gives up when fewer than `needed` remain.
-/// Returns the number of bytes that it has read.
+/// Copies the data into each pipe, and leaves out those that fail or stall. Gives up when fewer
+/// than `needed` remain. Returns the number of bytes that it has read.
 async fn send_to_all(
     data: &mut BodyDataStream,
     mut pipes: Vec<Pipe>,
@@ -285,7 +286,8 @@ async fn send_to_all(
             }
         }
     }
-    // The data are not at their end. The remaining pipes are dropped unfinished, so their storage nodes see an error.
+    // The data are not at their end. The remaining pipes are dropped unfinished, so their storage
+    // nodes see an error.
     Ok(bytes)
 }
 

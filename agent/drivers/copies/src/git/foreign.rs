@@ -1,7 +1,7 @@
 //! Reads a repository that somebody else may have prepared. Every function here blocks.
 //!
-//! Its configuration can name programs, and its links can point to any file. So git runs as the repository's owner, who
-//! gains nothing by either.
+//! Its configuration can name programs, and its links can point to any file. So git runs as the
+//! repository's owner, who gains nothing by either.
 
 use super::{Refs, git, pack_command, read_refs_with, run, run_with};
 use crate::{Error, ErrorKind, disk::open_without_links, error::at};
@@ -13,7 +13,8 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// The group `nogroup`. The directory's own group may be one that its owner is not in, such as that of root.
+/// The group `nogroup`. The directory's own group may be one that its owner is not in, such as that
+/// of root.
 const NO_GROUP: u32 = 65_534;
 
 pub(crate) struct ForeignRepository {

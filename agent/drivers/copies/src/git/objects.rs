@@ -1,7 +1,8 @@
 //! Decides whether a repository is damaged. Every function here blocks.
 //!
-//! Damage is a file that differs from its hash, or an object that is missing. What `git fsck` may say about the content of
-//! an object is the same on every copy, so replacing a copy would not help.
+//! Damage is a file that differs from its hash, or an object that is missing. What `git fsck` may
+//! say about the content of an object is the same on every copy, so replacing a copy would not
+//! help.
 
 use super::{PACKS, Refs, git, run};
 use crate::{
@@ -29,7 +30,8 @@ const MISSING: [&str; 6] = [
 
 /// Fails with [`ErrorKind::Damaged`] only on evidence of damage.
 ///
-/// Git has computed the id of each object when it wrote the pack's index. So the hashes of the two files cover them all.
+/// Git has computed the id of each object when it wrote the pack's index. So the hashes of the two
+/// files cover them all.
 pub(crate) fn check_objects(repository: &Path, refs: &Refs) -> Result<(), Error> {
     let packs = repository.join(PACKS);
     std::fs::read_dir(&packs).map_err(|source| unreadable(&packs, source))?;
@@ -44,7 +46,8 @@ pub(crate) fn check_objects(repository: &Path, refs: &Refs) -> Result<(), Error>
     for (id, path) in loose_objects(repository)? {
         check_loose(&id, &path)?;
     }
-    // Git has no exit code for a missing object, so only its words tell. Any other complaint would come from every copy.
+    // Git has no exit code for a missing object, so only its words tell. Any other complaint would
+    // come from every copy.
     walk(repository, refs.all.values()).map_err(|error| {
         let is_missing = MISSING
             .iter()
@@ -57,7 +60,8 @@ pub(crate) fn check_objects(repository: &Path, refs: &Refs) -> Result<(), Error>
     })
 }
 
-/// Visits every object that these lead to. A failure that is not the machine's has the kind [`ErrorKind::Damaged`].
+/// Visits every object that these lead to. A failure that is not the machine's has the kind
+/// [`ErrorKind::Damaged`].
 pub(super) fn walk(
     repository: &Path,
     tips: impl IntoIterator<Item = impl AsRef<str>>,
@@ -74,7 +78,8 @@ pub(super) fn walk(
     .map(drop)
 }
 
-/// The objects that have a file of their own, with their ids. Only a `git` that somebody runs by hand makes them.
+/// The objects that have a file of their own, with their ids. Only a `git` that somebody runs by
+/// hand makes them.
 pub(super) fn loose_objects(repository: &Path) -> Result<Vec<(String, PathBuf)>, Error> {
     let objects = repository.join("objects");
     let mut found = Vec::new();

@@ -24,13 +24,14 @@ use std::{
 /// Each push adds a pack. With more than this many, the small ones are merged.
 const PACKS_MAX: usize = 24;
 pub(super) const PACKS: &str = "objects/pack";
-/// Several pushes can nest directories more deeply than git accepts in one. Such a repository must still be read and copied.
+/// Several pushes can nest directories more deeply than git accepts in one. Such a repository must
+/// still be read and copied.
 const DEEP_TREES: &str = "core.maxTreeDepth=16384";
 /// The largest request of a fetch.
 const WANTS_BYTES_MAX: u64 = 32 << 20;
 
-/// Git has no exit codes for the troubles of its machine, so only its words tell. They are English, because it runs
-/// without a locale.
+/// Git has no exit codes for the troubles of its machine, so only its words tell. They are English,
+/// because it runs without a locale.
 const FULL_DISK: [&str; 2] = ["No space left", "quota exceeded"];
 const MACHINE_ERRORS: [&str; 8] = [
     "Too many open files",
@@ -80,9 +81,11 @@ impl Stderr {
     }
 }
 
-/// A call that no setting of this machine changes, and that starts no program which a repository names.
+/// A call that no setting of this machine changes, and that starts no program which a repository
+/// names.
 pub(super) fn git(repository: &Path, words: &[&str]) -> Command {
-    // With a bare name and a changed environment, the standard library would fork the whole agent for each call.
+    // With a bare name and a changed environment, the standard library would fork the whole agent
+    // for each call.
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
         .map(|directory| directory.join("git"))
@@ -95,7 +98,8 @@ pub(super) fn git(repository: &Path, words: &[&str]) -> Command {
         ("GIT_NO_LAZY_FETCH", "1"),
         ("GIT_ALLOW_PROTOCOL", ""),
     ]);
-    // No check covers the commit graph or the multi-pack index that a `git gc` may leave, so they are not used.
+    // No check covers the commit graph or the multi-pack index that a `git gc` may leave, so they
+    // are not used.
     for setting in [
         "core.fsync=all",
         "core.hooksPath=/dev/null",
@@ -110,7 +114,8 @@ pub(super) fn git(repository: &Path, words: &[&str]) -> Command {
     command
 }
 
-/// Runs `git`. If it ends with an error that is not its machine's, the result has the kind `failure`.
+/// Runs `git`. If it ends with an error that is not its machine's, the result has the kind
+/// `failure`.
 pub(super) fn run_with(
     mut command: Command,
     mut input: impl BufRead + Send + 'static,
@@ -209,7 +214,8 @@ pub(crate) fn create(repository: &Path) -> Result<(), Error> {
     make_directory(&repository.join("refs"))
 }
 
-/// Makes the directory of a write a repository that sees the objects of `base`. What it receives stays apart from those.
+/// Makes the directory of a write a repository that sees the objects of `base`. What it receives
+/// stays apart from those.
 pub(crate) fn prepare(work: &Path, base: Option<&Path>) -> Result<(), Error> {
     for directory in [PACKS, "objects/info", "refs"] {
         fs::create_dir_all(work.join(directory))?;
@@ -348,7 +354,8 @@ pub(crate) fn check_loose_refs(repository: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Gives a repository the refs of a [`Refs::text`], in one step. They are derived from a durable file, so nothing is synced.
+/// Gives a repository the refs of a [`Refs::text`], in one step. They are derived from a durable
+/// file, so nothing is synced.
 pub(crate) fn set_refs(repository: &Path, text: &[u8]) -> Result<(), Error> {
     let text = String::from_utf8_lossy(text);
     let for_git = text.find("\n#").map_or(&*text, |end| &text[..=end]);
@@ -425,8 +432,8 @@ pub(crate) fn tips(wanted: &Refs, has: Option<&Refs>) -> String {
     needed.chain(former).chain(known).collect()
 }
 
-/// Writes a pack. `tips` has a line for each needed object, one with `?` for each that is wanted if it is there, and one
-/// with `^` for each that the receiver has.
+/// Writes a pack. `tips` has a line for each needed object, one with `?` for each that is wanted if
+/// it is there, and one with `^` for each that the receiver has.
 pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Result<(), Error> {
     let present = |mark: char| {
         let ids = tips
@@ -465,7 +472,8 @@ pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Res
     run_with(pack_command(repository), input, output, ErrorKind::Damaged)
 }
 
-/// Deletes every object that these [`tips`] do not lead to. Nothing else may change the repository meanwhile.
+/// Deletes every object that these [`tips`] do not lead to. Nothing else may change the repository
+/// meanwhile.
 pub(crate) fn prune(repository: &Path, tips: &str, work: &Path) -> Result<(), Error> {
     prepare(work, None)?;
     let file = work.join("kept");

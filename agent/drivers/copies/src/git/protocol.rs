@@ -1,4 +1,5 @@
-//! The terms of Git's transports (gitprotocol-pack(5), gitprotocol-http(5)). Only `git` itself reads what a client sends.
+//! The terms of Git's transports (gitprotocol-pack(5), gitprotocol-http(5)). Only `git` itself
+//! reads what a client sends.
 
 use flate2::bufread::GzDecoder;
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,8 @@ pub enum ProtocolVersion {
 }
 
 impl ProtocolVersion {
-    /// The version that a client asks for in the variable `GIT_PROTOCOL`, or in the header `Git-Protocol`.
+    /// The version that a client asks for in the variable `GIT_PROTOCOL`, or in the header
+    /// `Git-Protocol`.
     #[must_use]
     pub fn requested_by(parameters: &str) -> Self {
         if parameters
@@ -96,7 +98,8 @@ impl Exchange {
     }
 }
 
-/// Unzips a request, unless a few bytes would fill the memory. Only its list of refs can shrink much, and not its pack.
+/// Unzips a request, unless a few bytes would fill the memory. Only its list of refs can shrink
+/// much, and not its pack.
 struct Unzipped<R> {
     /// The `Take` counts the bytes that have arrived.
     decoder: GzDecoder<Take<R>>,

@@ -1,5 +1,6 @@
-//! Runs `git receive-pack` on a scratch repository, and decides about the push in its `proc-receive` hook, as Praefect and
-//! Spokes decide in theirs. Git has then read the wire and checked the objects, but has changed no ref. See githooks(5).
+//! Runs `git receive-pack` on a scratch repository, and decides about the push in its
+//! `proc-receive` hook, as Praefect and Spokes decide in theirs. Git has then read the wire and
+//! checked the objects, but has changed no ref. See githooks(5).
 //!
 //! Every function here blocks.
 
@@ -23,8 +24,8 @@ use std::{
 };
 use tenure_core::copies::ItemName;
 
-/// `pre-receive` sees every ref of the push, also those that git has refused. `proc-receive` only connects git with this
-/// process, through file descriptor 3.
+/// `pre-receive` sees every ref of the push, also those that git has refused. `proc-receive` only
+/// connects git with this process, through file descriptor 3.
 const HOOKS: [(&str, &str); 2] = [
     (
         "pre-receive",
@@ -34,7 +35,8 @@ const HOOKS: [(&str, &str); 2] = [
     ),
     ("proc-receive", "#!/bin/sh\ncat <&3 &\nexec cat >&3\n"),
 ];
-/// Moves the socket from stderr to file descriptor 3. Git keeps a client's list of refs in memory, so that gets a limit.
+/// Moves the socket from stderr to file descriptor 3. Git keeps a client's list of refs in memory,
+/// so that gets a limit.
 const LAUNCH: &str = r#"exec 3<&2 2>errors; ulimit -d 4194304; exec "$0" "$@""#;
 
 /// The depth of directories up to which a client with Git's defaults can use a repository.
@@ -153,8 +155,8 @@ impl ReceivePack {
         command
     }
 
-    /// Connects a client with git. `decide` gets the changes and the pack of a push that git has found in order, and the
-    /// client gets its result.
+    /// Connects a client with git. `decide` gets the changes and the pack of a push that git has
+    /// found in order, and the client gets its result.
     pub(crate) fn serve(
         &self,
         exchange: Exchange,

@@ -10,13 +10,15 @@ pub(crate) const ZERO: &str = "0000000000000000000000000000000000000000";
 pub(crate) const BRANCHES: &str = "refs/heads/";
 /// In a [`RefChange`], the name of the default branch's pointer.
 pub(crate) const HEAD: &str = "HEAD";
-/// A push leaves the log after this many later pushes, or after this many later changes of refs that existed.
+/// A push leaves the log after this many later pushes, or after this many later changes of refs
+/// that existed.
 const LOGGED_PUSHES_MAX: usize = 1_000;
 const LOGGED_CHANGES_MAX: usize = 20_000;
 /// The longest text of a [`Refs`]. Storage nodes could not send each other a much longer one.
 const TEXT_BYTES_MAX: usize = 96 << 20;
 
-/// All refs, and their log. Their text is what the catalog's checksum covers, so each copy has the same log.
+/// All refs, and their log. Their text is what the catalog's checksum covers, so each copy has the
+/// same log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refs {
     /// The branch that a clone checks out. It need not exist.
@@ -25,7 +27,8 @@ pub(crate) struct Refs {
     pub(crate) all: BTreeMap<String, String>,
     /// The oldest push first.
     pub(crate) log: Vec<LoggedPush>,
-    /// The latest version at which an operator has ordered the unreachable objects deleted; 0 if none.
+    /// The latest version at which an operator has ordered the unreachable objects deleted; 0 if
+    /// none.
     pub(crate) pruned_at: u64,
     /// The first version. It tells this repository from a removed one of the same name.
     pub(crate) created_at: u64,
@@ -50,7 +53,8 @@ pub struct LoggedPush {
     /// The wall clock of the machine that took the push.
     #[serde(rename = "at_ms")]
     pub at: Timestamp,
-    /// The name in the client's certificate, or else its address. What the client says of itself follows in brackets.
+    /// The name in the client's certificate, or else its address. What the client says of itself
+    /// follows in brackets.
     pub by: String,
     /// Empty if the repository was pruned.
     pub changes: Vec<RefChange>,
@@ -120,7 +124,8 @@ impl Default for Refs {
 }
 
 impl Refs {
-    /// The content of `HEAD`, the lines of `packed-refs`, and the lines that begin with `#`, which only Tenure reads.
+    /// The content of `HEAD`, the lines of `packed-refs`, and the lines that begin with `#`, which
+    /// only Tenure reads.
     pub(crate) fn text(&self) -> Result<Vec<u8>, Error> {
         let mut text = format!("ref: {}\n", self.head);
         for (name, id) in &self.all {
@@ -188,8 +193,8 @@ impl Refs {
         Some(refs)
     }
 
-    /// The refs after a push that makes this version. It applies as a whole or not at all. A change that has already
-    /// happened is no conflict, so a push may be repeated.
+    /// The refs after a push that makes this version. It applies as a whole or not at all. A change
+    /// that has already happened is no conflict, so a push may be repeated.
     pub(crate) fn after(&self, push: &Push, version: u64) -> Result<Self, Error> {
         let invalid = |why: String| Err(ErrorKind::Invalid.error(why));
         let mut names = BTreeSet::new();
@@ -302,7 +307,8 @@ pub(crate) fn is_id(text: &str) -> bool {
             .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// The rules of `git check-ref-format`. Each part must also fit a file name, or a clone could not store the ref.
+/// The rules of `git check-ref-format`. Each part must also fit a file name, or a clone could not
+/// store the ref.
 fn is_name(text: &str) -> bool {
     let is_part = |part: &str| {
         (1..=250).contains(&part.len()) && !part.starts_with('.') && !part.ends_with(".lock")

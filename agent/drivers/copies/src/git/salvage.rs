@@ -1,7 +1,8 @@
 //! Makes one sound repository from the objects of damaged ones. Every function here blocks.
 //!
-//! The damaged copies of each pack are joined first. If git then misses an object in one pack, it tries every other pack that
-//! has it. So all packs go into one repository, and git packs them anew.
+//! The damaged copies of each pack are joined first. If git then misses an object in one pack, it
+//! tries every other pack that has it. So all packs go into one repository, and git packs them
+//! anew.
 
 mod pack;
 #[cfg(test)]
@@ -66,7 +67,8 @@ impl Salvage {
         Ok(salvage)
     }
 
-    /// A pack is named after its content. So the index of any copy fits, and one sound copy makes the others needless.
+    /// A pack is named after its content. So the index of any copy fits, and one sound copy makes
+    /// the others needless.
     fn add_pack(&self, copies: &[PathBuf], name: &str) -> Result<(), Error> {
         let all = || copies.iter().map(|copy| copy.join(PACKS).join(name));
         let index = first_sound(all().map(|path| path.with_extension("idx")))?;
@@ -97,7 +99,8 @@ impl Salvage {
         options: &[&str],
         output: &mut dyn Write,
     ) -> Result<(), Error> {
-        // Git would otherwise copy the stored bytes unchecked, and would stream a large file without trying another pack.
+        // Git would otherwise copy the stored bytes unchecked, and would stream a large file
+        // without trying another pack.
         let words = [
             "-c",
             "core.bigFileThreshold=64g",
@@ -117,7 +120,8 @@ impl Salvage {
         )
     }
 
-    /// Stores all that the refs lead to in the directory of a write, and each commit of their log that can be read.
+    /// Stores all that the refs lead to in the directory of a write, and each commit of their log
+    /// that can be read.
     pub(crate) fn extract(&self, refs: &Refs, work: &Path) -> Result<(), Error> {
         let file = self.pool.join("salvaged");
         let with_log = || refs.all.values().chain(refs.former_tips());
@@ -132,7 +136,8 @@ impl Salvage {
         index_pack(work, BufReader::new(File::open(file)?))
     }
 
-    /// The changes that set each unreadable ref back to its latest readable value in the log, or else delete it.
+    /// The changes that set each unreadable ref back to its latest readable value in the log, or
+    /// else delete it.
     pub(crate) fn retreat(&self, refs: &Refs) -> Result<Vec<RefChange>, Error> {
         let unreadable = self.unreadable(refs.all.values().collect())?;
         let mut changes = Vec::new();

@@ -102,7 +102,8 @@ impl LockedItem<'_> {
         fs::rename(&from, to).map_err(at(&from))
     }
 
-    /// Makes a staged version the current one, and deletes those that it replaces. The catalog must have it.
+    /// Makes a staged version the current one, and deletes those that it replaces. The catalog must
+    /// have it.
     pub(crate) fn commit(&self, id: VersionId) -> Result<(), Error> {
         let staged = Version {
             id,
@@ -121,7 +122,8 @@ impl LockedItem<'_> {
         };
         for other in self.versions()? {
             if other != kept && other.id.version <= kept.id.version {
-                // A removal leaves a gap in the versions. If the name is used again soon, no order to drop ever comes.
+                // A removal leaves a gap in the versions. If the name is used again soon, no order
+                // to drop ever comes.
                 let may_be_removed = other.id.version.saturating_add(1) < kept.id.version;
                 if may_be_removed && other.state == VersionState::Current && !self.is_git() {
                     self.link_into_trash(other)?;
@@ -162,7 +164,8 @@ impl LockedItem<'_> {
         git::set_refs(&self.root, &self.open(version)?.read_to_end()?)
     }
 
-    /// Makes a damaged repository ready to be read. Its clients check each object, and may need none of the bad ones.
+    /// Makes a damaged repository ready to be read. Its clients check each object, and may need
+    /// none of the bad ones.
     pub(crate) fn serve_damaged(&self, id: VersionId) -> Result<(), Error> {
         self.apply_refs(Version {
             id,
@@ -170,7 +173,8 @@ impl LockedItem<'_> {
         })
     }
 
-    /// Deletes the unreachable objects of a repository, if an operator has ordered that since it was last done here.
+    /// Deletes the unreachable objects of a repository, if an operator has ordered that since it
+    /// was last done here.
     pub(crate) fn prune_if_due(&self) -> Result<(), Error> {
         let Some(latest) = self.latest()?.filter(|_| self.is_git()) else {
             return Ok(());
@@ -233,7 +237,8 @@ impl LockedItem<'_> {
         })
     }
 
-    /// Marks a version as damaged. All versions of a repository share their objects, and so their fate.
+    /// Marks a version as damaged. All versions of a repository share their objects, and so their
+    /// fate.
     pub(crate) fn quarantine(&self, id: VersionId, why: &Error) -> Result<(), Error> {
         tracing::warn!(item = %self.name, %why, "the copy on this node is damaged, and has been quarantined. Tenure \
             replaces it if another storage node has an intact copy. Check this disk");
@@ -284,7 +289,8 @@ impl LockedItem<'_> {
         self.link_as_staged(&work, id)
     }
 
-    /// Takes the objects of a push, and stores the new list of refs in the directory of the write. Returns its checksum.
+    /// Takes the objects of a push, and stores the new list of refs in the directory of the write.
+    /// Returns its checksum.
     fn apply_push(&self, attempt: &WriteAttempt, push: &Push) -> Result<Sum, Error> {
         let work = self.local_store.work_directory(attempt.write_id);
         let before = self.base_refs(attempt.base)?;
@@ -301,7 +307,8 @@ impl LockedItem<'_> {
             .receive(attempt.write_id, &mut after.text()?.as_slice())
     }
 
-    /// Makes a fetched version the current one. With `base`, its pack builds on this repository's objects.
+    /// Makes a fetched version the current one. With `base`, its pack builds on this repository's
+    /// objects.
     pub(crate) fn install(
         &self,
         write_id: u64,
@@ -309,7 +316,8 @@ impl LockedItem<'_> {
         base: Option<VersionId>,
     ) -> Result<StoredVersion, Error> {
         let work = self.local_store.work_directory(write_id);
-        // The push of this version may have been staged here during the fetch, and must not go to the trash.
+        // The push of this version may have been staged here during the fetch, and must not go to
+        // the trash.
         if self.is_git() {
             self.commit(id)?;
         }
@@ -322,8 +330,9 @@ impl LockedItem<'_> {
         self.stored(self.current(Some(id))?)
     }
 
-    /// Moves the objects of a write into the repository, if they are complete. Without `before`, the write brings a whole
-    /// repository. `next_version` is the lowest version that the catalog can still accept.
+    /// Moves the objects of a write into the repository, if they are complete. Without `before`,
+    /// the write brings a whole repository. `next_version` is the lowest version that the catalog
+    /// can still accept.
     pub(super) fn take_objects(
         &self,
         work: &Path,
@@ -335,8 +344,8 @@ impl LockedItem<'_> {
         git::check(work, before, after)?;
         let versions = self.versions()?;
         if before.is_none() {
-            // A repository that is only staged may belong to a first push that is under way. Any other is a leftover,
-            // whose packs nobody has verified.
+            // A repository that is only staged may belong to a first push that is under way. Any
+            // other is a leftover, whose packs nobody has verified.
             let may_still_win = versions
                 .iter()
                 .all(|version| version.state == VersionState::Staged)
@@ -351,7 +360,8 @@ impl LockedItem<'_> {
         git::link_packs(work, &self.root)
     }
 
-    /// Reads the objects of a staged repository. Its write may have failed long ago, and no schedule verifies it.
+    /// Reads the objects of a staged repository. Its write may have failed long ago, and no
+    /// schedule verifies it.
     fn has_damaged_objects(&self) -> Result<bool, Error> {
         // Git could not open a repository that has lost its `HEAD`, and every repair would fail.
         git::create(&self.root)?;
@@ -381,8 +391,8 @@ impl LockedItem<'_> {
         self.stored(version)
     }
 
-    /// Stages what the disk has now under a new version, whatever its checksum was. A damaged repository is made
-    /// anew from the objects in `remains`, and is an error without them.
+    /// Stages what the disk has now under a new version, whatever its checksum was. A damaged
+    /// repository is made anew from the objects in `remains`, and is an error without them.
     pub(crate) fn relabel(
         &self,
         version: u64,
@@ -424,7 +434,8 @@ impl LockedItem<'_> {
 
     /// The refs that the repository has now.
     fn recover_refs(&self, best: Option<Version>) -> Result<Refs, Error> {
-        // A power cut may have emptied `packed-refs`. Refs that somebody has set by hand count on top of it.
+        // A power cut may have emptied `packed-refs`. Refs that somebody has set by hand count on
+        // top of it.
         let listed = best.and_then(|best| self.refs(best).ok());
         if let Some(refs) = &listed {
             git::set_refs(&self.root, &refs.text()?)?;
@@ -443,7 +454,8 @@ impl LockedItem<'_> {
         })
     }
 
-    /// Replaces a damaged repository by its readable part. The log says which refs had to be set back for that.
+    /// Replaces a damaged repository by its readable part. The log says which refs had to be set
+    /// back for that.
     fn keep_readable(
         &self,
         refs: &Refs,

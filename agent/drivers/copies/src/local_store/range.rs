@@ -1,7 +1,7 @@
 //! Reads a part of a file, and still sends no byte unchecked.
 //!
-//! The catalog has only the hash of the whole file. So the first such read checks the whole file, and remembers the hash of
-//! each chunk for the later ones.
+//! The catalog has only the hash of the whole file. So the first such read checks the whole file,
+//! and remembers the hash of each chunk for the later ones.
 
 use super::VersionReader;
 use crate::{Error, item::VersionId, stream::CHUNK};
@@ -22,7 +22,8 @@ pub(crate) enum ByteRange {
 }
 
 impl ByteRange {
-    /// None for several ranges, and for anything malformed. The whole file is a valid answer to those.
+    /// None for several ranges, and for anything malformed. The whole file is a valid answer to
+    /// those.
     pub(crate) fn parse(header: &str) -> Option<Self> {
         let number = |text: &str| {
             let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());

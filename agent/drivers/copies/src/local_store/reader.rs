@@ -31,7 +31,8 @@ impl VersionReader {
         })
     }
 
-    /// The next chunk, which is empty at the end. Fails in place of the last chunk if the checksum differs.
+    /// The next chunk, which is empty at the end. Fails in place of the last chunk if the checksum
+    /// differs.
     pub(crate) fn next_chunk(&mut self) -> Result<Vec<u8>, Error> {
         let length = self
             .size

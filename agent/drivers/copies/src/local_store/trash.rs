@@ -1,4 +1,5 @@
-//! Copies that were removed or replaced. Each lies in `.tenure/trash/NANOSECONDS/`, under its escaped name.
+//! Copies that were removed or replaced. Each lies in `.tenure/trash/NANOSECONDS/`, under its
+//! escaped name.
 
 use super::{
     DATA_FILE, LocalStore, LockedItem, Version, VersionReader, VersionState,
@@ -101,7 +102,8 @@ impl LockedItem<'_> {
         fs::rename(&self.root, self.place_in_trash()?).map_err(at(&self.root))
     }
 
-    /// Keeps a version of a removed item whose directory must stay, because a later write may need it.
+    /// Keeps a version of a removed item whose directory must stay, because a later write may need
+    /// it.
     pub(super) fn link_into_trash(&self, version: Version) -> Result<(), Error> {
         let root = self.place_in_trash()?;
         if self.is_git() {
@@ -117,8 +119,8 @@ impl LockedItem<'_> {
         sync(&directory)
     }
 
-    /// Checks a copy in the trash, and stages it under a new version. Its files are linked, so this takes no space, and
-    /// leaves the trash as it is.
+    /// Checks a copy in the trash, and stages it under a new version. Its files are linked, so this
+    /// takes no space, and leaves the trash as it is.
     pub(crate) fn restore(&self, id: VersionId, version: u64) -> Result<StoredVersion, Error> {
         if self.latest()?.is_some() {
             return Err(ErrorKind::Raced.error(format!(

@@ -24,8 +24,8 @@ pub(super) struct Authorizer {
 }
 
 impl Authorizer {
-    /// Asks the servers about a caller. While none answers, reads go on for the other storage nodes, and for those who were
-    /// admitted before.
+    /// Asks the servers about a caller. While none answers, reads go on for the other storage
+    /// nodes, and for those who were admitted before.
     pub(super) async fn authorize(
         &self,
         gateway: &Gateway,

@@ -329,8 +329,8 @@ impl Port {
             .header(ID_HEADER, id.to_string())
             .header(header::CONTENT_TYPE, "application/octet-stream");
         let part = range_of(id.version).map(|range| range.within(size));
-        // The first chunk is checked before the answer begins, so that the gateway can still ask another storage node. That
-        // of a range may need the whole file read.
+        // The first chunk is checked before the answer begins, so that the gateway can still ask
+        // another storage node. That of a range may need the whole file read.
         let is_checked_first =
             part.as_ref().is_none_or(|part| part.is_empty()) || size <= CHECKED_AHEAD_MAX;
         let (length, mut next): (u64, NextChunk) = match part {

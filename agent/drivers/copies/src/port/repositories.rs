@@ -1,4 +1,5 @@
-//! Git's smart HTTP, and the requests of `tenure copies git-shell`. The bytes pass on to `git` on a node with a copy.
+//! Git's smart HTTP, and the requests of `tenure copies git-shell`. The bytes pass on to `git` on a
+//! node with a copy.
 
 use super::{Caller, files};
 use crate::{
@@ -105,7 +106,8 @@ pub(super) async fn serve_http(
     let GitRequest {
         exchange, protocol, ..
     } = request;
-    // A storage node answers before it reads. So each one that is tried gets a new pipe, and only the last gets the data.
+    // A storage node answers before it reads. So each one that is tried gets a new pipe, and only
+    // the last gets the data.
     let mut last_pipe = None;
     let input = || {
         if exchange == Exchange::Advertise {
@@ -152,7 +154,8 @@ pub(super) async fn serve_http(
     respond(&request, answer).await
 }
 
-/// Some clients stop sending when the response begins. So it begins only when git has something to say.
+/// Some clients stop sending when the response begins. So it begins only when git has something to
+/// say.
 async fn respond(request: &GitRequest, answer: Response<Body>) -> Result<Response<Body>, Error> {
     let mut answer = answer.into_body().into_data_stream();
     let first = stream::next(&mut answer, IDLE_MAX).await.map_err(|error| {

@@ -38,7 +38,8 @@ impl Turns {
 
     fn share_of(&self, caller: String) -> Arc<Semaphore> {
         let mut shares = self.of_caller.lock();
-        // Each request that runs or waits has a reference. Without this line, the map would grow with each new caller.
+        // Each request that runs or waits has a reference. Without this line, the map would grow
+        // with each new caller.
         shares.retain(|_, share| Arc::strong_count(share) > 1);
         let unused = || Arc::new(Semaphore::new(REQUESTS_PER_CALLER_MAX));
         shares.entry(caller).or_insert_with(unused).clone()

@@ -1,8 +1,9 @@
 //! Verifies the repository on this node's disk before a new copy is built on it.
 //!
-//! A repair or a push sends only the objects that the repository lacks. But the schedule verifies only the copies that
-//! count, so a repository that a restore or a drop has left behind may have been damaged for any length of time. Without
-//! this check it would count as a new copy, and a drain would delete a sound one in exchange.
+//! A repair or a push sends only the objects that the repository lacks. But the schedule verifies
+//! only the copies that count, so a repository that a restore or a drop has left behind may have
+//! been damaged for any length of time. Without this check it would count as a new copy, and a
+//! drain would delete a sound one in exchange.
 
 use super::{SERVERS_WITHIN, StorageServer};
 use crate::Error;
@@ -32,9 +33,9 @@ pub(super) enum Base {
 struct SoundUntil(Option<Instant>);
 
 impl SoundUntil {
-    /// A large and busy repository falls behind during each reading, so it would never catch up if each attempt began
-    /// with one. The result holds for twice the time of the reading, up to [`REUSE_MAX`], so a small repository is
-    /// almost always read again.
+    /// A large and busy repository falls behind during each reading, so it would never catch up if
+    /// each attempt began with one. The result holds for twice the time of the reading, up to
+    /// [`REUSE_MAX`], so a small repository is almost always read again.
     fn after_reading(took: Duration) -> Self {
         Self(Some(Instant::now() + REUSE_MAX.min(2 * took)))
     }
@@ -84,8 +85,9 @@ impl StorageServer {
 
     /// Whether the catalog knows of no data of this item on this node, or cannot be asked.
     ///
-    /// A copy that has only missed a write is not new. The next write may need it at once, as in a rolling restart.
-    /// But if the item has enough `fresh_copies` without it, it has been replaced, and would displace one of them.
+    /// A copy that has only missed a write is not new. The next write may need it at once, as in a
+    /// rolling restart. But if the item has enough `fresh_copies` without it, it has been replaced,
+    /// and would displace one of them.
     pub(super) async fn may_be_new_copy(&self, name: &ItemName, fresh_copies: usize) -> bool {
         let copies = &self.gateway.copies;
         let lookup = copies.items(slice::from_ref(name), Consistency::Linearizable);

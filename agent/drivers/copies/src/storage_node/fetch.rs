@@ -39,7 +39,8 @@ struct LocalRefs {
 }
 
 impl StorageServer {
-    /// Brings a repository that is behind up to a write's base. Without this, a busy one might never be fresh again.
+    /// Brings a repository that is behind up to a write's base. Without this, a busy one might
+    /// never be fresh again.
     pub(crate) async fn catch_up(
         self: &Arc<Self>,
         name: &ItemName,
@@ -154,7 +155,8 @@ impl StorageServer {
         body: Body,
     ) -> Result<Response<Body>, Error> {
         let request = PeerRequest::Item(name.clone(), request);
-        // The agent reports progress while an order runs. So the leader would never end a fetch from a source that hangs.
+        // The agent reports progress while an order runs. So the leader would never end a fetch
+        // from a source that hangs.
         let answer = timeout(
             IDLE_MAX,
             self.gateway.peer_client.send(source, &request, body),

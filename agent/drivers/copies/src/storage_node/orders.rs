@@ -91,8 +91,9 @@ impl StorageServer {
         self.fetch(name, id, source, base).await
     }
 
-    /// Promise 11: fails unless the item is removed, or another storage node has just read a sound copy. The catalog may count
-    /// copies that are dead or rotten. Returns the version of that copy.
+    /// Promise 11: fails unless the item is removed, or another storage node has just read a sound
+    /// copy. The catalog may count copies that are dead or rotten. Returns the version of that
+    /// copy.
     pub(super) async fn ensure_another_copy(
         &self,
         name: &ItemName,
@@ -125,7 +126,8 @@ impl StorageServer {
         )))
     }
 
-    /// Sets a version aside that is above the catalog's. It is from another catalog, and would block every repair.
+    /// Sets a version aside that is above the catalog's. It is from another catalog, and would
+    /// block every repair.
     async fn yield_to_catalog(self: &Arc<Self>, name: &ItemName) -> Result<(), Error> {
         let Some(on_disk) = self.with_item(name, |item| item.latest()).await? else {
             return Ok(());

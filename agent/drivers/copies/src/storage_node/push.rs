@@ -1,4 +1,5 @@
-//! Takes a push: `git receive-pack` reads it on this node, and it then becomes a write like any other.
+//! Takes a push: `git receive-pack` reads it on this node, and it then becomes a write like any
+//! other.
 
 use super::StorageServer;
 use crate::{
@@ -81,7 +82,8 @@ impl IncomingPush {
             ));
             Ok(())
         });
-        // The client waits neither for the operator's program nor for the deletion of the scratch repository.
+        // The client waits neither for the operator's program nor for the deletion of the scratch
+        // repository.
         runtime.spawn_blocking(move || self.conclude(exchange, applied));
         outcome
     }

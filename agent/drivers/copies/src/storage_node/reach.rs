@@ -1,4 +1,5 @@
-//! Finds a storage node whose agent is well, but whose port cannot be reached. Writes would go on without it, unnoticed.
+//! Finds a storage node whose agent is well, but whose port cannot be reached. Writes would go on
+//! without it, unnoticed.
 
 use super::StorageServer;
 use std::time::Duration;
@@ -10,7 +11,8 @@ const PROBE_EVERY: Duration = Duration::from_secs(2);
 const FAILURES_MAX: u32 = 5;
 
 impl StorageServer {
-    /// Each storage node probes only the next healthy one, so that the cost does not grow with their number.
+    /// Each storage node probes only the next healthy one, so that the cost does not grow with
+    /// their number.
     pub(crate) async fn probe_neighbour_forever(&self) {
         let mut failures = 0_u32;
         loop {

@@ -23,7 +23,8 @@ use tokio::time::{Instant, timeout};
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 impl StorageServer {
-    /// Rebuilds the version `id` from what all storage nodes have. None if that fails, or is not needed.
+    /// Rebuilds the version `id` from what all storage nodes have. None if that fails, or is not
+    /// needed.
     ///
     /// A hopeless repository takes at most a twentieth of the time.
     pub(super) async fn salvage(
@@ -55,7 +56,8 @@ impl StorageServer {
         outcome.ok()
     }
 
-    /// Stages what this node has of an item under a new version. A repository gets what it lacks from the other copies.
+    /// Stages what this node has of an item under a new version. A repository gets what it lacks
+    /// from the other copies.
     pub(crate) async fn relabel(
         self: &Arc<Self>,
         name: &ItemName,

@@ -25,8 +25,8 @@ pub(super) enum SweepOutcome {
 impl StorageServer {
     /// Compares the versions on the disk with the catalog, and makes up for missed commits.
     ///
-    /// A fresh copy that the disk lacks becomes a suspect: the leader cannot see that a disk was set back during a short
-    /// restart.
+    /// A fresh copy that the disk lacks becomes a suspect: the leader cannot see that a disk was
+    /// set back during a short restart.
     pub(super) async fn sweep(self: &Arc<Self>) -> Result<SweepOutcome, Error> {
         self.ensure_usable(Access::Write)?;
         let on_disk = self

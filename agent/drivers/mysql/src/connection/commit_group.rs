@@ -1,8 +1,8 @@
 //! The order in which the agent ends connections that commit.
 //!
-//! MariaDB commits in groups. One connection of a group waits for the replica on behalf of all. `KILL` of that
-//! connection ends the wait, and MariaDB tells the other clients that their commits succeeded. No replica has them.
-//! So the agent ends the waiting connection last.
+//! MariaDB commits in groups. One connection of a group waits for the replica on behalf of all.
+//! `KILL` of that connection ends the wait, and MariaDB tells the other clients that their commits
+//! succeeded. No replica has them. So the agent ends the waiting connection last.
 
 use crate::facts::row::{Answers, Row};
 
@@ -11,7 +11,8 @@ pub(crate) fn waits_for_replicas(state: &str) -> bool {
     state.to_lowercase().contains("semi-sync ack")
 }
 
-/// The ids in a list of connections, with the waiting ones last. The list has the columns `id` and `state`.
+/// The ids in a list of connections, with the waiting ones last. The list has the columns `id` and
+/// `state`.
 pub(crate) fn waiting_last(answers: &Answers) -> Vec<u64> {
     let mut rows: Vec<&Row> = answers.iter().flatten().collect();
     rows.sort_by_key(|row| waits_for_replicas(row.text("state")));

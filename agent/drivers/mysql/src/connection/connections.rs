@@ -1,9 +1,10 @@
-//! The agent's connections: one for observations, one for steps, and one to another instance. So a fence never waits
-//! for a query of an observation.
+//! The agent's connections: one for observations, one for steps, and one to another instance. So a
+//! fence never waits for a query of an observation.
 //!
-//! A frozen instance may still have an unanswered statement in its socket, or one that waits for a lock. It
-//! could run this statement after a later one. So the connection for steps holds a named lock. A new one first ends
-//! the holder of that lock, and waits until it is gone. That covers the statements of an earlier agent too.
+//! A frozen instance may still have an unanswered statement in its socket, or one that waits for a
+//! lock. It could run this statement after a later one. So the connection for steps holds a named
+//! lock. A new one first ends the holder of that lock, and waits until it is gone. That covers the
+//! statements of an earlier agent too.
 
 use std::time::Duration;
 
@@ -23,8 +24,8 @@ use crate::sql::{self, Change, Query};
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// How long the agent waits for another instance when it checks whether that one is alive.
 const SEES_WITHIN: Duration = Duration::from_millis(150);
-/// The error of a missing right. A connection keeps the rights that its account had at login, so the agent
-/// then connects again.
+/// The error of a missing right. A connection keeps the rights that its account had at login, so
+/// the agent then connects again.
 const DENIED: u16 = 1227;
 /// The error of an unknown connection.
 const NO_THREAD: u16 = 1094;
@@ -120,7 +121,8 @@ impl Connections {
         self.send_once(Request::Query(query), within).await
     }
 
-    /// Makes a change that is safe to repeat. Connects again if the connection turns out to be closed.
+    /// Makes a change that is safe to repeat. Connects again if the connection turns out to be
+    /// closed.
     pub(crate) async fn execute(
         &mut self,
         change: &Change,
@@ -131,7 +133,8 @@ impl Connections {
             .map(drop)
     }
 
-    /// Like [`Self::execute`], on the connection for observations. The server may have no room for another one.
+    /// Like [`Self::execute`], on the connection for observations. The server may have no room for
+    /// another one.
     pub(crate) async fn execute_watching(
         &mut self,
         change: &Change,
@@ -282,8 +285,8 @@ impl Connections {
         answered
     }
 
-    /// Whether another instance answers. A frozen process still accepts connections, so only an answer counts. An
-    /// error is an answer too.
+    /// Whether another instance answers. A frozen process still accepts connections, so only an
+    /// answer counts. An error is an answer too.
     pub(crate) async fn answers(&mut self, other: &Endpoint) -> bool {
         let answered = timeout(SEES_WITHIN, self.query(On::Other(other), &sql::ping())).await;
         answered.is_ok_and(|answer| answer.as_ref().err().is_none_or(ConnectionError::is_answer))
@@ -330,7 +333,8 @@ pub(super) async fn end_connections(
     until: Instant,
 ) -> Result<(), ConnectionError> {
     let left = || until.saturating_duration_since(Instant::now());
-    // One of these connections may wait for replicas on behalf of clients. These clients must be ended first.
+    // One of these connections may wait for replicas on behalf of clients. These clients must be
+    // ended first.
     let clients = conn.query(&sql::commits_behind(ids), left()).await?;
     for id in commit_group::waiting_last(&clients).iter().chain(ids) {
         match send(&mut conn.conn, Request::Change(&sql::kill(*id)), left()).await {

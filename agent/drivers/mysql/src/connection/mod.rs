@@ -1,4 +1,5 @@
-//! Connections to instances. The agent sends the statements of `sql.rs` as text, and gets rows of text.
+//! Connections to instances. The agent sends the statements of `sql.rs` as text, and gets rows of
+//! text.
 
 pub(crate) mod commit_group;
 mod connections;
@@ -31,7 +32,8 @@ fn store_error(error: Error) -> ConnectionError {
     let denied =
         |why: &dyn std::fmt::Display| ConnectionError::Denied(Denial::Login(format!("TLS: {why}")));
     match error {
-        // A TLS error is an answer. If it counted as silence, an expired certificate would cause a failover.
+        // A TLS error is an answer. If it counted as silence, an expired certificate would cause a
+        // failover.
         Error::Io(IoError::Io(why))
             if why
                 .get_ref()
@@ -65,7 +67,8 @@ pub(crate) fn at_login(error: ConnectionError) -> ConnectionError {
     };
     let why = format!("{message} (error {code})");
     match code {
-        // Too many connections in total or for this user, or too many failed connections from this host.
+        // Too many connections in total or for this user, or too many failed connections from this
+        // host.
         1040 | 1129 | 1203 | 1226 => ConnectionError::Denied(Denial::Full(why)),
         // A wrong name or password, an expired password, or a locked host or account.
         1045 | 1130 | 1524 | 1698 | 1820 | 1862 | 3118 | 4151 => {
@@ -166,8 +169,8 @@ impl Connector {
         self.place.connect(Instant::now() + self.within).await
     }
 
-    /// Connects and logs in. Unlike [`Self::open`], this does not identify the server process. If the instance refuses
-    /// the login, this retries with a changed password or certificate.
+    /// Connects and logs in. Unlike [`Self::open`], this does not identify the server process. If
+    /// the instance refuses the login, this retries with a changed password or certificate.
     pub(crate) async fn conn(&self) -> Result<Conn, ConnectionError> {
         match self.logged_in().await {
             Err(ConnectionError::Denied(Denial::Login(_))) if self.has_new_login() => {
@@ -256,7 +259,8 @@ impl Connector {
         let id = match (&process, known) {
             (Some(process), _) => Some(process.local.id),
             (None, Some(_)) => process::id(pid_file, self.place.port, uptime.unwrap_or(0)),
-            // Another node's server may have the same path for its file as the server on this machine.
+            // Another node's server may have the same path for its file as the server on this
+            // machine.
             (None, None) => None,
         };
         Ok(Connection {
@@ -275,8 +279,9 @@ impl Connector {
 
 /// Sends several statements at once, and gives the rows of each.
 ///
-/// The server stops at the first statement that fails. The error arrives after the answers to the statements
-/// before it. Unless every answer is read, the client library keeps the error for the next call.
+/// The server stops at the first statement that fails. The error arrives after the answers to the
+/// statements before it. Unless every answer is read, the client library keeps the error for the
+/// next call.
 async fn statements(conn: &mut Conn, text: &str) -> Result<Answers, Error> {
     let mut result = conn.query_iter(text).await?;
     let mut answers = Vec::new();
@@ -289,18 +294,20 @@ async fn statements(conn: &mut Conn, text: &str) -> Result<Answers, Error> {
     Ok(answers)
 }
 
-/// A connection for statements, for one caller at a time. A caller that does not wait for its answer must
-/// drop the connection. Otherwise the next caller would get the late answer.
+/// A connection for statements, for one caller at a time. A caller that does not wait for its
+/// answer must drop the connection. Otherwise the next caller would get the late answer.
 #[derive(Debug)]
 pub(crate) struct Connection {
     conn: Conn,
     pub(crate) dialect: Dialect,
-    /// Identifies the server process behind this connection. Compare two values with [`process::is_same`].
+    /// Identifies the server process behind this connection. Compare two values with
+    /// [`process::is_same`].
     pub(crate) run: String,
     pub(crate) pid_file: String,
     /// The process of the agent's own instance, if it runs on this machine.
     pub(crate) process: Option<Process>,
-    /// The id of the instance's process. It is known even if the agent has no rights over the process.
+    /// The id of the instance's process. It is known even if the agent has no rights over the
+    /// process.
     pub(crate) id: Option<i32>,
 }
 
@@ -332,7 +339,8 @@ impl Connection {
             .map(drop)
     }
 
-    /// Changes the server. The server stops at the first statement that fails. The statements before it are done.
+    /// Changes the server. The server stops at the first statement that fails. The statements
+    /// before it are done.
     pub(crate) async fn execute(
         &mut self,
         change: &Change,
@@ -365,7 +373,8 @@ async fn send(
     {
         match timeout(within, statements(conn, clean_up.text())).await {
             Ok(Ok(_)) => {}
-            // The connection is now in an unknown state. Both errors below make the caller drop the connection.
+            // The connection is now in an unknown state. Both errors below make the caller drop the
+            // connection.
             Ok(Err(error)) => {
                 return Err(ConnectionError::Unreachable(format!(
                     "{refused}. After that, the agent could not end the transaction or turn the binary log on again \
@@ -378,8 +387,8 @@ async fn send(
     Err(refused)
 }
 
-/// Reads on the warm connection. Connects again if there is none, or if it turns out to be closed. Keeps the connection if
-/// the instance answers.
+/// Reads on the warm connection. Connects again if there is none, or if it turns out to be closed.
+/// Keeps the connection if the instance answers.
 pub(crate) async fn query_warm(
     warm: &mut Option<Connection>,
     connector: &Connector,

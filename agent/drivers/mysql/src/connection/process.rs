@@ -1,5 +1,5 @@
-//! Identifies each run of a server, because MariaDB and MySQL have no run id. On this machine the agent uses
-//! the process. On other machines it uses the start time.
+//! Identifies each run of a server, because MariaDB and MySQL have no run id. On this machine the
+//! agent uses the process. On other machines it uses the start time.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,8 +16,8 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// The process that wrote this file, if it also holds the socket that listens on the port. Must be called
-    /// within a tokio runtime.
+    /// The process that wrote this file, if it also holds the socket that listens on the port. Must
+    /// be called within a tokio runtime.
     pub(crate) fn find(pid_file: &str, port: u16) -> Option<Self> {
         let id = read_id(pid_file)?;
         let local = LocalProcess::find(id, port)?;
@@ -28,8 +28,9 @@ impl Process {
 
 /// The process that was found last. All clones share it.
 ///
-/// [`Process::find`] makes Linux walk its whole table of sockets, which blocks the agent for 5 to 10 ms. A change of
-/// primary opens up to three connections, so the agent searches only once for each process.
+/// [`Process::find`] makes Linux walk its whole table of sockets, which blocks the agent for 5 to
+/// 10 ms. A change of primary opens up to three connections, so the agent searches only once for
+/// each process.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KnownProcess(Arc<Mutex<Option<Process>>>);
 
@@ -61,7 +62,8 @@ pub(crate) fn id(pid_file: &str, port: u16, uptime_s: u64) -> Option<i32> {
 }
 
 const BEGAN: &str = "began ";
-/// By how many seconds two calculated starts of one run may differ, because the server counts whole seconds.
+/// By how many seconds two calculated starts of one run may differ, because the server counts whole
+/// seconds.
 const BEGAN_APART: u64 = 2;
 
 /// The name of a run whose process is not known: the time of its start, by the wall clock.
@@ -71,11 +73,11 @@ pub(crate) fn began(uptime_s: u64) -> String {
     format!("{BEGAN}{}", now.saturating_sub(uptime_s))
 }
 
-/// Whether two names belong to the same run. This misses a quick restart on another machine, but the agent
-/// still sees that its connections broke.
+/// Whether two names belong to the same run. This misses a quick restart on another machine, but
+/// the agent still sees that its connections broke.
 ///
-/// The agent may find the process at one login and miss it at the next. Then it compares the times of the
-/// start. Otherwise it would take a running server for a restarted one.
+/// The agent may find the process at one login and miss it at the next. Then it compares the times
+/// of the start. Otherwise it would take a running server for a restarted one.
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
     let calculated = |name: &str| name.strip_prefix(BEGAN)?.parse::<u64>().ok();
     let second = |name: &str| calculated(name).or_else(|| pid::began(name));

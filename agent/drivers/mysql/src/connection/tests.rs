@@ -1,4 +1,5 @@
-//! Tests what the agent sends and how it reads the answers, with a server that answers from a script.
+//! Tests what the agent sends and how it reads the answers, with a server that answers from a
+//! script.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -46,7 +47,8 @@ async fn receive(stream: &mut TcpStream) -> Option<Vec<u8>> {
 
 fn greeting() -> Vec<u8> {
     let mut body = b"\x0a8.0.0\0\x01\0\0\0abcdefgh\0".to_vec();
-    // The protocol of 4.1, transactions, long passwords; several statements, several results, plug-ins.
+    // The protocol of 4.1, transactions, long passwords; several statements, several results,
+    // plug-ins.
     body.extend([0x01, 0xa2, 33, LAST, 0, 0x0b, 0x00, 21]);
     body.extend([0; 10]);
     body.extend(b"ijklmnopqrst\0mysql_native_password\0");

@@ -1,9 +1,9 @@
-//! The accounts that the agent relies on. The agent compares each account with its specification, and repairs any
-//! difference.
+//! The accounts that the agent relies on. The agent compares each account with its specification,
+//! and repairs any difference.
 //!
-//! Without this, an account that expired, was dropped or lost its right would keep every replica away. The
-//! agent changes only what differs. It never sets the same password twice, because servers that check for
-//! reuse refuse that.
+//! Without this, an account that expired, was dropped or lost its right would keep every replica
+//! away. The agent changes only what differs. It never sets the same password twice, because
+//! servers that check for reuse refuse that.
 //!
 //! Each server has its own accounts, so these statements stay out of the binary log.
 
@@ -31,7 +31,8 @@ pub(crate) struct Account {
     pub(crate) is_lasting: bool,
     /// Whether its password has expired, and must be set again.
     pub(crate) is_expired: bool,
-    /// Whether the account's password differs from the derived one. False if the server hides the hash.
+    /// Whether the account's password differs from the derived one. False if the server hides the
+    /// hash.
     pub(crate) is_foreign: bool,
     /// Whether the account has the privileges that it needs.
     pub(crate) is_granted: bool,
@@ -81,7 +82,8 @@ impl fmt::Display for AccountChange {
 pub(crate) struct AccountRules<'a> {
     /// The user of all agents.
     pub(crate) agent: &'a str,
-    /// Only these replicas may log in. Without that list, each account stays locked or unlocked as it is.
+    /// Only these replicas may log in. Without that list, each account stays locked or unlocked as
+    /// it is.
     pub(crate) members: Option<&'a BTreeSet<String>>,
     pub(crate) needs_tls: bool,
 }
@@ -114,7 +116,8 @@ fn changes(found: &[Account], spec: &AccountSpec, rules: AccountRules<'_>) -> Ve
         if account.host == "%" {
             known = Some(account);
         } else {
-            // The server prefers an account with a named host to '%'. So a login would use this other account.
+            // The server prefers an account with a named host to '%'. So a login would use this
+            // other account.
             let host = account.host.clone();
             changes.push(AccountChange::DropDuplicate { host });
         }
@@ -145,8 +148,8 @@ fn changes(found: &[Account], spec: &AccountSpec, rules: AccountRules<'_>) -> Ve
     changes
 }
 
-/// The account with which the instance at an endpoint logs in at its primary. The name contains a digest of the
-/// endpoint, because MySQL allows only short names.
+/// The account with which the instance at an endpoint logs in at its primary. The name contains a
+/// digest of the endpoint, because MySQL allows only short names.
 pub(crate) fn replica_user(endpoint: &tenure_core::Endpoint) -> String {
     let mut digest = tenure_core::Digest::new();
     digest.update(endpoint.as_str().as_bytes());

@@ -58,7 +58,8 @@ pub(crate) fn compare(dialect: Dialect, own: &DataSet, theirs: &DataSet) -> Opti
     }
 }
 
-/// Compares two MySQL instances by their GTID sets. These sets name every transaction, unless a GTID was used twice.
+/// Compares two MySQL instances by their GTID sets. These sets name every transaction, unless a
+/// GTID was used twice.
 fn by_sets(own: &DataSet, theirs: &DataSet) -> Comparison {
     let reliable = before_reuse(own, theirs);
     let alone = own
@@ -71,12 +72,13 @@ fn by_sets(own: &DataSet, theirs: &DataSet) -> Comparison {
     }
 }
 
-/// The primary's transactions before the first epoch whose GTIDs stand for other transactions at the instance. None if
-/// there is no such epoch.
+/// The primary's transactions before the first epoch whose GTIDs stand for other transactions at
+/// the instance. None if there is no such epoch.
 ///
-/// A server that has lost its latest transactions, by a rewind, a copy or a restore, uses their GTIDs again when it
-/// becomes primary. An instance that still has the lost ones would skip the new ones without any error. The first of those
-/// is the row of the epoch. So such an instance has the GTID of a row that it lacks.
+/// A server that has lost its latest transactions, by a rewind, a copy or a restore, uses their
+/// GTIDs again when it becomes primary. An instance that still has the lost ones would skip the new
+/// ones without any error. The first of those is the row of the epoch. So such an instance has the
+/// GTID of a row that it lacks.
 fn before_reuse(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     // Before an adoption, clients write between the agent's reading and its row.
     own.lineage.epoch()?;
@@ -86,8 +88,9 @@ fn before_reuse(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     for change in changes.take_while(|change| !own.lineage.has(change.epoch)) {
         let beginning = Gtids::read(Dialect::MySql, &change.gtids)?;
         let mut added = end.without(&beginning);
-        // An epoch may also have empty transactions with the GTIDs of others. Only the latest one has a known author,
-        // so in an earlier one the first GTID of any source may be that of the row.
+        // An epoch may also have empty transactions with the GTIDs of others. Only the latest one
+        // has a known author, so in an earlier one the first GTID of any source may be that of the
+        // row.
         if Some(change.epoch) == theirs.lineage.epoch() {
             added = added.written_by(&theirs.author);
         }
@@ -100,10 +103,11 @@ fn before_reuse(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     reused
 }
 
-/// The latest point at which two histories of MariaDB can have forked, if each has epochs and they share none.
+/// The latest point at which two histories of MariaDB can have forked, if each has epochs and they
+/// share none.
 ///
-/// A server with a new data directory counts from 1 again, under its old `server_id`. So by the logs alone, an instance
-/// with its earlier transactions would only seem to be behind.
+/// A server with a new data directory counts from 1 again, under its old `server_id`. So by the
+/// logs alone, an instance with its earlier transactions would only seem to be behind.
 fn before_unshared_epochs(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     own.lineage.epoch()?;
     let oldest = theirs.lineage.changes().last()?;
@@ -115,9 +119,9 @@ fn before_unshared_epochs(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     Gtids::read(Dialect::MariaDb, &first.gtids)
 }
 
-/// The point up to which two histories are the same, by the latest epoch that both record. In each history
-/// this epoch ends where the next one began, or at the latest transaction. The earlier of the two ends
-/// counts.
+/// The point up to which two histories are the same, by the latest epoch that both record. In each
+/// history this epoch ends where the next one began, or at the latest transaction. The earlier of
+/// the two ends counts.
 fn by_epochs(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     let shared = own.lineage.changes().iter().map(|change| change.epoch);
     let epoch = shared.filter(|epoch| theirs.lineage.has(*epoch)).max()?;
@@ -136,10 +140,10 @@ fn by_epochs(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
 
 /// Whether the instance's latest transaction of some domain is one that the primary never had.
 ///
-/// `FLUSH PRIVILEGES` on a replica logs such a transaction. It takes the number of the primary's next
-/// transaction. So by numbers and epochs alone, the replica only seems to be behind. The primary knows a
-/// transaction if its log names it, or if an epoch ended with it. The epochs are needed because the log of a
-/// copied server is empty at first.
+/// `FLUSH PRIVILEGES` on a replica logs such a transaction. It takes the number of the primary's
+/// next transaction. So by numbers and epochs alone, the replica only seems to be behind. The
+/// primary knows a transaction if its log names it, or if an epoch ended with it. The epochs are
+/// needed because the log of a copied server is empty at first.
 fn has_strays(own: &DataSet, theirs: &DataSet) -> bool {
     let (Gtids::Latest(latest), Some(written)) = (&own.gtids, BinlogState::read(&theirs.written))
     else {
@@ -212,8 +216,8 @@ mod tests {
         }
     }
 
-    /// Only this instance has 0-1-105 to 0-1-110. Server 1 became primary again later, and wrote up to
-    /// 0-1-130. So by sequence numbers and servers alone, the instance only seems to be behind.
+    /// Only this instance has 0-1-105 to 0-1-110. Server 1 became primary again later, and wrote up
+    /// to 0-1-130. So by sequence numbers and servers alone, the instance only seems to be behind.
     #[test]
     fn a_tail_is_seen_although_its_server_went_on_to_write_more() {
         let state = "0-1-130,0-2-120";

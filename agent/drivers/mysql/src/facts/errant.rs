@@ -1,9 +1,11 @@
-//! Finds *strays*: errant transactions that a MariaDB replica logged by itself, wherever they are in its log.
+//! Finds *strays*: errant transactions that a MariaDB replica logged by itself, wherever they are
+//! in its log.
 //!
-//! Without this, a replica could lack acknowledged writes and nobody would notice. `FLUSH PRIVILEGES` on a
-//! replica takes the number of the primary's next transaction. MariaDB then refuses that transaction. But
-//! workers that apply in parallel may already commit the ones after it. By its numbers the replica is up to
-//! date, and it never receives the refused transaction again.
+//! Without this, a replica could lack acknowledged writes and nobody would notice.
+//! `FLUSH PRIVILEGES` on a replica takes the number of the primary's next transaction. MariaDB then
+//! refuses that transaction. But workers that apply in parallel may already commit the ones after
+//! it. By its numbers the replica is up to date, and it never receives the refused transaction
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +19,8 @@ use super::status::Status;
 pub(crate) struct ErrantTransactions {
     /// The replica's `server_id`.
     server: u32,
-    /// By domain: the replica's latest sequence number that the primary knows. Later transactions of the replica are
-    /// errant ("strays").
+    /// By domain: the replica's latest sequence number that the primary knows. Later transactions
+    /// of the replica are errant ("strays").
     known: BTreeMap<u32, u64>,
 }
 
@@ -34,8 +36,8 @@ impl ErrantTransactions {
         for (domain, sequence) in written.of(server) {
             knows(domain, sequence);
         }
-        // The log of a copied server does not name what a former primary wrote, but the epochs do. Everything
-        // up to the first known epoch was compared when that epoch began.
+        // The log of a copied server does not name what a former primary wrote, but the epochs do.
+        // Everything up to the first known epoch was compared when that epoch began.
         for (at, change) in theirs.lineage.changes().iter().rev().enumerate() {
             let Some(Gtids::Latest(end)) = Gtids::read(Dialect::MariaDb, &change.gtids) else {
                 continue;
@@ -64,7 +66,8 @@ impl ErrantTransactions {
 
 /// Names the transactions that a replica has and its primary lacks. Read the replica first.
 ///
-/// The first epoch counts all that came before it as shared. So this must be asked before an adoption.
+/// The first epoch counts all that came before it as shared. So this must be asked before an
+/// adoption.
 pub(crate) fn before_adoption(own: &Status, primary: &Status) -> Option<String> {
     let alone = match own.dialect {
         Dialect::MySql => own.replication.done.without(&primary.data().gtids),
@@ -80,8 +83,8 @@ pub(crate) fn before_adoption(own: &Status, primary: &Status) -> Option<String> 
 pub(crate) struct Search {
     /// The domains in which an errant transaction was found.
     found: BTreeSet<u32>,
-    /// Whether the log continues after an errant transaction. Then the log lacks the primary's transaction with the
-    /// same number.
+    /// Whether the log continues after an errant transaction. Then the log lacks the primary's
+    /// transaction with the same number.
     pub(crate) has_gap: bool,
 }
 

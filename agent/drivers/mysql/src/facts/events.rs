@@ -1,11 +1,12 @@
 //! Scheduled events run at the primary, and nowhere else.
 //!
-//! A replicated event is off at the replica (`SLAVESIDE_DISABLED`), even if it was off at the primary. So
-//! after a failover all events are off, and nothing shows which of them ran. The primary's agent therefore
-//! lists the events that are on in `tenure.events`. The next primary's agent turns those on.
+//! A replicated event is off at the replica (`SLAVESIDE_DISABLED`), even if it was off at the
+//! primary. So after a failover all events are off, and nothing shows which of them ran. The
+//! primary's agent therefore lists the events that are on in `tenure.events`. The next primary's
+//! agent turns those on.
 //!
-//! A former primary returns with its events on. Its agent turns them off before they write rows that no other
-//! instance has.
+//! A former primary returns with its events on. Its agent turns them off before they write rows
+//! that no other instance has.
 //!
 //! If the agent's account lacks the right for this, the agent names the events instead.
 
@@ -47,7 +48,8 @@ pub(crate) struct Events {
     on: Vec<Event>,
     /// The events that are off because they arrived by replication.
     replicated: Vec<Event>,
-    /// The events that were on at the primary, by schema and name. None if no agent has listed them yet.
+    /// The events that were on at the primary, by schema and name. None if no agent has listed them
+    /// yet.
     pub(crate) listed: Option<BTreeSet<EventName>>,
 }
 
@@ -129,8 +131,9 @@ impl Events {
         (self.runs && !events.is_empty()).then_some(DueEvents { events, error })
     }
 
-    /// At the primary: lists the events that are on, if the list differs. A former primary may hold another list. So
-    /// each new primary (`is_new`) writes it once, and replication replaces that list.
+    /// At the primary: lists the events that are on, if the list differs. A former primary may hold
+    /// another list. So each new primary (`is_new`) writes it once, and replication replaces that
+    /// list.
     pub(crate) fn listing(&self, is_new: bool) -> Option<BTreeSet<EventName>> {
         let on = self.on.iter().chain(self.due());
         let on: BTreeSet<_> = on.map(|event| event.name.clone()).collect();
@@ -144,7 +147,8 @@ impl Events {
     /// At the primary: what only an operator can do.
     pub(crate) fn remark(&self) -> Option<String> {
         if self.listed.is_none() && !self.replicated.is_empty() {
-            // The former primary's agent did not list its events, so nothing shows which of them ran.
+            // The former primary's agent did not list its events, so nothing shows which of them
+            // ran.
             return Some(format!(
                 "scheduled events are off because they were replicated ({}). Run ALTER EVENT with ENABLE or DISABLE \
                  for each of them",

@@ -1,9 +1,10 @@
-//! The transactions that an instance has. MariaDB names the latest transaction of each domain. MySQL names
-//! the set of all transactions.
+//! The transactions that an instance has. MariaDB names the latest transaction of each domain.
+//! MySQL names the set of all transactions.
 //!
-//! The offset of a position is the number of these transactions. For MariaDB it is the sum of the domains'
-//! latest sequence numbers, which grow by one with `gtid_strict_mode`. For MySQL it is the size of the set.
-//! Within one history both only grow. The epochs in the data tell which history it is ([`super::lineage`]).
+//! The offset of a position is the number of these transactions. For MariaDB it is the sum of the
+//! domains' latest sequence numbers, which grow by one with `gtid_strict_mode`. For MySQL it is the
+//! size of the set. Within one history both only grow. The epochs in the data tell which history it
+//! is ([`super::lineage`]).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,8 +16,8 @@ use super::dialect::Dialect;
 pub(crate) enum Gtids {
     /// By domain: the server that wrote the latest transaction, and its sequence number.
     Latest(BTreeMap<u32, (u32, u64)>),
-    /// By source: the intervals of transaction numbers, with both ends. They are in ascending order and do
-    /// not touch.
+    /// By source: the intervals of transaction numbers, with both ends. They are in ascending order
+    /// and do not touch.
     All(BTreeMap<String, Vec<(u64, u64)>>),
 }
 
@@ -92,7 +93,8 @@ impl Gtids {
         }
     }
 
-    /// Whether an earlier reading of the same server had more. `DELETE_DOMAIN_ID` may remove some domains of MariaDB.
+    /// Whether an earlier reading of the same server had more. `DELETE_DOMAIN_ID` may remove some
+    /// domains of MariaDB.
     pub(crate) fn has_shrunk(&self, earlier: &Self) -> bool {
         let (Self::Latest(own), Self::Latest(before)) = (self, earlier) else {
             return !self.has_all_of(earlier);
@@ -102,7 +104,8 @@ impl Gtids {
         (kept.is_empty() && !earlier.is_empty()) || !self.has_all_of(&Self::Latest(kept))
     }
 
-    /// Whether this set lacks a transaction of `theirs`, although it has a later one from the same source.
+    /// Whether this set lacks a transaction of `theirs`, although it has a later one from the same
+    /// source.
     pub(crate) fn has_hole(&self, theirs: &Self) -> bool {
         let (Self::All(own), Self::All(missing)) = (self, theirs.without(self)) else {
             return false;
@@ -112,7 +115,8 @@ impl Gtids {
         })
     }
 
-    /// The transactions that one server has written. `server` is its `server_uuid` in MySQL, and else its `server_id`.
+    /// The transactions that one server has written. `server` is its `server_uuid` in MySQL, and
+    /// else its `server_id`.
     pub(crate) fn written_by(&self, server: &str) -> Self {
         let mut own = self.clone();
         match &mut own {
@@ -181,8 +185,8 @@ impl Gtids {
         }
     }
 
-    /// The transactions that this set has and `other` lacks. For MariaDB: the latest transaction of each domain that is
-    /// ahead of `other`.
+    /// The transactions that this set has and `other` lacks. For MariaDB: the latest transaction of
+    /// each domain that is ahead of `other`.
     pub(crate) fn without(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::All(own), Self::All(other)) => {
@@ -233,7 +237,8 @@ impl fmt::Display for Gtids {
     }
 }
 
-/// Everything that MariaDB's log has ever contained: the latest sequence number of each domain and server.
+/// Everything that MariaDB's log has ever contained: the latest sequence number of each domain and
+/// server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct BinlogState(BTreeMap<(u32, u32), u64>);
 
@@ -288,7 +293,8 @@ impl BinlogState {
         texts.join(",")
     }
 
-    /// The point at which two logs fork, by domain. That is the latest transaction that both have from one server.
+    /// The point at which two logs fork, by domain. That is the latest transaction that both have
+    /// from one server.
     pub(crate) fn shared_with(&self, other: &Self) -> Gtids {
         let mut shared: BTreeMap<u32, (u32, u64)> = BTreeMap::new();
         for ((domain, server), own) in &self.0 {
@@ -315,8 +321,8 @@ fn three(text: &str) -> Option<(u32, u32, u64)> {
     parts.next().is_none().then_some(three)
 }
 
-/// Reads `UUID:1-5:7:TAG:1-2:OTHER_TAG:4`. A tag counts for the intervals after it, and makes a source of its own.
-/// `gtid_owned` puts `#THREAD` after each number.
+/// Reads `UUID:1-5:7:TAG:1-2:OTHER_TAG:4`. A tag counts for the intervals after it, and makes a
+/// source of its own. `gtid_owned` puts `#THREAD` after each number.
 fn intervals(text: &str) -> Option<Vec<(String, (u64, u64))>> {
     let mut parts = text.split(':').map(str::trim);
     let uuid = parts.next()?.to_lowercase();
@@ -478,8 +484,8 @@ mod tests {
     fn a_log_that_is_cut_ends_with_what_is_kept() {
         let written = BinlogState::read("0-1-104,0-2-120,0-3-90").unwrap();
         assert_eq!(written.up_to(&maria("0-2-118")), "0-3-90,0-1-104,0-2-118");
-        // Server 2 wrote beyond the end. Whether it also wrote before the end is not known, so it is left
-        // out.
+        // Server 2 wrote beyond the end. Whether it also wrote before the end is not known, so it
+        // is left out.
         assert_eq!(written.up_to(&maria("0-1-100")), "0-3-90,0-1-100");
         assert_eq!(written.up_to(&maria("")), "");
     }

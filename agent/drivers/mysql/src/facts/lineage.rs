@@ -1,9 +1,10 @@
-//! The history that the data belongs to. Each new primary first writes a row for its epoch, and the row is
-//! replicated like any other write.
+//! The history that the data belongs to. Each new primary first writes a row for its epoch, and the
+//! row is replicated like any other write.
 //!
-//! GTIDs alone do not identify a history. An old primary with transactions of its own may have as many as its
-//! successor. So a position names the latest epoch in the data, and the number of transactions
-//! ([`super::gtid`]). Two instances with the same epoch hold prefixes of what one primary wrote.
+//! GTIDs alone do not identify a history. An old primary with transactions of its own may have as
+//! many as its successor. So a position names the latest epoch in the data, and the number of
+//! transactions ([`super::gtid`]). Two instances with the same epoch hold prefixes of what one
+//! primary wrote.
 
 use tenure_core::{Ancestor, Epoch, HistoryId, Position};
 

@@ -1,6 +1,7 @@
 //! What the agent knows when it chooses a step: what it has just read, and its notes.
 //!
-//! These are plain values, which `read`, `plan` and `run` share. Nothing here reads a clock, a socket or a file.
+//! These are plain values, which `read`, `plan` and `run` share. Nothing here reads a clock, a
+//! socket or a file.
 
 pub(crate) mod accounts;
 pub(crate) mod comparison;
@@ -50,7 +51,8 @@ pub(crate) struct PrimaryRole {
     pub(crate) epoch: Epoch,
     /// How many replicas must have a commit before it succeeds.
     pub(crate) acks: u32,
-    /// Whether it took writes before Tenure came, and no replica has acknowledged under its own account yet.
+    /// Whether it took writes before Tenure came, and no replica has acknowledged under its own
+    /// account yet.
     pub(crate) is_adopting: bool,
 }
 
@@ -59,14 +61,17 @@ pub(crate) struct PrimaryRole {
 pub(crate) enum Suspicion {
     /// This filter has left transactions out, but the GTIDs include them.
     Filtered(String),
-    /// Somebody has reset the GTIDs, as `RESET MASTER` does. The server gives the same ones to other transactions.
+    /// Somebody has reset the GTIDs, as `RESET MASTER` does. The server gives the same ones to
+    /// other transactions.
     Shrunk,
     /// The latest copy of all data is incomplete, for this reason.
     BadCopy(String),
-    /// MariaDB has turned its binary log off after an error, and has gone on without counting its transactions.
+    /// MariaDB has turned its binary log off after an error, and has gone on without counting its
+    /// transactions.
     LogClosed,
-    /// A dump has dropped the table in which MariaDB records what it applies, and another transaction came before the
-    /// new table. The replica can then never apply the statement that creates it.
+    /// A dump has dropped the table in which MariaDB records what it applies, and another
+    /// transaction came before the new table. The replica can then never apply the statement that
+    /// creates it.
     NoPositionTable,
 }
 
@@ -77,8 +82,9 @@ pub(crate) struct CopyNote {
     pub(crate) began_at: String,
     /// The instance's own GTIDs at that time.
     pub(crate) own_before: String,
-    /// Whether an operator's program has touched the data, and no copy has succeeded since. Nothing in the data shows how
-    /// far such a program came: half a logical restore has all GTIDs and all tables.
+    /// Whether an operator's program has touched the data, and no copy has succeeded since. Nothing
+    /// in the data shows how far such a program came: half a logical restore has all GTIDs and all
+    /// tables.
     pub(crate) awaits_success: bool,
     pub(crate) datadir: PathBuf,
     /// Where a swap puts the present data directory.
@@ -91,8 +97,8 @@ pub(crate) enum Aside {
     /// The place of the instance's own data.
     #[default]
     Old,
-    /// The place of a copy that did not work. Promise 11: the data that it has replaced may be the only record of some
-    /// transactions, so the next try must leave them alone.
+    /// The place of a copy that did not work. Promise 11: the data that it has replaced may be the
+    /// only record of some transactions, so the next try must leave them alone.
     Rejected,
     /// The place of data with tables that the primary lacked. Only an operator removes those.
     Kept,
@@ -108,7 +114,8 @@ impl Aside {
         }
     }
 
-    /// The places that a copy empties before it begins. Otherwise the disk would need room for the data once more.
+    /// The places that a copy empties before it begins. Otherwise the disk would need room for the
+    /// data once more.
     pub(crate) fn emptied(self) -> &'static [Self] {
         match self {
             Self::Old | Self::Kept => &[Self::Old, Self::Rejected],
@@ -130,14 +137,16 @@ pub(crate) struct RebuildOrder {
 pub(crate) struct Notes {
     /// Identifies the server process that was observed last.
     pub(crate) process: Option<String>,
-    /// Identifies its data in reports to the core. It changes whenever acknowledged commits may be gone.
+    /// Identifies its data in reports to the core. It changes whenever acknowledged commits may be
+    /// gone.
     pub(crate) run: u64,
     pub(crate) role: Option<Role>,
     pub(crate) suspicion: Option<Suspicion>,
-    /// Transactions of the primary that the replica lacks, and that are in none of the primary's binary logs.
+    /// Transactions of the primary that the replica lacks, and that are in none of the primary's
+    /// binary logs.
     pub(crate) lacks_for_good: Option<String>,
-    /// Whether those appeared while the replica was linked, as at the start of an import. Only an operator knows when that
-    /// has ended, and says so with `STOP REPLICA`.
+    /// Whether those appeared while the replica was linked, as at the start of an import. Only an
+    /// operator knows when that has ended, and says so with `STOP REPLICA`.
     pub(crate) may_be_importing: bool,
     #[serde(default)]
     pub(crate) tables: TableCheck,
@@ -145,16 +154,19 @@ pub(crate) struct Notes {
     pub(crate) kept_tables: Option<String>,
     /// The copy of all data that the agent has begun, and has not verified yet.
     pub(crate) unverified_copy: Option<CopyNote>,
-    /// Whether the agent has swapped the data directory, and the instance has neither replicated nor served since.
+    /// Whether the agent has swapped the data directory, and the instance has neither replicated
+    /// nor served since.
     pub(crate) is_on_trial: bool,
-    /// Whether the agent itself is replacing the binary logs or the data, so that the GTIDs may shrink.
+    /// Whether the agent itself is replacing the binary logs or the data, so that the GTIDs may
+    /// shrink.
     pub(crate) is_replacing: bool,
     /// The latest run that has had every write which the instance had acknowledged.
     pub(crate) complete_run: u64,
     /// Whether the commits of the process were crash-safe at the latest observation.
     #[serde(default)]
     pub(crate) is_durable: bool,
-    /// The run of a primary whose commits have all survived its restart. None once the agent has touched the data.
+    /// The run of a primary whose commits have all survived its restart. None once the agent has
+    /// touched the data.
     pub(crate) continues: Option<u64>,
     /// It lasts until the instance reaches a role.
     pub(crate) rebuild: Option<RebuildOrder>,
@@ -186,8 +198,8 @@ impl Notes {
 
     /// Whether a new process has every commit of the one that these notes describe.
     ///
-    /// The settings of the earlier process count, and the agent has corrected its `sync_binlog`. A replica has no such
-    /// proof, because it acknowledges what is only in its relay log.
+    /// The settings of the earlier process count, and the agent has corrected its `sync_binlog`. A
+    /// replica has no such proof, because it acknowledges what is only in its relay log.
     pub(crate) fn is_continued_by(&self, own: &Status) -> bool {
         let had = Gtids::read(own.dialect, &self.had).filter(|had| !had.is_empty());
         self.is_durable
@@ -221,7 +233,8 @@ impl Notes {
         self.is_on_trial = false;
     }
 
-    /// Notes that the instance is a replica. If it is about to discard what it has acknowledged, it counts as a new store.
+    /// Notes that the instance is a replica. If it is about to discard what it has acknowledged, it
+    /// counts as a new store.
     pub(crate) fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
         self.role = Some(Role::Replica);
         self.continues = None;
@@ -345,9 +358,11 @@ pub(crate) struct Primary {
     pub(crate) status: Status,
     /// Whether it has an account for this instance.
     pub(crate) has_account: bool,
-    /// Whether another replica with this instance's `server_id` has thrown it off, and is still attached.
+    /// Whether another replica with this instance's `server_id` has thrown it off, and is still
+    /// attached.
     pub(crate) has_twin: bool,
-    /// The transactions that MariaDB can no longer send. Read only before this instance could discard its relay log.
+    /// The transactions that MariaDB can no longer send. Read only before this instance could
+    /// discard its relay log.
     pub(crate) purged: Option<Gtids>,
 }
 
@@ -358,7 +373,8 @@ pub(crate) struct NonMember {
     pub(crate) name: String,
 }
 
-/// The operator's settings that steps depend on, and what the agent has found out about this server process.
+/// The operator's settings that steps depend on, and what the agent has found out about this server
+/// process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PlanSettings {
     /// Where the agent reaches the instance.
@@ -419,15 +435,18 @@ pub(crate) struct Retry {
 /// The result of reading a tail: its file, its size and its counts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Tail {
-    /// The file with the saved transactions. None if none is worth keeping, or if they were only counted.
+    /// The file with the saved transactions. None if none is worth keeping, or if they were only
+    /// counted.
     pub(crate) path: Option<PathBuf>,
     pub(crate) bytes: u64,
     pub(crate) transactions: u64,
     /// How many of the transactions change more than the agent's own tables.
     pub(crate) changes: u64,
-    /// Whether the log lacks transactions of the primary, because errant transactions took their numbers.
+    /// Whether the log lacks transactions of the primary, because errant transactions took their
+    /// numbers.
     pub(crate) has_gap: bool,
-    /// Whether the logs still had the whole tail. Otherwise nothing shows what the missing transactions changed.
+    /// Whether the logs still had the whole tail. Otherwise nothing shows what the missing
+    /// transactions changed.
     pub(crate) is_complete: bool,
 }
 
@@ -441,8 +460,9 @@ impl Tail {
 /// Which transactions a tail consists of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TailKey {
-    /// MariaDB names only the latest transaction, so the same GTIDs may stand for a longer tail. Empty in MySQL: its
-    /// replica goes on applying, so the fork moves, and a save that began again each time might never end.
+    /// MariaDB names only the latest transaction, so the same GTIDs may stand for a longer tail.
+    /// Empty in MySQL: its replica goes on applying, so the fork moves, and a save that began again
+    /// each time might never end.
     pub(crate) fork: Gtids,
     /// The transactions that only this instance has.
     pub(crate) own: Gtids,
@@ -483,16 +503,18 @@ pub(crate) struct CopyFacts {
     pub(crate) progress: Option<String>,
     /// Whether a complete backup lies beside the data directory, ready for the swap.
     pub(crate) is_prepared: bool,
-    /// Whether a copy has run to its end, whether it helped or not, and no step for another one was taken since.
+    /// Whether a copy has run to its end, whether it helped or not, and no step for another one was
+    /// taken since.
     pub(crate) has_ended: bool,
     /// Why the latest copy from this primary has failed, while the pause before the next one lasts.
     pub(crate) failure: Option<StoreError>,
-    /// The position that the copy tool has left in the data directory. Read only while the binary log is empty.
+    /// The position that the copy tool has left in the data directory. Read only while the binary
+    /// log is empty.
     pub(crate) copied_up_to: Option<Gtids>,
 }
 
-/// The disk space that the steps of a rejoin need. Read only for an instance that cannot simply follow. A part is None if
-/// its step is not near, or writes to a disk that the agent cannot see.
+/// The disk space that the steps of a rejoin need. Read only for an instance that cannot simply
+/// follow. A part is None if its step is not near, or writes to a disk that the agent cannot see.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Room {
     pub(crate) for_tail: Option<Precondition>,
@@ -523,7 +545,8 @@ pub(crate) struct Predecessor {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BeforeAdoption {
     pub(crate) unmanaged: Unmanaged,
-    /// What the adoption would lose: transactions that only this replica has, or the encryption of its link.
+    /// What the adoption would lose: transactions that only this replica has, or the encryption of
+    /// its link.
     pub(crate) obstacle: Option<String>,
 }
 
@@ -534,14 +557,16 @@ pub(crate) struct UpkeepFacts {
     pub(crate) has_attached_member: bool,
     /// The time since the promotion, or else since the agent's start.
     pub(crate) as_primary: Duration,
-    /// Whether the agent has recently disconnected clients. The last statement of that may still take effect.
+    /// Whether the agent has recently disconnected clients. The last statement of that may still
+    /// take effect.
     pub(crate) was_cut_off: bool,
 
     /// How many replicas MySQL must wait for now.
     pub(crate) count: Option<u64>,
     pub(crate) deadlock: Option<Deadlock>,
     pub(crate) retry: Option<Retry>,
-    /// Whether `START SLAVE` could discard a relay log that may have the only copy of some transactions.
+    /// Whether `START SLAVE` could discard a relay log that may have the only copy of some
+    /// transactions.
     pub(crate) is_relay_log_at_risk: bool,
     /// The agent's tables that somebody has dropped or changed.
     pub(crate) broken_tables: Vec<&'static str>,
@@ -552,7 +577,8 @@ pub(crate) struct UpkeepFacts {
     pub(crate) has_old_clients: bool,
     /// At a new primary: a predecessor whose fence has failed, if it is time to try again.
     pub(crate) unfenced: Option<Predecessor>,
-    /// Whether the GTIDs have shrunk while the instance was read-only, and no step has judged that yet.
+    /// Whether the GTIDs have shrunk while the instance was read-only, and no step has judged that
+    /// yet.
     pub(crate) may_be_restored: bool,
     pub(crate) before_adoption: Option<BeforeAdoption>,
 }
@@ -587,7 +613,8 @@ pub(crate) struct Facts {
     pub(crate) notes: Notes,
     pub(crate) settings: PlanSettings,
     pub(crate) source: Option<Source>,
-    /// Read after `own`. Otherwise what the replica receives between the two would count as its own.
+    /// Read after `own`. Otherwise what the replica receives between the two would count as its
+    /// own.
     pub(crate) primary: Option<Result<Primary, StoreError>>,
     /// What the agent's accounts and the plug-in for copies lack.
     pub(crate) setup: Vec<Setup>,
@@ -609,7 +636,8 @@ impl Facts {
         self.notes.primary_role().is_some()
     }
 
-    /// How the instance follows. A primary may still have old settings of replication, which do not count.
+    /// How the instance follows. A primary may still have old settings of replication, which do not
+    /// count.
     pub(crate) fn replica(&self) -> Option<&Replica> {
         self.own.replica().filter(|_| !self.was_primary())
     }
@@ -638,8 +666,8 @@ impl Facts {
         self.settings.account == accounts::READER
     }
 
-    /// Whether only attaching again repairs how the replica follows. One that does not acknowledge looks healthy until
-    /// the other replicas are gone. Then every commit hangs.
+    /// Whether only attaching again repairs how the replica follows. One that does not acknowledge
+    /// looks healthy until the other replicas are gone. Then every commit hangs.
     pub(crate) fn is_misattached(&self, replica: &Replica) -> bool {
         let is_own = replica.user == self.settings.account && replica.by_gtid && !replica.is_denied;
         let is_secure = replica.verifies || !self.settings.needs_tls;
@@ -650,7 +678,8 @@ impl Facts {
             || self.settings.has_wrong_heartbeat
     }
 
-    /// How the instance follows this primary, if its agent has attached it and it still has something to do.
+    /// How the instance follows this primary, if its agent has attached it and it still has
+    /// something to do.
     pub(crate) fn attached_to(&self, primary: &Endpoint) -> Option<&Replica> {
         let replica = self
             .replica()
@@ -660,8 +689,9 @@ impl Facts {
         (replica.has_receiver() || has_more).then_some(replica)
     }
 
-    /// Whether the relay log must be protected unless the primary has all of it. A receiver that has lost its primary is
-    /// no protection: it can be stopped at any moment, even just before the agent's own start of the applier.
+    /// Whether the relay log must be protected unless the primary has all of it. A receiver that
+    /// has lost its primary is no protection: it can be stopped at any moment, even just before the
+    /// agent's own start of the applier.
     pub(crate) fn is_relay_log_exposed(&self) -> bool {
         let Some(replica) = self.replica() else {
             return false;
@@ -670,7 +700,8 @@ impl Facts {
             && replica.by_gtid
             && !replica.applies
             && !replica.receives();
-        // A reader has acknowledged nothing. With several domains, the protection would end the applier's retries.
+        // A reader has acknowledged nothing. With several domains, the protection would end the
+        // applier's retries.
         let may_stop_receiver = !self.is_reader() && !replica.has_several_domains();
         is_stranded && (may_stop_receiver || !replica.has_receiver())
     }
@@ -695,10 +726,12 @@ impl Facts {
         }
     }
 
-    /// Whether a copy has begun, and the data are what its failure has left. MySQL drops all data at the beginning of a
-    /// clone, and goes on running if the clone fails. Such a server must not be taken for a new one, or for a copy.
+    /// Whether a copy has begun, and the data are what its failure has left. MySQL drops all data
+    /// at the beginning of a clone, and goes on running if the clone fails. Such a server must not
+    /// be taken for a new one, or for a copy.
     ///
-    /// No clone leaves other data that are older than its donor's. Those are a backup that an operator has restored.
+    /// No clone leaves other data that are older than its donor's. Those are a backup that an
+    /// operator has restored.
     pub(crate) fn has_unfinished_copy(&self) -> bool {
         let Some(copy) = &self.notes.unverified_copy else {
             return false;
@@ -710,7 +743,8 @@ impl Facts {
         copy.awaits_success || (is_clone && (is_dropped || is_as_before))
     }
 
-    /// Whether an operator's order to copy all data from the primary of this epoch is still to be carried out.
+    /// Whether an operator's order to copy all data from the primary of this epoch is still to be
+    /// carried out.
     pub(crate) fn must_rebuild(&self, epoch: Epoch) -> bool {
         self.notes.rebuild.is_some_and(|rebuild| {
             rebuild.epoch == epoch && (!rebuild.is_copied || self.has_unfinished_copy())
@@ -725,22 +759,24 @@ impl Facts {
         self.notes.unverified_copy.is_some() && !lacks_gtids && !self.has_unfinished_copy()
     }
 
-    /// Whether a copy must not begin unless the binary logs are kept. No tail was saved after a reset, so those logs are the
-    /// only record of a former primary's commits since then.
+    /// Whether a copy must not begin unless the binary logs are kept. No tail was saved after a
+    /// reset, so those logs are the only record of a former primary's commits since then.
     pub(crate) fn must_keep_logs(&self) -> bool {
         self.was_primary()
             && self.notes.suspicion == Some(Suspicion::Shrunk)
             && !self.settings.copy_method.keeps_old_data()
     }
 
-    /// Whether the primary has refused this replica, because it has purged binary logs. Both dialects say "purged".
+    /// Whether the primary has refused this replica, because it has purged binary logs. Both
+    /// dialects say "purged".
     pub(crate) fn needs_purged_logs_of(&self, primary: &Endpoint) -> bool {
         let replica = self.own.replica();
         replica.is_some_and(|replica| replica.is_at(primary) && replica.failed_with("purged"))
     }
 
-    /// The primary of a linked replica whose position is unknown only because the agent has not read that primary. A
-    /// restarted agent cannot read a primary that is fenced, and no request follows once the link is up.
+    /// The primary of a linked replica whose position is unknown only because the agent has not
+    /// read that primary. A restarted agent cannot read a primary that is fenced, and no request
+    /// follows once the link is up.
     pub(crate) fn unread_source(&self) -> Option<Endpoint> {
         if self.source.is_some() || self.own.replication.unapplied().is_none() {
             return None;
@@ -749,7 +785,8 @@ impl Facts {
         replica.primary().filter(|_| !self.is_misattached(replica))
     }
 
-    /// What the instance will have once it has applied its relay log. It may lack the rows of epochs that are in there.
+    /// What the instance will have once it has applied its relay log. It may lack the rows of
+    /// epochs that are in there.
     pub(crate) fn received_data(&self) -> DataSet {
         let mut data = self.own.data();
         data.gtids = self.own.replication.all();
@@ -777,15 +814,15 @@ impl Facts {
             .is_some_and(|source| self.own.replication.all().has_hole(&source.compared))
     }
 
-    /// The position, with all received transactions: the instance applies them before it takes writes. Unknown
-    /// if the agent cannot tell to which epoch they belong.
+    /// The position, with all received transactions: the instance applies them before it takes
+    /// writes. Unknown if the agent cannot tell to which epoch they belong.
     pub(crate) fn position(&self) -> Position {
         let own = &self.own;
         if own.replication.unapplied().is_none() {
             return self.applied_position();
         }
-        // The instance began to follow only after its primary had written its epoch. So everything beyond
-        // `from` belongs to that epoch.
+        // The instance began to follow only after its primary had written its epoch. So everything
+        // beyond `from` belongs to that epoch.
         match (&self.source, self.countable(&own.replication.all())) {
             (Some(source), Some(all)) if all.has_all_of(&source.from) => {
                 source.lineage.position(&all)
@@ -794,12 +831,14 @@ impl Facts {
         }
     }
 
-    /// The position of a candidate that must serve at once: transactions that are not applied do not count.
+    /// The position of a candidate that must serve at once: transactions that are not applied do
+    /// not count.
     pub(crate) fn applied_position(&self) -> Position {
         let own = &self.own;
         match self.countable(&own.data().gtids) {
             None => Position::Unknown,
-            // A server with data of its own but no epoch, such as one before an adoption, has no position.
+            // A server with data of its own but no epoch, such as one before an adoption, has no
+            // position.
             Some(_)
                 if own.lineage.epoch().is_none()
                     && own.replication.all().is_empty()
@@ -813,7 +852,8 @@ impl Facts {
         }
     }
 
-    /// The transactions whose number says how much of the primary's history the instance has. None if no number does.
+    /// The transactions whose number says how much of the primary's history the instance has. None
+    /// if no number does.
     fn countable(&self, gtids: &Gtids) -> Option<Gtids> {
         let is_suspected = match self.notes.suspicion {
             Some(Suspicion::Filtered(_) | Suspicion::BadCopy(_) | Suspicion::NoPositionTable) => {

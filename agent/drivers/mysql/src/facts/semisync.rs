@@ -77,8 +77,8 @@ pub(crate) struct Former {
 }
 
 impl Former {
-    /// The settings for an instance that is given back as the primary. It may have fewer replicas than it had, and its
-    /// commits must not wait for those that are gone.
+    /// The settings for an instance that is given back as the primary. It may have fewer replicas
+    /// than it had, and its commits must not wait for those that are gone.
     pub(crate) fn for_primary(self, own: &SemiSync) -> Self {
         Self {
             enabled: self.enabled && own.clients > 0,
@@ -87,7 +87,8 @@ impl Former {
         }
     }
 
-    /// The settings for an instance that is given back as a replica of `primary`, which has its own settings back already.
+    /// The settings for an instance that is given back as a replica of `primary`, which has its own
+    /// settings back already.
     pub(crate) fn for_replica_of(self, primary: &SemiSync) -> Self {
         Self {
             // The applier would wait for replicas that this instance does not have.
@@ -163,10 +164,11 @@ impl SemiSync {
         }
     }
 
-    /// The operator's settings. None without a plug-in. `epoch` is the latest that Tenure has written into the data.
+    /// The operator's settings. None without a plug-in. `epoch` is the latest that Tenure has
+    /// written into the data.
     ///
-    /// After a lost journal, the agent finds its own settings. A primary that got those back would wait for its released
-    /// replicas for 49 days.
+    /// After a lost journal, the agent finds its own settings. A primary that got those back would
+    /// wait for its released replicas for 49 days.
     pub(crate) fn former(&self, epoch: Option<u64>) -> Option<Former> {
         let are_tenures = epoch.is_some() && self.timeout == SEMI_TIMEOUT;
         let former = Former {
@@ -201,7 +203,8 @@ impl SemiSync {
         } else if self.count < u64::from(acks) {
             format!("it waits for only {} of {acks} replicas", self.count)
         } else if !self.waits {
-            // The agent reads this status after the settings. An operator may have switched the wait off in between.
+            // The agent reads this status after the settings. An operator may have switched the
+            // wait off in between.
             "it is switched off, or has fallen back to asynchronous".to_owned()
         } else {
             return None;

@@ -44,7 +44,8 @@ pub(crate) struct Replica {
     pub(crate) resumes_at: Option<(String, u64)>,
 }
 
-/// The account of a replica whose relay log the agent protects. It exists nowhere, so the replica cannot receive.
+/// The account of a replica whose relay log the agent protects. It exists nowhere, so the replica
+/// cannot receive.
 pub(crate) const NO_ACCOUNT: &str = "tenure-detached";
 
 /// The error of a login with a wrong password, or by an account that does not exist.
@@ -153,7 +154,8 @@ impl Replica {
         self.receiving == "Yes"
     }
 
-    /// Whether the start of a thread would discard the relay log. MariaDB does that if both threads are stopped.
+    /// Whether the start of a thread would discard the relay log. MariaDB does that if both threads
+    /// are stopped.
     pub(crate) fn discards_at_start(&self, dialect: Dialect) -> bool {
         dialect == Dialect::MariaDb && self.by_gtid && !self.applies && self.receiving == "No"
     }
@@ -168,8 +170,8 @@ impl Replica {
         !self.by_gtid && self.user == NO_ACCOUNT
     }
 
-    /// Whether a start of the applier could repeat transactions. Several domains commit in any order, so no single offset
-    /// in the relay log says what is applied.
+    /// Whether a start of the applier could repeat transactions. Several domains commit in any
+    /// order, so no single offset in the relay log says what is applied.
     pub(crate) fn may_repeat_at_start(&self) -> bool {
         self.keeps_relay_log() && self.has_several_domains()
     }
@@ -278,13 +280,14 @@ fn unreadable(what: &str, found: &str) -> StoreError {
 pub(crate) struct Status {
     pub(crate) dialect: Dialect,
     pub(crate) read_only: bool,
-    /// Whether `super_read_only` is on, which stops administrators too. Always true for MariaDB, which has no such
-    /// setting.
+    /// Whether `super_read_only` is on, which stops administrators too. Always true for MariaDB,
+    /// which has no such setting.
     pub(crate) sealed: bool,
     /// Whether clients are disconnected and kept out. Only MySQL can do this.
     pub(crate) offline: bool,
     pub(crate) replication: Replication,
-    /// At a primary: the commits that are logged, and still wait for a replica. MariaDB counts them as done.
+    /// At a primary: the commits that are logged, and still wait for a replica. MariaDB counts them
+    /// as done.
     pub(crate) waiting: Gtids,
     pub(crate) semi: SemiSync,
     /// Read after the transactions. Otherwise those of a new epoch could count towards the old one.
@@ -326,7 +329,8 @@ impl Status {
             .or(self.replication.channel.as_ref().map(|channel| &channel.1))
     }
 
-    /// Why an agent without TLS settings must not take over the replication that an operator has set up.
+    /// Why an agent without TLS settings must not take over the replication that an operator has
+    /// set up.
     pub(crate) fn loses_encryption(&self) -> Option<&'static str> {
         let by_hand = self
             .upstream()

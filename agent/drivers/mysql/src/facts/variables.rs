@@ -1,5 +1,5 @@
-//! The settings of MariaDB and MySQL that change who may acknowledge, follow or be promoted, and what the agent does
-//! about each.
+//! The settings of MariaDB and MySQL that change who may acknowledge, follow or be promoted, and
+//! what the agent does about each.
 
 use tenure_agent::driver::settings::Treatment::{Honoured, Named, Repaired};
 use tenure_agent::driver::settings::{self, StoreSetting, Treatment};
@@ -113,7 +113,8 @@ pub(crate) fn to_repair(own: &Status) -> impl Iterator<Item = (&'static str, &'s
         .map(|(name, variable)| (name, variable.wanted))
 }
 
-/// The table of these settings in `docs/guides/mysql.md`, as Markdown. It has MariaDB's name where the two differ.
+/// The table of these settings in `docs/guides/mysql.md`, as Markdown. It has MariaDB's name where
+/// the two differ.
 #[must_use]
 pub fn settings_table() -> String {
     let variables = VARIABLES.iter().map(|variable| {

@@ -1,11 +1,13 @@
 //! Works on the server's files for an agent that has no right to them.
 //!
-//! systemd starts `tenure helper` as root for each connection to a socket that only the agent can open. The helper takes
-//! one [`Task`]. Its own configuration, which only root can write, says which directory and which unit that concerns. So an
-//! attacker who controls the agent gets what the database's user has, and not root.
+//! systemd starts `tenure helper` as root for each connection to a socket that only the agent can
+//! open. The helper takes one [`Task`]. Its own configuration, which only root can write, says
+//! which directory and which unit that concerns. So an attacker who controls the agent gets what
+//! the database's user has, and not root.
 //!
-//! A task is one line of JSON. The answer is a stream of chunks, each with its length in front, that ends with an empty
-//! chunk and the outcome. A stream that breaks off therefore never looks complete.
+//! A task is one line of JSON. The answer is a stream of chunks, each with its length in front,
+//! that ends with an empty chunk and the outcome. A stream that breaks off therefore never looks
+//! complete.
 
 pub(crate) mod serve;
 pub(crate) mod transfer;
@@ -35,7 +37,8 @@ pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 #[serde(deny_unknown_fields)]
 pub(crate) struct Helper {
     pub(crate) socket: PathBuf,
-    /// The port at which the agents of MariaDB send each other backups. It is the same on all nodes.
+    /// The port at which the agents of MariaDB send each other backups. It is the same on all
+    /// nodes.
     pub(crate) copy_port: Option<u16>,
     /// The node's credentials file, for that port.
     pub(crate) credentials: PathBuf,
@@ -48,7 +51,8 @@ pub(crate) enum Task {
     Read(PathBuf),
     /// Sends a backup of the running server.
     Backup { user: String, password: String },
-    /// Unpacks the answer to another helper's [`Task::Backup`], which follows this line, beside the data directory.
+    /// Unpacks the answer to another helper's [`Task::Backup`], which follows this line, beside the
+    /// data directory.
     Receive(Aside),
     /// Stops the server, puts that backup in the place of its data, and starts the server.
     Swap {
@@ -73,7 +77,8 @@ impl Helper {
         Ok(stream)
     }
 
-    /// Carries out a task that has no output. The helper finishes it even if this future is dropped.
+    /// Carries out a task that has no output. The helper finishes it even if this future is
+    /// dropped.
     pub(crate) async fn run(
         &self,
         task: Task,

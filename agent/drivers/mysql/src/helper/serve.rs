@@ -30,7 +30,8 @@ pub(crate) struct Config {
     pub(crate) layout: Layout,
 }
 
-/// Carries out one task of the agent at the other end of `stream`. `config` is the file that `tenure adopt` has written.
+/// Carries out one task of the agent at the other end of `stream`. `config` is the file that
+/// `tenure adopt` has written.
 ///
 /// # Errors
 /// The agent has gone. It is told of every other failure.
@@ -125,7 +126,8 @@ impl Config {
         self.owner_of(&self.layout.datadir)
     }
 
-    /// The server itself has named the data directory. It must not be able to name that of another user.
+    /// The server itself has named the data directory. It must not be able to name that of another
+    /// user.
     fn owner_of(&self, datadir: &Path) -> Result<Owner, StoreError> {
         let owner = Owner::of(datadir)?;
         if owner.user != self.user {

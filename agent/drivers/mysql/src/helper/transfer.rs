@@ -1,7 +1,8 @@
-//! Carries a backup of MariaDB from the primary's helper to a replica's, over the agents' `copy_port`.
+//! Carries a backup of MariaDB from the primary's helper to a replica's, over the agents'
+//! `copy_port`.
 //!
-//! Any node of the cluster passes the TLS handshake. So the receiver must also show a secret that only the agents of this
-//! service can derive.
+//! Any node of the cluster passes the TLS handshake. So the receiver must also show a secret that
+//! only the agents of this service can derive.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ use crate::settings::Settings;
 
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 const KNOCK_WITHIN: Duration = Duration::from_secs(2);
-/// A backup blocks the primary's commits near its end. So a receiver that has stopped reading must not hold it up for long.
+/// A backup blocks the primary's commits near its end. So a receiver that has stopped reading must
+/// not hold it up for long.
 const TAKEN_WITHIN: Duration = Duration::from_secs(20);
 
 fn secret(settings: &Settings) -> String {
@@ -37,7 +39,8 @@ fn copy_endpoint(helper: &Helper, instance: &Endpoint) -> Option<Endpoint> {
     endpoint_of(&host_and_port(instance).0, helper.copy_port?)
 }
 
-/// Answers at the `copy_port` until it is dropped. It has its own thread, so that a backup never delays a fence.
+/// Answers at the `copy_port` until it is dropped. It has its own thread, so that a backup never
+/// delays a fence.
 pub(crate) struct Donor {
     _stop: oneshot::Sender<()>,
 }
@@ -136,7 +139,8 @@ pub(crate) async fn fetch(
 ) -> Result<(), StoreError> {
     let unset = || StoreError::Blocked("the setting helper.copy_port is missing".to_owned());
     let at = copy_endpoint(helper, primary).ok_or_else(unset)?;
-    // The helper comes first: its empty directory shows that the data are untouched, whatever fails later.
+    // The helper comes first: its empty directory shows that the data are untouched, whatever fails
+    // later.
     let (answer, input) = helper.begin(&Task::Receive(aside)).await?.into_split();
     let feeding = async {
         let opening = async {

@@ -8,15 +8,20 @@
 //! | `steps.rs`, `rejoin.rs` | what each step does, and the checks that it destroys nothing unsaved |
 //! | `simulation.rs`, `conformance/` | the tests: random faults, and the comparison with real servers |
 //!
-//! A step does only what its statements do. So if the plan leaves a step out, a check of the world or of the model fails.
+//! A step does only what its statements do. So if the plan leaves a step out, a check of the world
+//! or of the model fails.
 //!
 //! # What the model leaves out
 //!
-//! * A restarted primary is never the same store. It continues its earlier run only if the world has saved its writes.
-//! * Nobody works on a server by hand. There is no adoption, filter, named channel, event, reset, import or failing applier.
+//! * A restarted primary is never the same store. It continues its earlier run only if the world
+//!   has saved its writes.
+//! * Nobody works on a server by hand. There is no adoption, filter, named channel, event, reset,
+//!   import or failing applier.
 //! * All data are in the logs. So no table is ever missing, and comparing the tables takes no time.
-//! * A commit that waits for a replica blocks no other commit and no copy, and no acknowledgement is lost.
-//! * A primary refuses every replica whose log differs from its own. MySQL would let one with errant transactions go on.
+//! * A commit that waits for a replica blocks no other commit and no copy, and no acknowledgement
+//!   is lost.
+//! * A primary refuses every replica whose log differs from its own. MySQL would let one with
+//!   errant transactions go on.
 //! * The world restarts a stopped server, and no disk is ever full.
 
 mod conformance;
@@ -70,7 +75,8 @@ struct Instance {
     promised_acks: u32,
     /// The entries of the log that are in the agent's files of saved transactions.
     saved: BTreeSet<u64>,
-    /// When an operator rebuilds the instance, because the agent cannot save its errant transactions.
+    /// When an operator rebuilds the instance, because the agent cannot save its errant
+    /// transactions.
     rebuilt_at: Option<Moment>,
 }
 

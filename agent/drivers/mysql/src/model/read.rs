@@ -1,4 +1,5 @@
-//! The driver's notes, and the facts and reports that it makes of a server. This follows `crate::read`.
+//! The driver's notes, and the facts and reports that it makes of a server. This follows
+//! `crate::read`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,7 +30,8 @@ use crate::read::{COMPARED_FOR, is_shared, report};
 
 /// How often the repairs run while nothing demands them.
 const UPKEEP_EVERY: Millis = Millis(1_000);
-/// How long replicas may take to attach to a new MySQL primary before its commits wait for one more.
+/// How long replicas may take to attach to a new MySQL primary before its commits wait for one
+/// more.
 const ATTACH_WITHIN: Duration = Duration::from_secs(2);
 
 /// What the agent knows of one instance.
@@ -37,7 +39,8 @@ const ATTACH_WITHIN: Duration = Duration::from_secs(2);
 pub(super) struct Driver {
     /// The journal.
     pub(super) notes: Notes,
-    /// The server process that was observed last, by its number of restarts. The journal has this too.
+    /// The server process that was observed last, by its number of restarts. The journal has this
+    /// too.
     process: Option<u64>,
     /// The session of the agent at the latest tick.
     pub(super) session: u64,
@@ -280,7 +283,8 @@ impl Sql {
         }
     }
 
-    /// Gives the facts a reason for an unknown position, if the world says that the store cannot tell it.
+    /// Gives the facts a reason for an unknown position, if the world says that the store cannot
+    /// tell it.
     pub(super) fn hide_position(&self, world: &World, node: u64, facts: &mut Facts) {
         let store = self.store(world, node);
         if store.is_mute || world.now < store.loads_until {
@@ -525,7 +529,8 @@ impl Sql {
         Some(Reading::Running(Box::new(facts)))
     }
 
-    /// The world knows the process and the test writes. The facts give the run, the role and the position.
+    /// The world knows the process and the test writes. The facts give the run, the role and the
+    /// position.
     pub(super) fn observation(&mut self, world: &mut World, node: u64) -> Observation {
         let now = world.now;
         let store = world.store_at(self.at(node));

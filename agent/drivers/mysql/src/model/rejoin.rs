@@ -1,6 +1,8 @@
-//! The steps that save or remove errant transactions, and the checks of promise 11: nothing is destroyed on a guess.
+//! The steps that save or remove errant transactions, and the checks of promise 11: nothing is
+//! destroyed on a guess.
 //!
-//! The checks compare the world's logs, and never the GTIDs. So they also find a comparison that the GTIDs have misled.
+//! The checks compare the world's logs, and never the GTIDs. So they also find a comparison that
+//! the GTIDs have misled.
 
 use std::path::PathBuf;
 
@@ -60,7 +62,8 @@ impl FailedCopy {
 }
 
 impl Sql {
-    /// The primary with which the plan has compared the instance. None if it has lost data since, which no plan can know.
+    /// The primary with which the plan has compared the instance. None if it has lost data since,
+    /// which no plan can know.
     fn compared_primary(&self, facts: &Facts) -> Option<u64> {
         let theirs = &facts.primary.as_ref()?.as_ref().ok()?.status;
         let primary = u64::from(theirs.server_id());
@@ -110,7 +113,8 @@ impl Sql {
         }
     }
 
-    /// Saves the applied transactions that the comparison names, as far as the binary logs have them.
+    /// Saves the applied transactions that the comparison names, as far as the binary logs have
+    /// them.
     pub(super) fn save_tail(
         &mut self,
         world: &mut World,

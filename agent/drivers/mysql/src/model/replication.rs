@@ -1,4 +1,5 @@
-//! What the servers do without a step: they restart, connect to their primaries, and apply their relay logs.
+//! What the servers do without a step: they restart, connect to their primaries, and apply their
+//! relay logs.
 
 use tenure_core::{Millis, NodeId};
 use tenure_world::store::{Process, common};
@@ -25,7 +26,8 @@ impl Sql {
                 store.pause(tenure_core::Moment(0), None);
                 server.restarted(&self.transactions, store);
                 if store.log.is_empty() {
-                    // A new data directory has a new `server_uuid`. MariaDB's `server_id` is in the configuration.
+                    // A new data directory has a new `server_uuid`. MariaDB's `server_id` is in the
+                    // configuration.
                     if dialect == Dialect::MySql {
                         server.author = self.next_author;
                         self.next_author += 1;
@@ -77,7 +79,8 @@ impl Sql {
         })
     }
 
-    /// A replica needs an unlocked account to connect. A lock does not end the connection that it has.
+    /// A replica needs an unlocked account to connect. A lock does not end the connection that it
+    /// has.
     pub(super) fn admit_replicas(&self, world: &mut World, primary: u64) {
         let tables = &self.server(primary).tables;
         let mut admitted = Vec::from_iter(self.attached(world, primary).map(NodeId));
@@ -93,7 +96,8 @@ impl Sql {
         world.store_at(self.at(primary)).permits = Some(admitted);
     }
 
-    /// Promise 3. The clients of the world wait for replicas by themselves, but real clients rely on the server.
+    /// Promise 3. The clients of the world wait for replicas by themselves, but real clients rely
+    /// on the server.
     fn check_wait(&self, world: &mut World, node: u64) {
         let instance = &self.instances[&node];
         let waits_for = instance.server.variables.waits_for;
@@ -105,7 +109,8 @@ impl Sql {
         }
     }
 
-    /// Stops a receiver that its primary refuses. The world would copy all data instead, which no server does.
+    /// Stops a receiver that its primary refuses. The world would copy all data instead, which no
+    /// server does.
     fn connect(&mut self, world: &mut World, node: u64) {
         let store = self.store(world, node);
         if store.linked || store.barred {
@@ -129,7 +134,8 @@ impl Sql {
         }
     }
 
-    /// Whether the primary has committed the GTIDs of all that only this instance has as empty transactions.
+    /// Whether the primary has committed the GTIDs of all that only this instance has as empty
+    /// transactions.
     pub(super) fn has_empty_twins(&self, world: &World, node: u64, primary: u64) -> bool {
         let all = &self.transactions;
         let own = self.store(world, node);
@@ -143,8 +149,8 @@ impl Sql {
         own.log[shared..].iter().all(has_twin)
     }
 
-    /// The world needs a replica's log to be a prefix of its primary's. So transactions that the primary has committed
-    /// again as empty ones leave the log here, and only their GTIDs stay.
+    /// The world needs a replica's log to be a prefix of its primary's. So transactions that the
+    /// primary has committed again as empty ones leave the log here, and only their GTIDs stay.
     fn skip_empty_transactions(&mut self, world: &mut World, node: u64, primary: u64) {
         let store = self.store(world, node);
         let shared = common(store, self.store(world, primary));

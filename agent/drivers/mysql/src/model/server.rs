@@ -1,7 +1,8 @@
-//! What a server has beside the world's [`Store`]: GTIDs, the relay log, replication threads, accounts and settings.
+//! What a server has beside the world's [`Store`]: GTIDs, the relay log, replication threads,
+//! accounts and settings.
 //!
-//! The log of the `Store` has all that the server has received. It has applied the first [`Server::applied`] entries, and
-//! the others are its relay log.
+//! The log of the `Store` has all that the server has received. It has applied the first
+//! [`Server::applied`] entries, and the others are its relay log.
 
 use tenure_core::{Millis, Moment};
 use tenure_world::store::Store;
@@ -31,7 +32,8 @@ pub(super) struct Channel {
     pub(super) primary: u64,
     pub(super) receiver: Receiver,
     pub(super) applies: bool,
-    /// The GTIDs before the relay log. None after a restart, when the server shows none as received.
+    /// The GTIDs before the relay log. None after a restart, when the server shows none as
+    /// received.
     pub(super) relay_start: Option<GtidState>,
 }
 

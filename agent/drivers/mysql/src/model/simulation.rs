@@ -10,7 +10,8 @@ const MYSQL: RealPlan = RealPlan {
     flavor: Flavor::Sql,
     driver: driver_of::<Sql>,
     name: "mysql",
-    // `CommitEmpty`, `DeleteEpoch`, `Depose` and `Rewind` need hundreds of seeds, so only longer runs are sure to take them.
+    // `CommitEmpty`, `DeleteEpoch`, `Depose` and `Rewind` need hundreds of seeds, so only longer
+    // runs are sure to take them.
     steps: &[
         "Attach",
         "AwaitApplied",
@@ -43,7 +44,8 @@ fn further_seeds_break_nothing_and_take_the_usual_steps() {
     check(further_seeds(), Some(MYSQL));
 }
 
-/// A change of the world or of the plan can take a seed away from its fault, so this does not replace a long run.
+/// A change of the world or of the plan can take a seed away from its fault, so this does not
+/// replace a long run.
 #[test]
 #[ignore = "takes several seconds"]
 fn seeds_that_once_found_a_fault_pass() {

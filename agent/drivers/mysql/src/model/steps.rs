@@ -155,7 +155,8 @@ impl Sql {
         Ok(other)
     }
 
-    /// A full fence ends the connections of the replicas. It locks no account, so they connect again.
+    /// A full fence ends the connections of the replicas. It locks no account, so they connect
+    /// again.
     pub(super) fn fence_server(
         &mut self,
         world: &mut World,
@@ -195,7 +196,8 @@ impl Sql {
         driver.notes.become_primary(role);
     }
 
-    /// Stops replication, so that the rest of the relay log is never applied. Then writes the epoch and lets writes in.
+    /// Stops replication, so that the rest of the relay log is never applied. Then writes the epoch
+    /// and lets writes in.
     fn promote(&mut self, world: &mut World, node: u64, role: PrimaryRole, facts: &Facts) {
         let at = self.at(node);
         let dialect = self.dialect();

@@ -140,7 +140,8 @@ struct OfAgent {
 #[derive(Debug, Clone)]
 pub(super) struct Transactions {
     pub(super) dialect: Dialect,
-    /// How many of a hundred writes are the probe's, which change no data. An idle service has nothing else.
+    /// How many of a hundred writes are the probe's, which change no data. An idle service has
+    /// nothing else.
     test_write_percent: u64,
     /// By the number of the write.
     writes: Vec<Option<Gtid>>,

@@ -1,4 +1,5 @@
-//! The steps in words, for notes and the log. No description has a statement or a value, which may contain a password.
+//! The steps in words, for notes and the log. No description has a statement or a value, which may
+//! contain a password.
 
 use std::fmt::{self, Display};
 

@@ -55,7 +55,8 @@ pub(crate) enum Step {
     ConfirmReset,
     /// Only notes that a shrunk GTID set is an operator's restore.
     AcceptRestore,
-    /// Repairs accounts and installs plug-ins, outside the binary log and also on a read-only instance.
+    /// Repairs accounts and installs plug-ins, outside the binary log and also on a read-only
+    /// instance.
     SetUp(Vec<Setup>),
     SetVariable {
         name: &'static str,
@@ -69,7 +70,8 @@ pub(crate) enum Step {
     Depose(Predecessor),
     /// The whole fence.
     Fence,
-    /// Makes the instance read-only. Without `gently`, this ends commits that wait for replicas at once.
+    /// Makes the instance read-only. Without `gently`, this ends commits that wait for replicas at
+    /// once.
     Close {
         gently: bool,
     },
@@ -80,12 +82,14 @@ pub(crate) enum Step {
 
     /// Only notes the role.
     Assume(PrimaryRole),
-    /// On a read-only instance: stops replication, writes the epoch, makes commits wait, and lets writes in.
+    /// On a read-only instance: stops replication, writes the epoch, makes commits wait, and lets
+    /// writes in.
     Open(PrimaryRole),
     /// On an instance that takes writes.
     WriteEpoch(PrimaryRole),
     WaitForReplicas(PrimaryRole),
-    /// The same during a pause. If the pause fails, a commit may get stuck. That is better than commits that never wait.
+    /// The same during a pause. If the pause fails, a commit may get stuck. That is better than
+    /// commits that never wait.
     PauseAndWait(Duration, PrimaryRole),
     /// Its acknowledgement covers all earlier commits.
     CommitOnceMore(Epoch),
@@ -105,12 +109,14 @@ pub(crate) enum Step {
 
     StopReceiver,
     StopApplier,
-    /// Keeps MariaDB from discarding its relay log at the next start. The applier goes on at this file and offset.
+    /// Keeps MariaDB from discarding its relay log at the next start. The applier goes on at this
+    /// file and offset.
     KeepRelayLog(String, u64),
     /// The account is one that the applier has missed.
     StartApplier(Option<String>),
     RestartReceiver,
-    /// Waits this long at most for the transactions that are not applied. The number is that of the applied ones.
+    /// Waits this long at most for the transactions that are not applied. The number is that of the
+    /// applied ones.
     AwaitApplied(Duration, u64),
     RemoveChannel(String),
     CreateAccountAt(Endpoint),
@@ -121,7 +127,8 @@ pub(crate) enum Step {
         compared: RejoinResult,
     },
 
-    /// Saves the transactions that only this instance has. None if it has nothing in common with the primary.
+    /// Saves the transactions that only this instance has. None if it has nothing in common with
+    /// the primary.
     SaveTail(Epoch, Option<Comparison>),
     /// Deletes the row of an epoch that the primary lacks, outside the binary log.
     DeleteEpoch(u64),
@@ -135,7 +142,8 @@ pub(crate) enum Step {
     Reset,
     /// Copies all data from the primary. The result is what the leader hears afterwards.
     Copy(Endpoint, Option<RejoinResult>),
-    /// Stops MariaDB, and replaces its data directory with the backup that [`Self::Copy`] has prepared.
+    /// Stops MariaDB, and replaces its data directory with the backup that [`Self::Copy`] has
+    /// prepared.
     SwapData,
 }
 
@@ -184,7 +192,8 @@ fn fence(step: Step) -> Next<Step> {
     Next::step(StepKind::Fence, step)
 }
 
-/// Whether the open act is a copy that has ended. An interrupted one stays open, so that its retries do not count.
+/// Whether the open act is a copy that has ended. An interrupted one stays open, so that its
+/// retries do not count.
 fn has_copy_ended(facts: &Facts, open: Option<&Intent>) -> bool {
     facts.copy.has_ended
         && !facts.has_unfinished_copy()

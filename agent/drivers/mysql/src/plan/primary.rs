@@ -1,10 +1,11 @@
 //! The steps towards a primary, and towards its list of members.
 //!
-//! An *adopted* primary already serves, with replicas that an operator has attached by another account. Suppose that
-//! its commits waited for replicas at once. A waiting commit could still reach such a replica. When the replica
-//! attaches again, it already has the commit, and never acknowledges it. So this commit would wait forever, and all
-//! commits behind it too. Therefore commits begin to wait while the agent holds writes back. The agent lets writes in
-//! when the first replica acknowledges.
+//! An *adopted* primary already serves, with replicas that an operator has attached by another
+//! account. Suppose that its commits waited for replicas at once. A waiting commit could still
+//! reach such a replica. When the replica attaches again, it already has the commit, and never
+//! acknowledges it. So this commit would wait forever, and all commits behind it too. Therefore
+//! commits begin to wait while the agent holds writes back. The agent lets writes in when the first
+//! replica acknowledges.
 
 use tenure_core::store::{Attempt, Next, Proof};
 use tenure_core::{Epoch, Position};
@@ -77,8 +78,8 @@ pub(super) fn as_primary(
         0 => own.semi.enabled,
         _ => !primary_role.is_adopting && own.semi.gap(acks).is_some(),
     };
-    // An instance that takes writes stays open. Closing it would fail clients' writes. Switching the wait off would
-    // report success for commits that still wait for a replica.
+    // An instance that takes writes stays open. Closing it would fail clients' writes. Switching
+    // the wait off would report success for commits that still wait for a replica.
     if own.read_only {
         return take(Step::Open(primary_role));
     }
@@ -126,8 +127,8 @@ fn applying_all(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
     )
 }
 
-/// To stop a replica from acknowledging, the agent locks its account and ends its connection. The goal is reached only
-/// after the connection is gone, so no acknowledgement can follow.
+/// To stop a replica from acknowledging, the agent locks its account and ends its connection. The
+/// goal is reached only after the connection is gone, so no acknowledgement can follow.
 pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
     let own = &facts.own;
     if !facts.setup.is_empty() {

@@ -1,19 +1,23 @@
 //! What happens to a former primary or a replica that returns with writes of its own.
 //!
-//! Such writes are *errant transactions*: the instance has them, and its primary does not. A primary that crashes has
-//! usually logged a few that no replica received, and an operator may have written to a replica. The instance cannot follow
-//! while it has them. It stays read-only, and `replica.rs` lets it stand still and compares the histories. Then:
+//! Such writes are *errant transactions*: the instance has them, and its primary does not. A
+//! primary that crashes has usually logged a few that no replica received, and an operator may have
+//! written to a replica. The instance cannot follow while it has them. It stays read-only, and
+//! `replica.rs` lets it stand still and compares the histories. Then:
 //!
-//! 1. **The agent saves them** ([`Step::SaveTail`]). It copies them from the binary logs into a file in `save_dir`, which
-//!    the receipt names. Nothing ever replays that file. Only a server without any data skips this, and with
-//!    `on_diverged = "block"` the transactions are only counted.
-//! 2. **If they changed no data**, like the agent's own test writes or a `FLUSH`, the data stay. In MySQL the primary
-//!    commits their GTIDs as empty transactions ([`Step::CommitEmpty`]). Otherwise the agent keeps the binary logs, and
-//!    resets them to the fork ([`Step::Rewind`]).
-//! 3. **If they changed data**, the agent replaces all data with a copy of the primary ([`Step::Copy`]). The instance has
-//!    no position until the agent has verified that copy, and an interrupted copy is made again.
-//! 4. **The instance stays fenced until an operator decides** if `on_diverged` is `block`, or if its logs no longer have
-//!    all those transactions and a copy would not keep the old data. Promise 11: nothing is destroyed on a guess.
+//! 1. **The agent saves them** ([`Step::SaveTail`]). It copies them from the binary logs into a
+//!    file in `save_dir`, which the receipt names. Nothing ever replays that file. Only a server
+//!    without any data skips this, and with `on_diverged = "block"` the transactions are only
+//!    counted.
+//! 2. **If they changed no data**, like the agent's own test writes or a `FLUSH`, the data stay. In
+//!    MySQL the primary commits their GTIDs as empty transactions ([`Step::CommitEmpty`]).
+//!    Otherwise the agent keeps the binary logs, and resets them to the fork ([`Step::Rewind`]).
+//! 3. **If they changed data**, the agent replaces all data with a copy of the primary
+//!    ([`Step::Copy`]). The instance has no position until the agent has verified that copy, and an
+//!    interrupted copy is made again.
+//! 4. **The instance stays fenced until an operator decides** if `on_diverged` is `block`, or if
+//!    its logs no longer have all those transactions and a copy would not keep the old data.
+//!    Promise 11: nothing is destroyed on a guess.
 //!
 //! The agent also copies all data to an instance whose GTIDs do not describe its data
 //! ([`Suspicion`]), that is empty, or that needs logs which the primary has purged. The rewind and
@@ -65,7 +69,8 @@ impl Choice<'_> {
         let rejoin = found
             .as_ref()
             .map_or(Rejoin::NotCompared, |found| found.rejoin);
-        // Data of another history have no position in this one, whatever their transactions have changed.
+        // Data of another history have no position in this one, whatever their transactions have
+        // changed.
         let is_related =
             |found: &Comparison| !found.fork.is_empty() || own.lineage.epoch().is_none();
         if let Some(found) = found.filter(|found| tail.is_harmless() && is_related(found)) {
@@ -104,13 +109,14 @@ impl Choice<'_> {
         )
     }
 
-    /// An agent that is cut off from the servers keeps an old goal, and a later primary at the same endpoint may have
-    /// started empty. This instance would then have the last copy of the data, which neither the agent nor an operator
-    /// should replace. None if the goal is current.
+    /// An agent that is cut off from the servers keeps an old goal, and a later primary at the same
+    /// endpoint may have started empty. This instance would then have the last copy of the data,
+    /// which neither the agent nor an operator should replace. None if the goal is current.
     fn with_outdated_goal(&self) -> Option<Next<Step>> {
         let primary = self.primary;
-        // A dump may have brought the primary an epoch of another cluster, which the goal would never catch up with. So an
-        // instance does not wait if it records that epoch too, or if it has nothing to lose.
+        // A dump may have brought the primary an epoch of another cluster, which the goal would
+        // never catch up with. So an instance does not wait if it records that epoch too, or if it
+        // has nothing to lose.
         let known = match self.facts.own.lineage.epoch() {
             Some(recorded) => recorded.max(self.epoch.0),
             None if self.has_no_data() => return None,
@@ -130,7 +136,8 @@ impl Choice<'_> {
         schemas.is_some_and(|all| all.iter().all(|schema| schema == SCHEMA))
     }
 
-    /// Removes a difference that changes only the agent's own tables. The primary's transactions overwrite those.
+    /// Removes a difference that changes only the agent's own tables. The primary's transactions
+    /// overwrite those.
     fn without_a_copy(&self, found: &Comparison) -> Next<Step> {
         let own = &self.facts.own;
         let theirs = &self.theirs.status;
@@ -145,7 +152,8 @@ impl Choice<'_> {
         }
         // This keeps the binary logs. It is impossible while commits wait for this very replica.
         let can_commit = !theirs.semi.enabled || theirs.semi.clients >= theirs.semi.count;
-        // The primary may have used one of these GTIDs again, for a transaction that the replica would then skip.
+        // The primary may have used one of these GTIDs again, for a transaction that the replica
+        // would then skip.
         let are_unused = found.own.without(&theirs.data().gtids) == found.own;
         if let Some(each) = found
             .own
@@ -283,7 +291,8 @@ impl Choice<'_> {
             Suspicion::Filtered(filter) => {
                 self.copying(&format!("its filter {filter} left transactions out"), None)
             }
-            // The reset has deleted the logs, so nothing shows which commits never reached a replica.
+            // The reset has deleted the logs, so nothing shows which commits never reached a
+            // replica.
             Suspicion::Shrunk if never_waited && !facts.settings.copy_method.keeps_old_data() => {
                 Next::Blocked(format!(
                     "the GTID set of {} was reset, and it may have commits that the primary {primary} lacks. Save \
@@ -342,7 +351,8 @@ impl Choice<'_> {
         Next::Take(reset.needing(self.facts.room.for_logs.clone()))
     }
 
-    /// Sets the position of an instance that has data but no GTIDs: after an interrupted rewind, or after a copy.
+    /// Sets the position of an instance that has data but no GTIDs: after an interrupted rewind, or
+    /// after a copy.
     pub(super) fn with_empty_log(&self) -> Next<Step> {
         let facts = self.facts;
         let rewind = self

@@ -1,7 +1,7 @@
 //! Restores what the agent relies on and what people can change by hand.
 //!
-//! Without this, some changes would show only at the next failover, when it is too late. Examples are a
-//! password that expires, and an event that still runs at a former primary.
+//! Without this, some changes would show only at the next failover, when it is too late. Examples
+//! are a password that expires, and an event that still runs at a former primary.
 
 use std::time::Duration;
 
@@ -11,11 +11,14 @@ use super::{COPY, Step, has_copy_ended};
 use crate::facts::dialect::Dialect;
 use crate::facts::{Deadlock, Facts, PrimaryRole, Reading, Stopped, accounts, variables};
 
-/// How long the agent holds writes back until a replica acknowledges. Commits would wait for that replica anyway.
+/// How long the agent holds writes back until a replica acknowledges. Commits would wait for that
+/// replica anyway.
 pub(super) const ADOPTION_PAUSE: Duration = Duration::from_secs(5);
-/// How long commits of an adopted primary succeed without replicas, if the leader does not name the replicas.
+/// How long commits of an adopted primary succeed without replicas, if the leader does not name the
+/// replicas.
 const ALONE_FOR: Duration = Duration::from_secs(10);
-/// Upkeep would delay clients while a new primary waits for its first replica. So it waits for this long.
+/// Upkeep would delay clients while a new primary waits for its first replica. So it waits for this
+/// long.
 const SETTLES_WITHIN: Duration = Duration::from_secs(1);
 
 impl Facts {
@@ -53,7 +56,8 @@ pub(super) fn ending_non_members(facts: &Facts) -> Planned<Step> {
     Planned::new(StepKind::Fence, Step::EndConnections(ids)).telling(detached(facts))
 }
 
-/// One sentence for each non-member. An adoption detaches the operator's own replicas, which is no news.
+/// One sentence for each non-member. An adoption detaches the operator's own replicas, which is no
+/// news.
 fn detached(facts: &Facts) -> Vec<String> {
     let is_adopting = facts
         .notes
@@ -108,7 +112,8 @@ fn of_stopped(stopped: &Stopped) -> Vec<Repair<Step>> {
     repairs
 }
 
-/// A backup may take hours, and an operator may have begun to work on the instance since. So the swap is admitted anew.
+/// A backup may take hours, and an operator may have begun to work on the instance since. So the
+/// swap is admitted anew.
 fn swapping(facts: &Facts, open: Option<&Intent>) -> Option<Repair<Step>> {
     let copy = open.filter(|intent| intent.what == COPY && facts.copy.is_prepared)?;
     let planned = Planned::new(StepKind::Destructive(copy.clone()), Step::SwapData);
@@ -156,7 +161,8 @@ fn of_running(facts: &Facts, maintenance: Maintenance) -> Vec<Repair<Step>> {
             ending_non_members(facts),
         ));
     }
-    // Let clients in only if the instance is read-only or commits wait. Otherwise a commit would succeed without a replica.
+    // Let clients in only if the instance is read-only or commits wait. Otherwise a commit would
+    // succeed without a replica.
     let is_safe =
         own.read_only || primary_role.is_some_and(|role| own.semi.gap(role.acks).is_none());
     if own.offline && is_safe && upkeep.was_cut_off {
@@ -178,13 +184,14 @@ fn of_running(facts: &Facts, maintenance: Maintenance) -> Vec<Repair<Step>> {
     repairs
 }
 
-/// Keeps the commits of a primary waiting for replicas. A primary that this closes needs a new promotion.
+/// Keeps the commits of a primary waiting for replicas. A primary that this closes needs a new
+/// promotion.
 fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
     const ERROR: &str = "commits could succeed without a replica's acknowledgement";
     let own = &facts.own;
     let upkeep = &facts.upkeep;
-    // The operator's replicas may reconnect and acknowledge, but they are about to be detached again. The count is older
-    // than the list, so it may include one that is gone.
+    // The operator's replicas may reconnect and acknowledge, but they are about to be detached
+    // again. The count is older than the list, so it may include one that is gone.
     let does_member_acknowledge =
         upkeep.has_attached_member && own.semi.clients > facts.non_members.len() as u64;
     let steps = match (own.semi.gap(primary_role.acks), primary_role.is_adopting) {

@@ -1,8 +1,9 @@
-//! The steps towards a replica. The agent first compares the histories. If the instance has transactions of its own, or
-//! needs a copy of all data, `rejoin.rs` takes over.
+//! The steps towards a replica. The agent first compares the histories. If the instance has
+//! transactions of its own, or needs a copy of all data, `rejoin.rs` takes over.
 //!
-//! A server discards its relay log if it changes its primary while both threads are stopped. But the replica has
-//! acknowledged what is in there. So it first applies that, or the agent checks that the new primary has it.
+//! A server discards its relay log if it changes its primary while both threads are stopped. But
+//! the replica has acknowledged what is in there. So it first applies that, or the agent checks
+//! that the new primary has it.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ use crate::facts::{Baseline, Facts, Primary};
 /// How long a replica may take to apply what it received. It acknowledges nothing meanwhile.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
 const READ_EVERY: Duration = Duration::from_millis(1);
-/// How soon the agent retries a replica's failed connection. The server itself would wait for a second.
+/// How soon the agent retries a replica's failed connection. The server itself would wait for a
+/// second.
 const RECONNECT_AFTER: Duration = Duration::from_millis(10);
 /// One choice of a step, once the primary is known to be promoted.
 pub(super) struct Choice<'a> {
@@ -39,7 +41,8 @@ pub(super) fn as_replica(
         return fence(Step::Fence);
     }
     let mut next = attaching(facts, epoch, primary, attempt);
-    // An operator may have stopped replication to work on the instance. Starting it again is no change of role.
+    // An operator may have stopped replication to work on the instance. Starting it again is no
+    // change of role.
     let is_stopped =
         !facts.was_primary() && facts.own.replica().is_none_or(|replica| !replica.applies);
     if is_stopped
@@ -65,7 +68,8 @@ fn attaching(
     if let Some(why) = own.loses_encryption().filter(|_| !facts.settings.needs_tls) {
         return Next::Blocked(why.to_owned());
     }
-    // It would bring transactions that the primary lacks, and the server refuses to attach beside it.
+    // It would bring transactions that the primary lacks, and the server refuses to attach beside
+    // it.
     if let Some((name, from)) = &own.replication.channel {
         let what = format!(
             "removing its replication channel '{name}' from {}@{}:{}",
@@ -122,8 +126,8 @@ fn linking(facts: &Facts, replica: &Replica, attempt: &Attempt<Step>) -> Next<St
     if !replica.applies && replica.apply_error.is_empty() && is_untouched {
         return take(Step::StartApplier(None));
     }
-    // Without a running applier a restart would discard the relay log, and a stuck applier stops at any moment.
-    // The server then retries the connection by itself, once a second.
+    // Without a running applier a restart would discard the relay log, and a stuck applier stops at
+    // any moment. The server then retries the connection by itself, once a second.
     let has_failed =
         !replica.receives() && !replica.receive_error.is_empty() && !facts.settings.is_stuck;
     let has_time = attempt.since_step < facts.settings.link_within
@@ -224,8 +228,8 @@ impl Choice<'_> {
         }
     }
 
-    /// Whether the instance has transactions of the present primary and epoch which that primary lacks. They are not
-    /// errant, and this instance may have their only copy.
+    /// Whether the instance has transactions of the present primary and epoch which that primary
+    /// lacks. They are not errant, and this instance may have their only copy.
     fn has_primary_lost(&self, found: &Comparison) -> bool {
         let theirs = &self.theirs.status;
         self.facts.own.lineage.epoch() == theirs.lineage.epoch()
@@ -245,30 +249,35 @@ impl Choice<'_> {
             return Some(take(Step::TryDisableEvents(off.events)));
         }
         let replica = own.replica()?;
-        // A running receiver adds to the relay log. So only a reading after its stop shows all that is in there.
+        // A running receiver adds to the relay log. So only a reading after its stop shows all that
+        // is in there.
         if replica.has_receiver() {
             return Some(take(Step::StopReceiver));
         }
-        // GTIDs alone do not show this. MariaDB's new primary gives its own transactions the numbers of those that it lacks.
+        // GTIDs alone do not show this. MariaDB's new primary gives its own transactions the
+        // numbers of those that it lacks.
         let found = compare(
             own.dialect,
             &facts.received_data(),
             &self.theirs.status.data(),
         );
         let has_primary_all = found.is_some_and(|found| found.fork.has_all_of(&replica.received));
-        // MySQL keeps its relay log while the applier runs. So no long statement and no backup delays the link.
+        // MySQL keeps its relay log while the applier runs. So no long statement and no backup
+        // delays the link.
         if own.dialect == Dialect::MySql && has_primary_all && replica.by_gtid {
             return None;
         }
-        // Its relay log would take as long as the delay to apply, and may end in transactions that only the old primary had.
-        // A reader has acknowledged none of them, so it fetches its log anew.
+        // Its relay log would take as long as the delay to apply, and may end in transactions that
+        // only the old primary had. A reader has acknowledged none of them, so it fetches its log
+        // anew.
         if facts.is_reader() && replica.delay_s > 0 {
             return replica.applies.then(|| take(Step::StopApplier));
         }
         if let Some(step) = await_applied(facts, attempt, APPLY_TIMEOUT) {
             return Some(take(step));
         }
-        // Without its relay log, the replica would need a copy of all data, for which commits may have to wait.
+        // Without its relay log, the replica would need a copy of all data, for which commits may
+        // have to wait.
         let purged = self.theirs.purged.as_ref();
         if replica.applies
             && own.replication.unapplied().is_some()

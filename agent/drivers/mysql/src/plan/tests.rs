@@ -206,7 +206,8 @@ fn harmless(facts: &mut Facts, own: &str) {
     link(facts).applies = false;
 }
 
-/// A MariaDB that has applied `0-3-5` of a former primary, and received `0-3-8`. The present primary began after `fork`.
+/// A MariaDB that has applied `0-3-5` of a former primary, and received `0-3-8`. The present
+/// primary began after `fork`.
 fn with_mariadb_relay_log(facts: &mut Facts, fork: &str) {
     let read = |text| Gtids::read(Dialect::MariaDb, text).unwrap();
     begin_epoch(facts, "2", &read(fork));
@@ -243,7 +244,8 @@ fn repairs_of(reading: &Reading) -> Vec<Repair<Step>> {
     repairs(reading, Upkeep::default()).steps
 }
 
-/// What a row can name: `Step(STEP) as KIND`, `Destroy(INTENT, STEP)`, or `Unmet` for a step that would not be tried.
+/// What a row can name: `Step(STEP) as KIND`, `Destroy(INTENT, STEP)`, or `Unmet` for a step that
+/// would not be tried.
 fn in_words(next: &Next<Step>) -> String {
     let Next::Take(planned) = next else {
         return format!("{next:?}");

@@ -49,7 +49,8 @@ fn parse(answers: &Answers, secret: &Secret) -> Vec<Account> {
     answers.first().into_iter().flatten().map(account).collect()
 }
 
-/// Hashes a password as MariaDB does. If MariaDB computed the hash, each check would have to send the password.
+/// Hashes a password as MariaDB does. If MariaDB computed the hash, each check would have to send
+/// the password.
 fn native_hash(password: &str) -> String {
     let once = digest(&SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
     let twice = digest(&SHA1_FOR_LEGACY_USE_ONLY, once.as_ref());
@@ -57,8 +58,9 @@ fn native_hash(password: &str) -> String {
     format!("*{}", digits.collect::<String>())
 }
 
-/// Whether the accounts still have the password of an earlier file. MySQL does not show that. So the
-/// agent logs in as the probe, whose password derives from the same secret. `tried` is the one that worked last.
+/// Whether the accounts still have the password of an earlier file. MySQL does not show that. So
+/// the agent logs in as the probe, whose password derives from the same secret. `tried` is the one
+/// that worked last.
 pub(crate) async fn has_old_password(
     connections: &Connections,
     settings: &Settings,

@@ -2,14 +2,15 @@
 //!
 //! No client may be told that such a commit succeeded. Three cases need help:
 //!
-//! * An orderly stop of MySQL reports success for waiting commits if exactly one replica is missing. So while
-//!   too few are attached, the agent makes MySQL wait for one more than needed. MySQL then disconnects its
-//!   clients and goes on waiting, and the agent kills it.
-//! * A copy of all data waits for running commits. If these wait for the replica that the copy is for, this
-//!   is a deadlock. The agent disconnects the clients once, and the copy continues.
-//! * A replica acknowledges a transaction only on the connection over which it received it. If that connection breaks
-//!   first, the acknowledgement is lost. The next commit makes up for it, so in MySQL the agent sends one. In MariaDB that
-//!   commit would wait behind the first. This deadlock stops every write, so the agent disconnects the clients.
+//! * An orderly stop of MySQL reports success for waiting commits if exactly one replica is
+//!   missing. So while too few are attached, the agent makes MySQL wait for one more than needed.
+//!   MySQL then disconnects its clients and goes on waiting, and the agent kills it.
+//! * A copy of all data waits for running commits. If these wait for the replica that the copy is
+//!   for, this is a deadlock. The agent disconnects the clients once, and the copy continues.
+//! * A replica acknowledges a transaction only on the connection over which it received it. If that
+//!   connection breaks first, the acknowledgement is lost. The next commit makes up for it, so in
+//!   MySQL the agent sends one. In MariaDB that commit would wait behind the first. This deadlock
+//!   stops every write, so the agent disconnects the clients.
 
 use std::time::Duration;
 
@@ -41,13 +42,15 @@ pub(crate) struct AckWaits {
     check: Every,
     /// What the primary had logged at the previous check, if that check found a deadlock.
     suspected: Option<Gtids>,
-    /// The server's process, if it would hang in an orderly stop. `refused_since` says since when its port is closed.
+    /// The server's process, if it would hang in an orderly stop. `refused_since` says since when
+    /// its port is closed.
     pub(crate) process: Option<LocalProcess>,
     refused_since: Option<Instant>,
 }
 
 impl AckWaits {
-    /// The number of replicas that commits must wait for: `acks`, or one more while too few replicas are attached.
+    /// The number of replicas that commits must wait for: `acks`, or one more while too few
+    /// replicas are attached.
     fn count(&mut self, acks: u32, clients: u64, now: Instant) -> u64 {
         let acks = u64::from(acks);
         if clients >= acks {
@@ -56,8 +59,8 @@ impl AckWaits {
             return acks;
         }
         let since = *self.alone_since.get_or_insert(now);
-        // Give replicas time to attach to a new primary. If the agent raised the number at once, commits would still
-        // wait after enough replicas had attached.
+        // Give replicas time to attach to a new primary. If the agent raised the number at once,
+        // commits would still wait after enough replicas had attached.
         let is_alone = self.had_replicas || now >= since + ATTACH_WITHIN;
         acks + u64::from(is_alone)
     }
@@ -81,7 +84,8 @@ impl AckWaits {
         wanted
     }
 
-    /// Why commits would wait for ever. `members` is empty unless the probe's commit waits for replicas.
+    /// Why commits would wait for ever. `members` is empty unless the probe's commit waits for
+    /// replicas.
     pub(crate) async fn deadlock(
         &mut self,
         connections: &mut Connections,
@@ -115,7 +119,8 @@ impl AckWaits {
         before.is_some() && before == self.suspected
     }
 
-    /// Records that the port refuses connections. True if MySQL was told to stop but still waits for replicas.
+    /// Records that the port refuses connections. True if MySQL was told to stop but still waits
+    /// for replicas.
     pub(super) fn is_lingering(&mut self) -> bool {
         self.process.is_some()
             && self
@@ -139,8 +144,8 @@ async fn blocks_a_copy(connections: &mut Connections) -> bool {
     has("commits") && has("copies")
 }
 
-/// Whether the replicas have received these transactions. A replica that lacks some will still acknowledge them.
-/// Replicas that do not answer or do not acknowledge do not count.
+/// Whether the replicas have received these transactions. A replica that lacks some will still
+/// acknowledge them. Replicas that do not answer or do not acknowledge do not count.
 async fn is_delivered(
     connections: &mut Connections,
     dialect: Dialect,

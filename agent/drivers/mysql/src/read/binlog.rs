@@ -1,5 +1,5 @@
-//! Reads the events of a binary log, in both dialects. It finds the transaction of each event, and whether
-//! the event changes data.
+//! Reads the events of a binary log, in both dialects. It finds the transaction of each event, and
+//! whether the event changes data.
 
 use std::io::{self, Read};
 
@@ -27,7 +27,8 @@ const GTID_MYSQL: u8 = 33;
 const GTID_TAGGED: u8 = 42;
 /// MySQL's compressed transaction.
 const PAYLOAD: u8 = 40;
-/// The agent's own transactions are much smaller than this. A larger one is not unpacked, and counts as a change.
+/// The agent's own transactions are much smaller than this. A larger one is not unpacked, and
+/// counts as a change.
 const UNPACKED_BYTES_MAX: u64 = 1 << 20;
 const PREVIOUS_GTIDS: u8 = 35;
 const GTID_MARIADB: u8 = 162;
@@ -120,7 +121,8 @@ impl Event {
         }
     }
 
-    /// The GTIDs that MariaDB had logged before this log file began. None if this event does not list them.
+    /// The GTIDs that MariaDB had logged before this log file began. None if this event does not
+    /// list them.
     pub(crate) fn written_before(&self) -> Option<BinlogState> {
         if self.type_code() != GTID_LIST {
             return None;
@@ -136,8 +138,8 @@ impl Event {
         BinlogState::read(&entries.collect::<Option<Vec<String>>>()?.join(","))
     }
 
-    /// After a restart, the server logs that a table of the engine MEMORY is empty. MariaDB marks that with a flag that no
-    /// client's statement gets, and MySQL only with a comment.
+    /// After a restart, the server logs that a table of the engine MEMORY is empty. MariaDB marks
+    /// that with a flag that no client's statement gets, and MySQL only with a comment.
     fn empties_memory_table(&self, dialect: Dialect) -> bool {
         let text = String::from_utf8_lossy(statement(self.body()));
         let truncates = text.starts_with("TRUNCATE TABLE `");
@@ -160,9 +162,10 @@ impl Event {
 
 /// Decides for each event of a transaction, in their order, whether it changes data.
 ///
-/// An instance rejoins without a copy if its errant transactions change none. The primary's row events must then still
-/// apply, and they fail if an inserted row is already there, or if another row is missing. So even in the agent's own
-/// tables, only the changes in [`harmless_rows`] do not count.
+/// An instance rejoins without a copy if its errant transactions change none. The primary's row
+/// events must then still apply, and they fail if an inserted row is already there, or if another
+/// row is missing. So even in the agent's own tables, only the changes in [`harmless_rows`] do not
+/// count.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeScan {
     /// The types of row event that are harmless for the table of the latest table map.
@@ -189,19 +192,21 @@ impl ChangeScan {
                     && !event.empties_memory_table(dialect)
                     && !changes_nothing(statement(body))
             }
-            // An unknown event counts as a change. Otherwise transactions in a special form would stay in a
-            // replica unseen. MariaDB's compressed statements are an example (165).
+            // An unknown event counts as a change. Otherwise transactions in a special form would
+            // stay in a replica unseen. MariaDB's compressed statements are an example (165).
             (code, _) => !COMPANIONS.contains(&code) && !self.harmless_rows.contains(&code),
         }
     }
 }
 
-/// The types of row event on one of the agent's tables that cannot get in the way of a later primary.
+/// The types of row event on one of the agent's tables that cannot get in the way of a later
+/// primary.
 fn harmless_rows(table: &[u8]) -> &'static [u8] {
     match table {
         // The primary's next update overwrites the row.
         b"progress" => &UPDATE_ROWS,
-        // The agent deletes the row of an errant epoch, and a primary replaces the whole list of events.
+        // The agent deletes the row of an errant epoch, and a primary replaces the whole list of
+        // events.
         b"epochs" | b"events_next" => &WRITE_ROWS,
         _ => &[],
     }
@@ -233,8 +238,8 @@ fn gtid(uuid: &[u8], tag: &str, sequence: u64) -> Option<Gtids> {
     )
 }
 
-/// Layout (MySQL's `libs/mysql/serialization`): version, size, last needed field, and then each field after its id.
-/// The first fields are flags, UUID, sequence number and tag.
+/// Layout (MySQL's `libs/mysql/serialization`): version, size, last needed field, and then each
+/// field after its id. The first fields are flags, UUID, sequence number and tag.
 fn of_tagged(mut body: &[u8]) -> Option<Gtids> {
     // The low bits of the first byte say in unary how many bytes a number has.
     let mut next = || {
@@ -260,7 +265,8 @@ fn of_tagged(mut body: &[u8]) -> Option<Gtids> {
         .then(|| gtid(&uuid, &format!(":{tag}"), signed >> 1))?
 }
 
-/// The events in a compressed transaction. Layout: fields of type, length and value, a zero byte, and a frame of zstd.
+/// The events in a compressed transaction. Layout: fields of type, length and value, a zero byte,
+/// and a frame of zstd.
 fn unpacked(mut body: &[u8]) -> Option<Vec<u8>> {
     while *body.first()? != 0 {
         body = body.get(2 + usize::from(*body.get(1)?)..)?;
@@ -297,16 +303,16 @@ fn number(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
 
 /// The name in a table map, if the table is in the agent's schema.
 ///
-/// Layout: table id (6 bytes), flags (2), the schema's name, the table's name. Each name has its length (1) before it,
-/// and a zero byte after it.
+/// Layout: table id (6 bytes), flags (2), the schema's name, the table's name. Each name has its
+/// length (1) before it, and a zero byte after it.
 fn own_table(body: &[u8]) -> Option<&[u8]> {
     let name_at = |at: usize| body.get(at + 1..)?.get(..usize::from(*body.get(at)?));
     let schema = name_at(8).filter(|name| *name == SCHEMA.as_bytes())?;
     name_at(8 + schema.len() + 2)
 }
 
-/// Layout: thread (4 bytes), time (4), length of the schema's name (1), error (2), length of the variables
-/// (2). Then come the variables, the schema's name, a zero byte, and the statement.
+/// Layout: thread (4 bytes), time (4), length of the schema's name (1), error (2), length of the
+/// variables (2). Then come the variables, the schema's name, a zero byte, and the statement.
 fn statement(body: &[u8]) -> &[u8] {
     let schema = body.get(8).copied().map_or(0, usize::from);
     let variables = number(body, 11, 2)
@@ -323,11 +329,12 @@ fn is_frame(statement: &[u8]) -> bool {
     })
 }
 
-/// Whether a statement changes only the agent's own tables, and cannot get in the way of a later primary.
+/// Whether a statement changes only the agent's own tables, and cannot get in the way of a later
+/// primary.
 fn is_own(statement: &[u8], dialect: Dialect) -> bool {
     let statement = statement.trim_ascii_start();
-    // MariaDB logs this only if the table is missing. So an instance that alone has the table would, as a primary, stop
-    // all its replicas with the `RENAME` of a table that they lack.
+    // MariaDB logs this only if the table is missing. So an instance that alone has the table
+    // would, as a primary, stop all its replicas with the `RENAME` of a table that they lack.
     if dialect == Dialect::MariaDb && statement.starts_with(CREATES_EVENTS.as_bytes()) {
         return false;
     }
@@ -415,7 +422,8 @@ pub(crate) mod tests {
         assert_eq!(found, "3e11fa47-71ca-11e1-9e33-c80aa9429562:9");
     }
 
-    /// The agent recognises its own statements by their first words. This test uses the real statements.
+    /// The agent recognises its own statements by their first words. This test uses the real
+    /// statements.
     #[test]
     fn the_agents_own_statements_are_recognised() {
         let gtids = Gtids::read(Dialect::MariaDb, "0-1-5").unwrap();

@@ -1,4 +1,5 @@
-//! Checks now what only a failover would show otherwise: filters, certificates, logins and free connections.
+//! Checks now what only a failover would show otherwise: filters, certificates, logins and free
+//! connections.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::facts::row::{Answers, rows};
 use crate::facts::status::Status;
 use crate::sql;
 
-/// How long the agent reuses its list of replica connections, while the same replicas are registered.
+/// How long the agent reuses its list of replica connections, while the same replicas are
+/// registered.
 const LISTED_FOR: Duration = Duration::from_secs(1);
 const READ_BACK_EVERY: Duration = Duration::from_millis(400);
 
@@ -30,7 +32,8 @@ pub(crate) struct Checks {
     pub(crate) started_as_semi_sync_replica: bool,
     /// Whether its accounts and plug-ins were once seen in order.
     pub(crate) is_set_up: bool,
-    /// A remark about a filter on its binary log, if there is one. None before the agent has looked.
+    /// A remark about a filter on its binary log, if there is one. None before the agent has
+    /// looked.
     pub(crate) log_filter: Option<Option<String>>,
     pub(crate) has_wrong_heartbeat: bool,
     /// The password with which the agent last logged in as the probe.
@@ -42,7 +45,8 @@ pub(crate) struct Checks {
     /// When accounts, tables and events are read, and what only an operator can do about them.
     pub(crate) catalog: Every,
     pub(crate) remarks: Vec<String>,
-    /// The replicas that were registered when the agent last found no non-member, and when that was.
+    /// The replicas that were registered when the agent last found no non-member, and when that
+    /// was.
     pub(crate) registered: Option<((u64, Answers), Instant)>,
     pub(crate) tls: TlsCheck,
     /// The latest test write that the instance has applied, and when it is read again.
@@ -51,8 +55,8 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    /// Reads the test write back while the instance writes or replicates. In a failover it would mislead, because the
-    /// relay log may have much more.
+    /// Reads the test write back while the instance writes or replicates. In a failover it would
+    /// mislead, because the relay log may have much more.
     pub(crate) async fn read_test_write(&mut self, connections: &mut Connections, own: &Status) {
         if own.read_only && !own.replica().is_some_and(|replica| replica.is_linked()) {
             self.test_write = None;
@@ -70,7 +74,8 @@ impl Checks {
         }
     }
 
-    /// Reads which transactions the binary log leaves out. Only a restart of the server changes that.
+    /// Reads which transactions the binary log leaves out. Only a restart of the server changes
+    /// that.
     ///
     /// The statement needs a lock that commits hold while they wait for replicas.
     pub(crate) async fn read_log_filter(&mut self, connections: &mut Connections, own: &Status) {
@@ -94,8 +99,8 @@ impl Checks {
 
     /// Whether the agent must list the connections to find non-members.
     ///
-    /// MariaDB 10.11 can crash when somebody lists the connections while one of them ends. So the agent lists
-    /// them only when the registered replicas have changed, and once a second.
+    /// MariaDB 10.11 can crash when somebody lists the connections while one of them ends. So the
+    /// agent lists them only when the registered replicas have changed, and once a second.
     pub(crate) async fn may_have_non_members(
         &mut self,
         connections: &mut Connections,
@@ -122,7 +127,8 @@ impl Checks {
     }
 }
 
-/// Whether MariaDB has turned its binary log off after an error. It then commits without its replicas. MySQL exits instead.
+/// Whether MariaDB has turned its binary log off after an error. It then commits without its
+/// replicas. MySQL exits instead.
 pub(crate) async fn is_log_closed(connections: &mut Connections, own: &Status) -> bool {
     const NO_BINARY_LOGGING: u16 = 1381;
     if own.dialect != Dialect::MariaDb || !own.values.is_on("log_bin") {
@@ -201,7 +207,8 @@ pub(crate) async fn events(
     Ok(events)
 }
 
-/// Marks the instance, or looks for another agent's mark. Tries the agent's login on a new connection.
+/// Marks the instance, or looks for another agent's mark. Tries the agent's login on a new
+/// connection.
 pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &mut Supervisor) {
     let is_managed = supervisor.managed;
     let readiness = &mut supervisor.readiness;

@@ -1,7 +1,7 @@
 //! Finds out whether few connections are left for replicas and the agent.
 //!
-//! An account with the right CONNECTION ADMIN gets one connection beyond the limit. So an agent can raise the limit even if
-//! clients hold all the others when it starts.
+//! An account with the right CONNECTION ADMIN gets one connection beyond the limit. So an agent can
+//! raise the limit even if clients hold all the others when it starts.
 
 use tenure_agent::driver::health::{ConnectionLimit, LimitAction};
 

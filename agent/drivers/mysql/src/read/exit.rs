@@ -18,15 +18,16 @@ impl Canary for Connector {
     async fn connect(&self) -> Result<Connection, ConnectionError> {
         match self.open().await {
             Err(error @ (ConnectionError::Unreachable(_) | ConnectionError::Timeout(_))) => {
-                // A server that stops closes its connections first. Only its port shows that the process is
-                // gone.
+                // A server that stops closes its connections first. Only its port shows that the
+                // process is gone.
                 match self.tcp().await {
                     Err(ConnectionError::Refused) => Err(ConnectionError::Refused),
                     Ok(_) | Err(_) => Err(error),
                 }
             }
             Ok(mut conn) => {
-                // This connection must not use up the last free slot. The agent needs that one to raise `max_connections`.
+                // This connection must not use up the last free slot. The agent needs that one to
+                // raise `max_connections`.
                 let answers = conn.query(&sql::connection_use(), self.within).await?;
                 if ConnectionUse::read(&answers).is_some_and(|used| used.taken > used.limit) {
                     conn.close().await;
@@ -43,8 +44,9 @@ impl Canary for Connector {
         match sign {
             // The server is one process, and its sessions are threads. None of them outlives it.
             ExitSign::ProcessGone => true,
-            // The server closes its port only to shut down, and then ends every session. What it may still tell a client
-            // during that shutdown is the subject of `ack_waits`, and of the stop commands in docs/guides/mysql.md.
+            // The server closes its port only to shut down, and then ends every session. What it
+            // may still tell a client during that shutdown is the subject of `ack_waits`, and of
+            // the stop commands in docs/guides/mysql.md.
             ExitSign::PortRefuses => true,
         }
     }

@@ -1,8 +1,8 @@
 //! Recognises statements that are logged as transactions but change no data.
 //!
-//! Such a statement on a replica stops its replication. If it counted as a change, the agent would have to
-//! copy all data. Instead the agent removes it from the log. A statement that is not listed here counts as a
-//! change.
+//! Such a statement on a replica stops its replication. If it counted as a change, the agent would
+//! have to copy all data. Instead the agent removes it from the log. A statement that is not listed
+//! here counts as a change.
 
 /// Whether a logged statement changes no data. A checksum may follow it.
 pub(crate) fn changes_nothing(statement: &[u8]) -> bool {

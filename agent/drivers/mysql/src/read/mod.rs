@@ -60,7 +60,8 @@ const NOTE_GTIDS_EVERY: Duration = Duration::from_secs(10);
 pub(crate) const COMPARED_FOR: Duration = Duration::from_millis(250);
 /// How long one read waits for a running copy of the data.
 const COPY_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a client's pool may still reconnect to a former primary by a cached address. Java caches one for 30 s.
+/// How long a client's pool may still reconnect to a former primary by a cached address. Java
+/// caches one for 30 s.
 const CACHES_LAST: Duration = Duration::from_secs(35);
 
 /// What earlier readings of this server process have shown.
@@ -80,7 +81,8 @@ pub(crate) struct Earlier {
     pub(crate) maybe_restored: Option<MaybeRestored>,
 }
 
-/// The GTIDs of a read-only instance have shrunk. The instance is suspected until a step has judged that.
+/// The GTIDs of a read-only instance have shrunk. The instance is suspected until a step has judged
+/// that.
 #[derive(Debug)]
 pub(crate) struct MaybeRestored {
     pub(crate) suspicion_before: Option<Suspicion>,
@@ -122,7 +124,8 @@ impl Mysql {
                 });
             }
         }
-        // Every reading must notice an operator's `STOP REPLICA`, because the step after it may start replication again.
+        // Every reading must notice an operator's `STOP REPLICA`, because the step after it may
+        // start replication again.
         if own
             .replica()
             .is_none_or(|replica| !replica.applies && !replica.has_receiver())
@@ -257,7 +260,8 @@ impl Mysql {
             }
             LongStepState::Failed { error, .. } => {
                 tracing::warn!(%error, "cannot copy all data from the primary");
-                // A failed swap would fail again after each complete backup, so it counts as an attempt.
+                // A failed swap would fail again after each complete backup, so it counts as an
+                // attempt.
                 self.has_copy_ended = !is_untouched && self.journal.notes().is_on_trial;
                 self.journal.note(|notes| notes.is_replacing = false);
                 if is_untouched {
@@ -269,20 +273,23 @@ impl Mysql {
         self.copying = None;
     }
 
-    /// Forgets a backup that has not replaced the data and no longer should, so that the plan decides again.
+    /// Forgets a backup that has not replaced the data and no longer should, so that the plan
+    /// decides again.
     fn give_up_unused_backup(&mut self, own: &Status) {
         let notes = self.journal.notes();
         let Some(copy) = &notes.unverified_copy else {
             return;
         };
         let is_unused = match &self.copying {
-            // Promise 11: an operator may have restored the instance or written to it, and nothing of that is saved.
+            // Promise 11: an operator may have restored the instance or written to it, and nothing
+            // of that is saved.
             Some(copying) => {
                 let has_changed = copying.process != notes.process
                     || own.replication.done.to_string() != copy.own_before;
                 copying.stage == CopyStage::Prepared && has_changed
             }
-            // The swap has failed, or an earlier agent has ended before it. Intact data must not count as half a copy.
+            // The swap has failed, or an earlier agent has ended before it. Intact data must not
+            // count as half a copy.
             None => {
                 self.settings.copy_method(own.dialect).keeps_old_data()
                     && copy_record::has_backup_beside(copy)
@@ -302,7 +309,8 @@ impl Mysql {
         });
     }
 
-    /// Whether the data were replaced unseen: by an operator with a new server, or by the copy of an earlier agent.
+    /// Whether the data were replaced unseen: by an operator with a new server, or by the copy of
+    /// an earlier agent.
     fn has_new_data(&self, own: &Status) -> bool {
         let notes = self.journal.notes();
         if self.copying.is_some() {
@@ -391,7 +399,8 @@ impl Mysql {
         Ok(Reading::Running(Box::new(facts)))
     }
 
-    /// Waits briefly for a running copy. Returns a sentence on it, unless there is none or it has failed.
+    /// Waits briefly for a running copy. Returns a sentence on it, unless there is none or it has
+    /// failed.
     async fn await_copy(&mut self) -> Option<String> {
         self.copying.as_ref()?;
         let state = self.copier.wait(COPY_TIMEOUT).await;
@@ -443,7 +452,8 @@ impl Mysql {
             .earlier
             .attached_at
             .is_some_and(|at| at.elapsed() < COMPARED_FOR);
-        // If the attach has discarded the relay log, the replica counts as linked only after another reading of the primary.
+        // If the attach has discarded the relay log, the replica counts as linked only after
+        // another reading of the primary.
         if is_attached && knows_source && is_compared && !self.recovery.lacks_goal() {
             return Ok(());
         }
@@ -484,7 +494,8 @@ impl Mysql {
         Ok(())
     }
 
-    /// Reads what the steps of a rejoin need. An instance that can simply follow needs none of them, and is not delayed.
+    /// Reads what the steps of a rejoin need. An instance that can simply follow needs none of
+    /// them, and is not delayed.
     async fn read_for_rejoin(
         &mut self,
         facts: &mut Facts,
@@ -572,7 +583,8 @@ impl Mysql {
         {
             return Ok(Some(why));
         }
-        // A program may restore an older backup. Replication then brings the tables that were created since.
+        // A program may restore an older backup. Replication then brings the tables that were
+        // created since.
         if method == CopyMethod::Program && !facts.has_recent_copy() {
             return Ok(None);
         }
@@ -581,8 +593,8 @@ impl Mysql {
         Ok(missing.map(|tables| format!("the copy of all data lacks {tables}")))
     }
 
-    /// Forgets an earlier primary. Otherwise transactions of the new primary would count towards the earlier epoch, and
-    /// a failover would pass over the replica that has most of them.
+    /// Forgets an earlier primary. Otherwise transactions of the new primary would count towards
+    /// the earlier epoch, and a failover would pass over the replica that has most of them.
     pub(crate) fn forget_other_source(&mut self, epoch: Epoch, primary: &Endpoint) {
         self.earlier
             .source
@@ -667,7 +679,8 @@ impl Mysql {
             needs_tls: self.settings.tls.is_some(),
         };
         let mut setup = repairs(&found, rules);
-        // Both ends of a copy need the plug-in. A primary whose commits wait could not install it then.
+        // Both ends of a copy need the plug-in. A primary whose commits wait could not install it
+        // then.
         if dialect == Dialect::MySql && !self.checks.is_set_up {
             let plugin = self
                 .connections
@@ -683,8 +696,8 @@ impl Mysql {
 
     /// Lists the connections of replicas. It finds none while the members are unknown.
     ///
-    /// A reader that acknowledges would let commits succeed that no member has. So if more connections acknowledge
-    /// than members are attached, readers count as non-members too.
+    /// A reader that acknowledges would let commits succeed that no member has. So if more
+    /// connections acknowledge than members are attached, readers count as non-members too.
     pub(crate) async fn read_attached(
         &mut self,
         dialect: Dialect,

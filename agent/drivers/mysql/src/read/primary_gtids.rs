@@ -1,7 +1,8 @@
 //! Compares a MySQL replica with its primary's present GTID sets, at every observation.
 //!
-//! A primary can gain transactions that it never logs. A dump from `mysqldump` sets `gtid_purged`, and loads its rows with
-//! `sql_log_bin = 0`. The replicas stay attached and look complete, so only this comparison shows what they lack.
+//! A primary can gain transactions that it never logs. A dump from `mysqldump` sets `gtid_purged`,
+//! and loads its rows with `sql_log_bin = 0`. The replicas stay attached and look complete, so only
+//! this comparison shows what they lack.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ use crate::facts::status::{Replica, Status};
 use crate::facts::{Notes, Source};
 use crate::sql;
 
-/// The pause after a failed reading. MySQL blocks a host that leaves too many connections unfinished.
+/// The pause after a failed reading. MySQL blocks a host that leaves too many connections
+/// unfinished.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// The transactions of a primary.
@@ -32,8 +34,8 @@ pub(crate) struct PrimaryGtids {
 
 /// Whether the primary has accepted the replica's link.
 ///
-/// A primary refuses a replica that lacks purged transactions. But the receiver counts as running until that refusal
-/// arrives, so a link that looks sound may be about to fail.
+/// A primary refuses a replica that lacks purged transactions. But the receiver counts as running
+/// until that refusal arrives, so a link that looks sound may be about to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Link {
     /// The link is older than this agent, or the replica has lacked nothing while it was linked.
@@ -44,7 +46,8 @@ enum Link {
 }
 
 impl Link {
-    /// The state after an observation. `lacks` are the primary's purged transactions that the replica lacks, if they were read.
+    /// The state after an observation. `lacks` are the primary's purged transactions that the
+    /// replica lacks, if they were read.
     fn after(self, is_linked: bool, lacks: Option<&Gtids>) -> Self {
         if !is_linked {
             Self::Unproven
@@ -71,7 +74,8 @@ impl Drop for PrimaryReader {
 }
 
 impl PrimaryReader {
-    /// The result of a reading that has ended. Call this before reading the replica, so that the replica's state is the later one.
+    /// The result of a reading that has ended. Call this before reading the replica, so that the
+    /// replica's state is the later one.
     pub(crate) async fn finished(&mut self) -> Option<PrimaryGtids> {
         let reading = self
             .reading

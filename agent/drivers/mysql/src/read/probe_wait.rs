@@ -6,12 +6,12 @@ use tenure_agent::driver::health::Wait;
 
 use crate::connection::commit_group::waits_for_replicas;
 
-/// How long a commit may wait for attached replicas before the wait counts as a stall. The replicas may only be slow.
-/// After this time a failover may help, because one of them could take over.
+/// How long a commit may wait for attached replicas before the wait counts as a stall. The replicas
+/// may only be slow. After this time a failover may help, because one of them could take over.
 const REPLICAS_MAY_TAKE: Duration = Duration::from_secs(10);
 
-/// What a commit waits for. `state` is the state of its thread. `attached` says whether enough replicas are
-/// attached to acknowledge it.
+/// What a commit waits for. `state` is the state of its thread. `attached` says whether enough
+/// replicas are attached to acknowledge it.
 pub(crate) fn wait(state: &str, attached: bool) -> Wait {
     let (why, excused) = match (waits_for_replicas(state), attached) {
         (true, true) => (

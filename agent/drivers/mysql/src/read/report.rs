@@ -1,4 +1,5 @@
-//! Observes an instance, and says what the core must know of it: its role, its health, and its problems.
+//! Observes an instance, and says what the core must know of it: its role, its health, and its
+//! problems.
 
 use std::time::Duration;
 
@@ -28,15 +29,19 @@ use crate::facts::{
 use crate::plan::{RESEED, filtered};
 use crate::{Mysql, sql};
 
-/// How often the agent reads the tables of accounts and events. It compares variables at each observation.
+/// How often the agent reads the tables of accounts and events. It compares variables at each
+/// observation.
 const CATALOG_EVERY: Duration = Duration::from_secs(1);
-/// How often the agent asks whether the primary still has what is in the relay log of a stopped replica.
+/// How often the agent asks whether the primary still has what is in the relay log of a stopped
+/// replica.
 const RELAY_LOG_EVERY: Duration = Duration::from_millis(250);
 /// How long after a fence its last statement may still take effect.
 const CUT_OFF_FOR: Duration = Duration::from_secs(5);
-/// How long an instance counts as failing if only an operator can help. After that the leader lets it try again.
+/// How long an instance counts as failing if only an operator can help. After that the leader lets
+/// it try again.
 const DELAYED_FOR: Duration = Duration::from_secs(60);
-/// The longest value of an attribute, in characters. With a longer one the agent would report no attribute at all.
+/// The longest value of an attribute, in characters. With a longer one the agent would report no
+/// attribute at all.
 const VALUE_MAX: usize = 1_000;
 const SEMI_SYNC_IN_FILE: &str = "the configuration file sets rpl_semi_sync_slave_enabled, so a restart after a crash can discard transactions. \
      Remove that line";
@@ -229,8 +234,9 @@ impl Mysql {
         }
     }
 
-    /// Records which run of the server answers. A restarted primary that keeps its commits is the same store.
-    /// A restarted replica may have lost transactions that it had received but not applied.
+    /// Records which run of the server answers. A restarted primary that keeps its commits is the
+    /// same store. A restarted replica may have lost transactions that it had received but not
+    /// applied.
     fn note_process(&mut self, own: &Status) {
         let Some(conn) = &self.connections.watching else {
             return;
@@ -246,8 +252,8 @@ impl Mysql {
         if !is_another {
             return;
         }
-        // While an operator had `sync_binlog` at 0, a crash could lose commits. The configuration file does
-        // not show that.
+        // While an operator had `sync_binlog` at 0, a crash could lose commits. The configuration
+        // file does not show that.
         let is_durable = variables::is_durable(own) && self.journal.notes().is_durable;
         // Somebody may have restored a backup.
         let has_shrunk = self.has_shrunk(own);
@@ -366,7 +372,8 @@ impl Mysql {
         Ok(remarks)
     }
 
-    /// Reads what only the report needs. A fence must not wait for this, and another reading follows it.
+    /// Reads what only the report needs. A fence must not wait for this, and another reading
+    /// follows it.
     async fn read_for_report(&mut self, facts: &mut Facts) {
         let own = &facts.own;
         let primary_role = facts
@@ -506,8 +513,9 @@ impl Mysql {
         }
     }
 
-    /// Why a read-only instance can neither catch up nor take over. The leader then leaves the instance out. Otherwise
-    /// the other instances could not prove that they hold every acknowledged write.
+    /// Why a read-only instance can neither catch up nor take over. The leader then leaves the
+    /// instance out. Otherwise the other instances could not prove that they hold every
+    /// acknowledged write.
     fn why_failing(&self, facts: &Facts) -> Option<String> {
         let held = self
             .checks
@@ -589,8 +597,8 @@ impl Mysql {
             .chain(warnings.clone())
             .collect();
         self.recovery.report(facts.notes.run);
-        // A replica that reports no link is told to follow again, which repairs these problems. Between two tries a
-        // stuck replica runs for a moment, but it applies nothing.
+        // A replica that reports no link is told to follow again, which repairs these problems.
+        // Between two tries a stuck replica runs for a moment, but it applies nothing.
         let is_misattached = facts.settings.is_managed
             && replica.is_some_and(|replica| facts.is_misattached(replica));
         let is_fit = failing.is_none()
@@ -637,8 +645,8 @@ fn needs_operator(error: &StoreError) -> bool {
 
 /// How the GTIDs of a replica differ from those of its primary.
 ///
-/// For errant transactions this compares what was applied at the previous observation (`before`) with what is received now. A
-/// replica must receive before it applies.
+/// For errant transactions this compares what was applied at the previous observation (`before`)
+/// with what is received now. A replica must receive before it applies.
 pub(crate) fn difference(facts: &Facts, before: Option<Gtids>) -> Option<String> {
     let own = &facts.own;
     if facts.has_unfinished_copy() && facts.copy.progress.is_none() {
@@ -667,7 +675,8 @@ pub(crate) fn difference(facts: &Facts, before: Option<Gtids>) -> Option<String>
         Some(Suspicion::BadCopy(why)) => return Some(why.clone()),
         Some(Suspicion::Filtered(_)) | None => {}
     }
-    // The agent does not begin the copy by itself. One that is made during an import would lack the rest of it unnoticed.
+    // The agent does not begin the copy by itself. One that is made during an import would lack the
+    // rest of it unnoticed.
     if let Some(gtids) = &facts.notes.lacks_for_good {
         return Some(format!(
             "this replica cannot be promoted, because its primary has transactions that are in no binary log, as \
@@ -709,7 +718,8 @@ fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
     let delay = delay.filter(|delay| *delay > Millis(0));
     InstanceFacts {
         version: Some(Note::truncated(own.values.text("version"))),
-        // Among replicas that are equally complete, the leader prefers the one that can serve soonest.
+        // Among replicas that are equally complete, the leader prefers the one that can serve
+        // soonest.
         load: replica.map(|_| u32::try_from(own.replication.lag()).unwrap_or(u32::MAX)),
         apply_lag: replica
             .and_then(|replica| replica.behind_s)

@@ -1,6 +1,7 @@
 //! Measures the disk space for the steps of a rejoin.
 //!
-//! Each need is the least that its step writes. A guess that is too high would keep an instance out for no reason.
+//! Each need is the least that its step writes. A guess that is too high would keep an instance out
+//! for no reason.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -25,7 +26,8 @@ pub(crate) const COPIED_BYTES_MAX: u64 = 1 << 30;
 const TAIL_BYTES_MIN: u64 = 1 << 20;
 /// How long it may take to add up the sizes of files.
 const MEASURED_WITHIN: Duration = Duration::from_secs(10);
-/// A step that is not tried is planned again many times a second, and each measurement opens all tablespaces of the primary.
+/// A step that is not tried is planned again many times a second, and each measurement opens all
+/// tablespaces of the primary.
 const SIZE_KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// The binary logs of an instance. Only an agent on the same machine can read them.
@@ -83,7 +85,8 @@ pub(super) async fn for_saving(
 pub(super) struct CopySize {
     /// About how many bytes it transfers; 0 if not known.
     transferred: u64,
-    /// By how many bytes the use of the disk grows; 0 if not known. The step then fails by itself if the disk is too small.
+    /// By how many bytes the use of the disk grows; 0 if not known. The step then fails by itself
+    /// if the disk is too small.
     needed: u64,
     measured_at: Instant,
 }

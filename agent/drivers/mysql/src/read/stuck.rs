@@ -15,8 +15,8 @@ use crate::sql;
 /// How long the agent waits before it retries a failed transaction.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// The pause before a retry that discards the relay log. It is longer, because a primary must send that log's contents
-/// again.
+/// The pause before a retry that discards the relay log. It is longer, because a primary must send
+/// that log's contents again.
 const ANEW_AFTER: Duration = Duration::from_secs(10);
 
 /// Why a replica stopped. It has applied nothing since.
@@ -28,13 +28,15 @@ pub(crate) struct Stuck {
     /// The transactions that the replica had applied when it stopped.
     at: Gtids,
     tried: Option<Instant>,
-    /// When the agent last asked the primary for the transactions in the relay log, and whether it had them all.
+    /// When the agent last asked the primary for the transactions in the relay log, and whether it
+    /// had them all.
     at_primary: Option<(Instant, bool)>,
 }
 
 impl Stuck {
-    /// Updates this after an observation. A running applier alone does not mean that the error is gone. The agent
-    /// restarts it again and again, and it shows no error until it comes to the same transaction.
+    /// Updates this after an observation. A running applier alone does not mean that the error is
+    /// gone. The agent restarts it again and again, and it shows no error until it comes to the
+    /// same transaction.
     pub(crate) fn after(known: Option<Self>, own: &Replication) -> Option<Self> {
         let replica = own.replica.as_ref()?;
         let mut known = known.filter(|known| known.at == own.done);
@@ -75,8 +77,8 @@ impl Stuck {
 
 /// The replica's account that a replicated statement could not find here.
 ///
-/// Each server has its own accounts. An operator may drop one at the primary without `sql_log_bin = 0`. That
-/// would stop every replica that does not have it.
+/// Each server has its own accounts. An operator may drop one at the primary without
+/// `sql_log_bin = 0`. That would stop every replica that does not have it.
 fn missing_account(error: &str) -> Option<String> {
     let is_about_account = error.contains("USER failed for") || error.contains("no such grant");
     let (_, rest) = error.split_once(&format!("'{REPLICA_PREFIX}"))?;
@@ -88,8 +90,8 @@ fn missing_account(error: &str) -> Option<String> {
 }
 
 impl Stuck {
-    /// The retry that is due now, even if the instance has no primary to follow. The leader leaves a failing
-    /// instance out until it has recovered. So the agent must not wait for the leader.
+    /// The retry that is due now, even if the instance has no primary to follow. The leader leaves
+    /// a failing instance out until it has recovered. So the agent must not wait for the leader.
     pub(crate) async fn retry(
         &mut self,
         connections: &mut Connections,
@@ -117,8 +119,9 @@ impl Stuck {
         })
     }
 
-    /// Whether the replica's primary has confirmed that it has all transactions of the relay log. Without this check,
-    /// the agent could destroy the only copy of acknowledged commits while a failover is held.
+    /// Whether the replica's primary has confirmed that it has all transactions of the relay log.
+    /// Without this check, the agent could destroy the only copy of acknowledged commits while a
+    /// failover is held.
     async fn may_discard(
         &mut self,
         connections: &mut Connections,
@@ -158,7 +161,8 @@ async fn error_of_worker(connections: &mut Connections) -> Option<String> {
         .inspect_err(|error| tracing::warn!("cannot read why replication has stopped: {error}"))
         .ok()?;
     let error = answers.first()?.first()?.text("error");
-    // MySQL's message starts with the log position, which would push the cause out of a short remark.
+    // MySQL's message starts with the log position, which would push the cause out of a short
+    // remark.
     Some(
         error
             .split_once("; ")

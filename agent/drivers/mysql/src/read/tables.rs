@@ -1,7 +1,7 @@
 //! Checks that a copy of all data can carry the primary's tables, and afterwards that it has.
 //!
-//! The GTIDs of a copy say that it is complete, whatever it contains. MySQL's clone plug-in, for one, leaves every table
-//! empty that is not in InnoDB.
+//! The GTIDs of a copy say that it is complete, whatever it contains. MySQL's clone plug-in, for
+//! one, leaves every table empty that is not in InnoDB.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,7 +24,8 @@ const LISTED_WITHIN: Duration = Duration::from_secs(10);
 const NAMED_MAX: usize = 3;
 const SYSTEM_SCHEMAS: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
 
-/// Engines whose rows are stored elsewhere, or not at all. A copy of the definition is all that they need.
+/// Engines whose rows are stored elsewhere, or not at all. A copy of the definition is all that
+/// they need.
 const WITHOUT_ROWS: [&str; 7] = [
     "MEMORY",
     "BLACKHOLE",
@@ -105,7 +106,8 @@ impl Tables {
 
     /// Says which tables `method` would not copy, and what helps. None if it copies them all.
     ///
-    /// If the account cannot see every table, the files in this instance's `datadir` stand in for the list.
+    /// If the account cannot see every table, the files in this instance's `datadir` stand in for
+    /// the list.
     pub(crate) fn left_behind_by(&self, method: CopyMethod, datadir: &Path) -> Option<String> {
         const GRANT: &str =
             "grant REFERENCES ON *.* to the agent's account, so that it sees all tables";
@@ -135,7 +137,8 @@ impl Tables {
         ))
     }
 
-    /// Names the tables that `copy` lacks, of those that the primary had both `before` the copy and now.
+    /// Names the tables that `copy` lacks, of those that the primary had both `before` the copy and
+    /// now.
     pub(crate) fn missing_in(&self, copy: &Self, before: &Self) -> Option<String> {
         list(
             self.beyond(copy)
@@ -147,7 +150,8 @@ impl Tables {
     /// The tables that `other` lacks. The agent's own do not count, because it replaces them at
     /// will.
     pub(crate) fn beyond(&self, other: &Self) -> BTreeSet<String> {
-        // Rights may differ between instances, and a table that an account cannot see is not missing.
+        // Rights may differ between instances, and a table that an account cannot see is not
+        // missing.
         let names = |tables: &Self| -> BTreeSet<String> {
             let visible = tables.engines.keys();
             match (self.is_complete, other.is_complete) {

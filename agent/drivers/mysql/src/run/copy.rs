@@ -1,12 +1,12 @@
 //! Copies all data from the primary. There are three ways:
 //!
-//! * MariaDB uses `mariadb-backup`, through the agents' helpers. Without a helper, the primary must run on this machine,
-//!   or the operator must set `backup`.
+//! * MariaDB uses `mariadb-backup`, through the agents' helpers. Without a helper, the primary must
+//!   run on this machine, or the operator must set `backup`.
 //! * MySQL uses its clone plug-in.
 //! * Either can use a program of the operator (`reclone`).
 //!
-//! `mariadb-backup` copies into a directory beside the old data. When that copy is complete, a second step stops
-//! the instance and swaps the directories.
+//! `mariadb-backup` copies into a directory beside the old data. When that copy is complete, a
+//! second step stops the instance and swaps the directories.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -40,8 +40,8 @@ const OUTPUT_MAX: usize = 1024 * 1024;
 /// How much of a program's error output an error repeats.
 const COMPLAINT_BYTES_MAX: usize = 300;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How long a backup's stream may be silent once it has begun. `ssh` to a machine that has lost power waits for hours, but a
-/// working backup may also wait for a lock.
+/// How long a backup's stream may be silent once it has begun. `ssh` to a machine that has lost
+/// power waits for hours, but a working backup may also wait for a lock.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// How long a server may take to load a plug-in.
 const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
@@ -50,7 +50,8 @@ const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
 const DONOR_ERROR: u16 = 3862;
 const ASK_DONOR_EVERY: Duration = Duration::from_millis(250);
 
-/// The settings that say where InnoDB has its files. `mariadb-backup` puts them all into the data directory.
+/// The settings that say where InnoDB has its files. `mariadb-backup` puts them all into the data
+/// directory.
 const OF_INNODB: [&str; 3] = [
     "innodb_log_group_home_dir",
     "innodb_data_home_dir",
@@ -130,8 +131,8 @@ impl Job {
     }
 
     async fn by_program(&self, argv: &[String], _: &WriteAccess) -> Result<(), StoreError> {
-        // The server reports this directory with a slash at its end. A program might take that for a directory
-        // inside it.
+        // The server reports this directory with a slash at its end. A program might take that for
+        // a directory inside it.
         let datadir = self.datadir.components().as_path();
         let environment = [
             ("TENURE_SERVICE", self.service.clone()),
@@ -153,7 +154,8 @@ impl Job {
         }
     }
 
-    /// The server replaces its own data. It runs again only if a service manager or `start` starts it.
+    /// The server replaces its own data. It runs again only if a service manager or `start` starts
+    /// it.
     async fn by_plugin(&self, access: &WriteAccess) -> Result<(), StoreError> {
         let clone = sql::clone_instance(
             &self.primary,
@@ -189,8 +191,8 @@ impl Job {
             cloned = conn.execute(&clone, within, access).await;
         }
         match cloned {
-            // After cloning, MySQL ends its connections. Error 3707 says that no service manager will restart
-            // it.
+            // After cloning, MySQL ends its connections. Error 3707 says that no service manager
+            // will restart it.
             Ok(())
             | Err(ConnectionError::Unreachable(_) | ConnectionError::Server { code: 3707, .. }) => {
                 Ok(())
@@ -315,7 +317,8 @@ impl Job {
         Ok(end)
     }
 
-    /// Stops the instance by the operator's `stop`, or else by `SHUTDOWN`, and waits until it is gone.
+    /// Stops the instance by the operator's `stop`, or else by `SHUTDOWN`, and waits until it is
+    /// gone.
     async fn stop(&self, access: &WriteAccess) -> Result<(), StoreError> {
         let within = self.settings.process.start_within;
         if let Some(argv) = &self.settings.process.stop {
@@ -352,8 +355,8 @@ impl Job {
     }
 }
 
-/// Unpacks the stream that `feed` writes into a directory beside the data, and prepares it for a start. The programs run as
-/// the owner of the data, because the stream comes from another machine.
+/// Unpacks the stream that `feed` writes into a directory beside the data, and prepares it for a
+/// start. The programs run as the owner of the data, because the stream comes from another machine.
 pub(crate) async fn receive_backup<F: Future<Output = Result<StreamEnd, StoreError>>>(
     datadir: &Path,
     owner: Owner,
@@ -500,7 +503,8 @@ pub(crate) async fn pour(
     Ok(StreamEnd::Complete)
 }
 
-/// Why a backup of MariaDB cannot take the place of the data directory. `places` is the answer to [`sql::file_places`].
+/// Why a backup of MariaDB cannot take the place of the data directory. `places` is the answer to
+/// [`sql::file_places`].
 pub(crate) fn unswappable(datadir: &Path, places: &Row) -> Option<String> {
     use std::os::unix::fs::MetadataExt as _;
     let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());

@@ -1,4 +1,5 @@
-//! Fences a former primary whose own agent has not done so, and ends the connections of its clients.
+//! Fences a former primary whose own agent has not done so, and ends the connections of its
+//! clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +14,13 @@ use crate::facts::dialect::Dialect;
 use crate::settings::Settings;
 use crate::sql;
 
-/// How long a connected agent gets for its own fence. Two agents that fence would end each other's statements.
+/// How long a connected agent gets for its own fence. Two agents that fence would end each other's
+/// statements.
 const OWN_AGENT_WITHIN: Duration = Duration::from_secs(2);
 
-/// One attempt. The leader does not count on this fence, because the instance may be out of reach. But without it, a client
-/// that is connected there would stay for ever. Where writes need no replica, it would go on writing.
+/// One attempt. The leader does not count on this fence, because the instance may be out of reach.
+/// But without it, a client that is connected there would stay for ever. Where writes need no
+/// replica, it would go on writing.
 pub(super) async fn depose(
     settings: Arc<Settings>,
     former: Predecessor,
@@ -65,7 +68,8 @@ async fn fence(
     if answers.iter().flatten().any(|row| row.is_on("taken")) {
         sleep(OWN_AGENT_WITHIN).await;
     }
-    // The second reading takes the lock for steps, which would disturb an agent that is at work there.
+    // The second reading takes the lock for steps, which would disturb an agent that is at work
+    // there.
     for on in [On::Watching, On::Acting] {
         let own = connections.status(on, dialect).await??;
         if own.read_only || own.lineage.epoch() >= Some(former.replaced_in.0) {

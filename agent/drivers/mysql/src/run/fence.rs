@@ -1,13 +1,14 @@
 //! Makes an instance refuse every write, whatever its state, and proves it.
 //!
-//! To become read-only, an instance waits for running commits and blocks new ones. A running commit may wait
-//! forever for a replica, and another session may hold a lock. So the agent ends the connections of writers,
-//! and later those of all clients. A client that loses its connection during a commit has not been told that
-//! the commit succeeded. The order of the connections matters: see [`crate::connection::commit_group`].
+//! To become read-only, an instance waits for running commits and blocks new ones. A running commit
+//! may wait forever for a replica, and another session may hold a lock. So the agent ends the
+//! connections of writers, and later those of all clients. A client that loses its connection
+//! during a commit has not been told that the commit succeeded. The order of the connections
+//! matters: see [`crate::connection::commit_group`].
 //!
-//! MySQL keeps a commit waiting for replicas after the client's connection has ended. The agent ends that
-//! wait by switching it off. First it disconnects all clients, because a connected client would be told that
-//! its commit succeeded.
+//! MySQL keeps a commit waiting for replicas after the client's connection has ended. The agent
+//! ends that wait by switching it off. First it disconnects all clients, because a connected client
+//! would be told that its commit succeeded.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,15 +29,17 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 pub(crate) const HELD_UP_AFTER: Duration = Duration::from_millis(100);
 /// Timeout of each statement that helps to end connections.
 const ENDED_WITHIN: Duration = Duration::from_millis(500);
-/// How long a statement may take while the agent ends those who block it. A replica of a frozen primary needs as long to
-/// stop receiving: MariaDB 11 and later first try for a second to end their connection at the primary.
+/// How long a statement may take while the agent ends those who block it. A replica of a frozen
+/// primary needs as long to stop receiving: MariaDB 11 and later first try for a second to end
+/// their connection at the primary.
 const UNBLOCKED_WITHIN: Duration = Duration::from_millis(1_500);
 /// How long a killed receiver thread may take to end.
 const RECEIVER_GONE_WITHIN: Duration = Duration::from_millis(200);
 /// MySQL refuses at once to stop replication while a backup holds its lock.
 pub(crate) const BACKUP_LOCK: u16 = 3857;
 
-/// Ends these connections in order. Stops if the server does not answer, because the order must hold.
+/// Ends these connections in order. Stops if the server does not answer, because the order must
+/// hold.
 async fn end_in_order(
     conn: &mut Connection,
     ids: Vec<u64>,
@@ -53,8 +56,9 @@ async fn end_in_order(
     Ok(())
 }
 
-/// Ends connections repeatedly until the caller drops the future: writers first, and all clients after
-/// `time_limit`. Commits may finish until `ends_waits_after`. Then this ends their wait for replicas.
+/// Ends connections repeatedly until the caller drops the future: writers first, and all clients
+/// after `time_limit`. Commits may finish until `ends_waits_after`. Then this ends their wait for
+/// replicas.
 async fn end_again_and_again(
     mut conn: Connection,
     agent: String,
@@ -96,7 +100,8 @@ async fn end_waits(conn: &mut Connection, agent: &str, access: &WriteAccess) {
     if conn.dialect == Dialect::MariaDb {
         return;
     }
-    // A client that is still connected would be told that its commit succeeded. So the waits must go on.
+    // A client that is still connected would be told that its commit succeeded. So the waits must
+    // go on.
     if let Err(error) = conn
         .execute(&sql::keep_clients_out(), ENDED_WITHIN, access)
         .await
@@ -115,7 +120,8 @@ async fn end_waits(conn: &mut Connection, agent: &str, access: &WriteAccess) {
     if ended.is_err() {
         return;
     }
-    // Only one of the two plug-ins exists. If both fail, the fence does not complete, and the caller sees that.
+    // Only one of the two plug-ins exists. If both fail, the fence does not complete, and the
+    // caller sees that.
     for change in sql::end_waits() {
         let _ = conn.execute(&change, ENDED_WITHIN, access).await;
     }
@@ -138,8 +144,8 @@ impl Connections {
         }
     }
 
-    /// Makes the instance read-only, and ends connections that delay this. An orderly fence first gives
-    /// running commits half of `time_limit` to be acknowledged.
+    /// Makes the instance read-only, and ends connections that delay this. An orderly fence first
+    /// gives running commits half of `time_limit` to be acknowledged.
     pub(crate) async fn close(
         &mut self,
         dialect: Dialect,
@@ -189,8 +195,8 @@ impl Connections {
         Ok(())
     }
 
-    /// Reads the instance after a fence, and checks that it is read-only. Outside a switchover, this then ends the
-    /// remaining writers and the connections of replicas.
+    /// Reads the instance after a fence, and checks that it is read-only. Outside a switchover,
+    /// this then ends the remaining writers and the connections of replicas.
     pub(crate) async fn prove_fence(
         &mut self,
         dialect: Dialect,
@@ -216,8 +222,9 @@ impl Connections {
         Ok(own)
     }
 
-    /// Sends statements once. If they take longer than `time_limit`, some client probably holds a lock. Then this ends
-    /// all clients, and with `ends_appliers` also the statements that MariaDB applies.
+    /// Sends statements once. If they take longer than `time_limit`, some client probably holds a
+    /// lock. Then this ends all clients, and with `ends_appliers` also the statements that MariaDB
+    /// applies.
     pub(crate) async fn send_despite_locks(
         &mut self,
         change: &Change,
@@ -294,9 +301,9 @@ impl Connections {
         Ok(())
     }
 
-    /// Stops receiving. While the primary is silent, MariaDB's receiver thread takes two seconds to notice
-    /// the statement. The same happens if the thread is just ending. So the agent first kills the thread and
-    /// waits until it is gone.
+    /// Stops receiving. While the primary is silent, MariaDB's receiver thread takes two seconds to
+    /// notice the statement. The same happens if the thread is just ending. So the agent first
+    /// kills the thread and waits until it is gone.
     pub(crate) async fn stop_receiver(
         &mut self,
         dialect: Dialect,

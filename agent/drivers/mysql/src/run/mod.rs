@@ -1,5 +1,5 @@
-//! Takes steps, and fences an instance. Notes come before the statements, because those may take effect without an
-//! answer.
+//! Takes steps, and fences an instance. Notes come before the statements, because those may take
+//! effect without an answer.
 
 pub(crate) mod copy;
 mod depose;
@@ -84,8 +84,8 @@ impl Mysql {
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
         let done = self.take_once(step, facts, access).await;
-        // A client's lock must not keep a replica from its primary. The clients of a replica have no writes to lose. Nor
-        // have those of a primary that no replica acknowledges.
+        // A client's lock must not keep a replica from its primary. The clients of a replica have
+        // no writes to lose. Nor have those of a primary that no replica acknowledges.
         let own = &facts.own;
         let primary_role = facts.notes.primary_role();
         let is_alone = own.semi.enabled
@@ -372,7 +372,8 @@ impl Mysql {
         done.map_err(|error| self.connections.about(&what.to_string(), error))
     }
 
-    /// Makes changes outside the binary log, also on a fenced instance. Each comes with its purpose.
+    /// Makes changes outside the binary log, also on a fenced instance. Each comes with its
+    /// purpose.
     async fn run_unlogged(
         &mut self,
         own: &Status,
@@ -440,7 +441,8 @@ impl Mysql {
         self.waits.process = None;
     }
 
-    /// A failure is no news: the report warns of the few connections anyway, and the next check asks again.
+    /// A failure is no news: the report warns of the few connections anyway, and the next check
+    /// asks again.
     async fn raise_connection_limit(&mut self, raise: LimitRaise, access: &WriteAccess) {
         self.limit.raise = None;
         let change = sql::set_max_connections(raise.to);
@@ -454,8 +456,9 @@ impl Mysql {
         }
     }
 
-    /// Fences the instance, and checks its state afterwards. An orderly fence, during a switchover, keeps the
-    /// replicas attached. Any other fence detaches them. No commit waits for their acknowledgement by then.
+    /// Fences the instance, and checks its state afterwards. An orderly fence, during a switchover,
+    /// keeps the replicas attached. Any other fence detaches them. No commit waits for their
+    /// acknowledgement by then.
     pub(crate) async fn fence_or_kill(
         &mut self,
         orderly: bool,
@@ -465,8 +468,9 @@ impl Mysql {
         self.deposing.forget();
         let own = match self.fence_by_statement(orderly, access).await {
             Ok(own) => own,
-            // An orderly stop may report success for commits that no replica has. A killed process reports
-            // nothing, so the agent kills it first. `stop` then keeps a service manager from restarting it.
+            // An orderly stop may report success for commits that no replica has. A killed process
+            // reports nothing, so the agent kills it first. `stop` then keeps a service manager
+            // from restarting it.
             Err(failed) => self
                 .supervisor
                 .stop(failed, KillOrder::First, access)

@@ -1,7 +1,7 @@
 //! Holds writes back for a while: clients wait instead of failing.
 //!
-//! A separate connection holds the global read lock, and the lock ends with that connection. So the instance
-//! takes writes again when the time is over, or when the agent ends.
+//! A separate connection holds the global read lock, and the lock ends with that connection. So the
+//! instance takes writes again when the time is over, or when the agent ends.
 
 use std::time::Duration;
 
@@ -45,8 +45,8 @@ impl Pause {
         let mut conn = connections.connector.open().await?;
         conn.execute(&sql::prepare_pause(lasting), connections.within, access)
             .await?;
-        // A lock that waits behind a long statement already blocks everybody else. So give up before the
-        // pause is over.
+        // A lock that waits behind a long statement already blocks everybody else. So give up
+        // before the pause is over.
         let within = (lasting / 2).max(connections.within.min(lasting));
         if let Err(error) = conn.execute(&sql::pause(), within, access).await {
             let _at_the_resume = connections.end(&[conn.id().into()], access).await;
@@ -55,8 +55,8 @@ impl Pause {
         Ok(Self::new(conn, until))
     }
 
-    /// Ends the pause by `ending`, on the connection that holds the lock. False if the time was over, or if that failed. The
-    /// lock then ends with its connection.
+    /// Ends the pause by `ending`, on the connection that holds the lock. False if the time was
+    /// over, or if that failed. The lock then ends with its connection.
     pub(crate) async fn end_with(
         self,
         ending: &Change,

@@ -76,8 +76,9 @@ impl Mysql {
         self.assume(primary_role);
         let change = sql::promote(own, primary_role);
         let done = if own.read_only || !primary_role.is_adopting {
-            // MariaDB's applier may still run the first phase of an `ALTER` that the old primary never committed.
-            // MySQL's would wait a minute for the rest of half a transaction. All complete ones are applied by now.
+            // MariaDB's applier may still run the first phase of an `ALTER` that the old primary
+            // never committed. MySQL's would wait a minute for the rest of half a transaction. All
+            // complete ones are applied by now.
             let ends_appliers = own.read_only;
             self.connections
                 .send_despite_locks(&change, HELD_UP_AFTER, ends_appliers, access)
@@ -89,7 +90,8 @@ impl Mysql {
                 .await
         };
         match done {
-            // The applier has nothing left to do. So the backup may go on, and a repair stops the applier afterwards.
+            // The applier has nothing left to do. So the backup may go on, and a repair stops the
+            // applier afterwards.
             Err(ConnectionError::Server {
                 code: BACKUP_LOCK, ..
             }) => {
@@ -168,7 +170,8 @@ impl Mysql {
         own: &Status,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        // After a pause that never began, a stall must go on counting. Otherwise no failover would follow.
+        // After a pause that never began, a stall must go on counting. Otherwise no failover would
+        // follow.
         if self.pause.is_some() {
             self.supervisor.probe().reset();
         }

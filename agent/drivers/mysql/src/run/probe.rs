@@ -1,7 +1,7 @@
 //! The probe's write to MariaDB or MySQL: a commit to one of the agent's own tables.
 //!
-//! The probe has its own account, which cannot write while the instance is read-only. So a fence stops the
-//! probe too.
+//! The probe has its own account, which cannot write while the instance is read-only. So a fence
+//! stops the probe too.
 
 use tenure_agent::driver::health::{ProbeOutcome, ProbeWriter};
 use tenure_agent::driver::net::ConnectionError;
@@ -59,8 +59,8 @@ impl ProbeWriter for RowWriter {
     }
 }
 
-/// What a refusal means. The instance is stuck only if another instance could do better. That is not so for a
-/// missing right, or for a limit that is the same everywhere.
+/// What a refusal means. The instance is stuck only if another instance could do better. That is
+/// not so for a missing right, or for a limit that is the same everywhere.
 fn classify(code: u16, message: &str) -> ProbeOutcome {
     match code {
         // Either `read_only` or MySQL's `super_read_only` is on.
@@ -68,7 +68,8 @@ fn classify(code: u16, message: &str) -> ProbeOutcome {
         1205 => ProbeOutcome::Stuck(format!(
             "the test write timed out waiting for a lock ({message})"
         )),
-        // The disk is full or fails. The server and its storage engine have different errors for this.
+        // The disk is full or fails. The server and its storage engine have different errors for
+        // this.
         3 | 1021 | 1026 | 1030 | 1114 | 1180 | 1598 | 1950 => ProbeOutcome::Stuck(format!(
             "commits fail because of the disk (error {code}, {message})"
         )),

@@ -1,5 +1,5 @@
-//! The steps for an instance that cannot follow its primary as it is. They save what only this instance has, and then
-//! correct its GTIDs or replace its data with a copy.
+//! The steps for an instance that cannot follow its primary as it is. They save what only this
+//! instance has, and then correct its GTIDs or replace its data with a copy.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -147,7 +147,8 @@ impl Mysql {
             .map_err(about)
     }
 
-    /// Deletes the binary logs and the relay logs, and sets the GTIDs. `state` is MariaDB's `gtid_binlog_state`.
+    /// Deletes the binary logs and the relay logs, and sets the GTIDs. `state` is MariaDB's
+    /// `gtid_binlog_state`.
     pub(super) async fn set_gtids(
         &mut self,
         what: &str,

@@ -14,10 +14,12 @@ use crate::facts::status::Status;
 use crate::facts::{Facts, Notes};
 use crate::sql::{self};
 
-/// A statement at a replica counts as blocked after this time. Clients of a replica have no writes to lose.
+/// A statement at a replica counts as blocked after this time. Clients of a replica have no writes
+/// to lose.
 pub(super) const REPLICA_HELD_UP_AFTER: Duration = Duration::from_millis(400);
 
-/// The errors of a server that could not open its relay log at its start. It does not replicate until it is reset.
+/// The errors of a server that could not open its relay log at its start. It does not replicate
+/// until it is reset.
 const UNUSABLE_RELAY_LOG: [u16; 3] = [1201, 1871, 1872];
 
 impl Mysql {
@@ -67,8 +69,8 @@ impl Mysql {
             own.replica().map_or(0, |replica| replica.delay_s),
         );
         match send(&change).await {
-            // No status shows this reliably. The reset costs nothing more, because naming the primary discards the relay
-            // log of a stopped replica anyway.
+            // No status shows this reliably. The reset costs nothing more, because naming the
+            // primary discards the relay log of a stopped replica anyway.
             Err(ConnectionError::Server { code, .. })
                 if UNUSABLE_RELAY_LOG.contains(&code) && !applies =>
             {
@@ -84,8 +86,8 @@ impl Mysql {
         Ok(())
     }
 
-    /// MariaDB refuses the protection while the receiver runs. Its stop belongs to the same step, because from then on
-    /// any `START SLAVE` would discard the relay log.
+    /// MariaDB refuses the protection while the receiver runs. Its stop belongs to the same step,
+    /// because from then on any `START SLAVE` would discard the relay log.
     pub(super) async fn keep_relay_log(
         &mut self,
         own: &Status,

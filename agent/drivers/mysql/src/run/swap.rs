@@ -1,4 +1,5 @@
-//! Files for a copy of the data: the options of the copy tool, the exchange of directories, and what is kept.
+//! Files for a copy of the data: the options of the copy tool, the exchange of directories, and
+//! what is kept.
 //!
 //! This may run as root in directories of the database's user, so every path there is [`Pinned`].
 
@@ -141,8 +142,8 @@ pub(crate) fn remove(directory: &Path, _: &WriteAccess) -> Result<(), StoreError
     }
 }
 
-/// Leaves an empty directory for a backup. An existing one stays, because it shows a restarted agent that no swap has
-/// happened.
+/// Leaves an empty directory for a backup. An existing one stays, because it shows a restarted
+/// agent that no swap has happened.
 pub(crate) fn make_empty(
     directory: &Path,
     owner: Owner,
@@ -186,7 +187,8 @@ pub(crate) fn undo_half_a_swap(
     Ok(())
 }
 
-/// Replaces the data with the copy. Promise 11: the old data stay beside it until the next rebuild begins.
+/// Replaces the data with the copy. Promise 11: the old data stay beside it until the next rebuild
+/// begins.
 fn replace(datadir: &Path, copy: &Path, aside: Aside, _: &WriteAccess) -> Result<(), StoreError> {
     let old = beside(datadir, aside.ending());
     let moved = rename(datadir, &old).and_then(|()| rename(copy, datadir));
@@ -206,8 +208,9 @@ fn replace(datadir: &Path, copy: &Path, aside: Aside, _: &WriteAccess) -> Result
     synced.map_err(|error| StoreError::file("cannot sync", parent, error))
 }
 
-/// Moves binary logs that lie outside the data directory into a directory such as `BASE-tenure-old`. The copy would
-/// otherwise start with the GTIDs of the old data. `base` is `log_bin_basename`.
+/// Moves binary logs that lie outside the data directory into a directory such as
+/// `BASE-tenure-old`. The copy would otherwise start with the GTIDs of the old data. `base` is
+/// `log_bin_basename`.
 fn set_logs_aside(
     base: &Path,
     owner: Owner,
@@ -236,7 +239,8 @@ fn set_logs_aside(
     set_aside().map_err(|error| StoreError::file("cannot move the old binary logs to", &old, error))
 }
 
-/// Deletes the list of the old binary logs. The server does not start while it names a file that is gone.
+/// Deletes the list of the old binary logs. The server does not start while it names a file that is
+/// gone.
 fn remove_log_index(index: &Path, owner: Owner, _: &WriteAccess) -> Result<(), StoreError> {
     let remove = |pinned: Pinned| {
         if belongs_to(&pinned.path(), owner) {
@@ -253,10 +257,11 @@ fn remove_log_index(index: &Path, owner: Owner, _: &WriteAccess) -> Result<(), S
     }
 }
 
-/// Promise 11: keeps log files that the server is about to delete, in a new directory `PREFIX-SECONDS`. Deletes all but the
-/// latest [`KEPT_DIRECTORIES`] of these directories.
+/// Promise 11: keeps log files that the server is about to delete, in a new directory
+/// `PREFIX-SECONDS`. Deletes all but the latest [`KEPT_DIRECTORIES`] of these directories.
 ///
-/// A hard link costs nothing. Where none is possible, this copies the newest files up to [`COPIED_BYTES_MAX`].
+/// A hard link costs nothing. Where none is possible, this copies the newest files up to
+/// [`COPIED_BYTES_MAX`].
 pub(crate) fn keep_logs(
     logs: &[PathBuf],
     helper: Option<&Helper>,
@@ -289,7 +294,8 @@ pub(crate) fn keep_logs(
     Ok(directory)
 }
 
-/// Deletes the copy tool's record of the position. If the log is deleted later, it would give an outdated position.
+/// Deletes the copy tool's record of the position. If the log is deleted later, it would give an
+/// outdated position.
 pub(crate) fn forget_copy(datadir: &Path, _: &WriteAccess) {
     for name in COPY_SAYS {
         let _missing =

@@ -1,5 +1,5 @@
-//! Copies the transactions beyond a fork from an instance's binary logs into a separate log file. `mariadb-binlog FILE`
-//! (`mysqlbinlog FILE`) shows and replays that file.
+//! Copies the transactions beyond a fork from an instance's binary logs into a separate log file.
+//! `mariadb-binlog FILE` (`mysqlbinlog FILE`) shows and replays that file.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Write as _};
@@ -26,7 +26,8 @@ pub(crate) struct TailSpec {
     pub(crate) helper: Option<Helper>,
     /// The last transactions that the primary has too. The tail starts after them.
     pub(crate) fork: Gtids,
-    /// How to recognise transactions that a replica logged by itself. The tail includes them, even before the fork.
+    /// How to recognise transactions that a replica logged by itself. The tail includes them, even
+    /// before the fork.
     pub(crate) strays: Option<ErrantTransactions>,
     /// In MySQL: the transactions of the tail, each by its GTID. They replace `fork`.
     pub(crate) named: Option<Gtids>,
@@ -46,7 +47,8 @@ pub(crate) fn read(
     let mut sink = Sink::new(wanted, access)?;
     match copy_all(wanted, &mut sink, done) {
         Ok(is_complete) => sink.tail.is_complete = is_complete,
-        // No retry would help. The plan replaces the data after an incomplete tail only if the copy keeps the old ones.
+        // No retry would help. The plan replaces the data after an incomplete tail only if the copy
+        // keeps the old ones.
         Err(error @ StoreError::Unreadable { .. }) => tracing::warn!("{error}"),
         Err(error) => return Err(error),
     }
@@ -79,8 +81,8 @@ fn unread(path: &Path, error: io::Error) -> StoreError {
     }
 }
 
-/// The log files to read. They start with the latest file that begins before the fork and before any errant
-/// transaction. The flag says whether there is such a file.
+/// The log files to read. They start with the latest file that begins before the fork and before
+/// any errant transaction. The flag says whether there is such a file.
 fn first_needed(wanted: &TailSpec) -> Result<(&[PathBuf], bool), StoreError> {
     for at in (0..wanted.logs.len()).rev() {
         let path = &wanted.logs[at];
@@ -99,7 +101,8 @@ fn first_needed(wanted: &TailSpec) -> Result<(&[PathBuf], bool), StoreError> {
     Ok((&wanted.logs, false))
 }
 
-/// The fewest log files at the end that have these transactions of MySQL, and whether they have all.
+/// The fewest log files at the end that have these transactions of MySQL, and whether they have
+/// all.
 fn with_all_of<'a>(
     named: &Gtids,
     wanted: &'a TailSpec,
@@ -177,7 +180,8 @@ struct Sink<'a> {
     search: Search,
     scan: ChangeScan,
     has_format: bool,
-    /// Whether the present transaction is beyond the fork, and whether it already counts as a change.
+    /// Whether the present transaction is beyond the fork, and whether it already counts as a
+    /// change.
     wants: bool,
     counted: bool,
 }
@@ -235,7 +239,8 @@ impl<'a> Sink<'a> {
                 };
                 self.begin(event, wants)
             }
-            // A transaction with an unreadable GTID may be beyond the fork. Saving it needlessly does no harm.
+            // A transaction with an unreadable GTID may be beyond the fork. Saving it needlessly
+            // does no harm.
             Kind::BeginsUnnamed => self.begin(event, true),
             Kind::Within if !self.wants => Ok(()),
             Kind::Within => {
@@ -271,8 +276,8 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Makes the file durable under its final name. Removes it if the transactions change only the agent's
-    /// own tables.
+    /// Makes the file durable under its final name. Removes it if the transactions change only the
+    /// agent's own tables.
     fn close(mut self) -> Result<Tail, StoreError> {
         let (Some(file), Some(to)) = (self.file.take(), &self.wanted.to) else {
             return Ok(self.tail);

@@ -1,9 +1,10 @@
-//! The agent's connections: one for observations, one for steps, and one to the primary. So a slow observation never
-//! delays a fence.
+//! The agent's connections: one for observations, one for steps, and one to the primary. So a slow
+//! observation never delays a fence.
 //!
-//! A frozen instance may hold an unanswered command in its socket, and obey it after newer ones when it wakes. So the
-//! connection for steps has a name. A new one first tells Redis to close all others of that name, together with the
-//! commands that they still hold. That covers the commands of an earlier agent too.
+//! A frozen instance may hold an unanswered command in its socket, and obey it after newer ones
+//! when it wakes. So the connection for steps has a name. A new one first tells Redis to close all
+//! others of that name, together with the commands that they still hold. That covers the commands
+//! of an earlier agent too.
 
 use std::time::Duration;
 
@@ -63,7 +64,8 @@ impl Connections {
             .await
     }
 
-    /// Reads on the connection for steps, so that no abandoned step can take effect after the reading.
+    /// Reads on the connection for steps, so that no abandoned step can take effect after the
+    /// reading.
     pub(crate) async fn query_after_steps(&mut self, query: &Query) -> Result<Answers, StoreError> {
         self.send(None, query.commands()).await
     }
@@ -96,7 +98,8 @@ impl Connections {
         self.send(Some(run), change.commands()).await
     }
 
-    /// Like [`Self::execute`], for the fence, which has its own timeout and acts on the kind of a failure.
+    /// Like [`Self::execute`], for the fence, which has its own timeout and acts on the kind of a
+    /// failure.
     pub(crate) async fn execute_within(
         &mut self,
         change: &Change,
@@ -106,8 +109,8 @@ impl Connections {
         self.act(None, change.commands(), within).await
     }
 
-    /// Sends a change on the connection for observations, for when that for steps cannot be opened or belongs to another
-    /// agent.
+    /// Sends a change on the connection for observations, for when that for steps cannot be opened
+    /// or belongs to another agent.
     pub(crate) async fn execute_unclaimed(
         &mut self,
         change: &Change,
@@ -150,7 +153,8 @@ impl Connections {
         })?
     }
 
-    /// The commands may be sent twice, so they must be safe to repeat. The inner error is that of another run.
+    /// The commands may be sent twice, so they must be safe to repeat. The inner error is that of
+    /// another run.
     async fn act(
         &mut self,
         run: Option<&str>,

@@ -149,7 +149,8 @@ impl Connector {
         match timeout_at(until, tls.connector().connect(name, stream)).await {
             Ok(Ok(stream)) => Ok(stream),
             Ok(Err(error)) => {
-                // A TLS error is an answer of the instance. Any other error means that the connection broke.
+                // A TLS error is an answer of the instance. Any other error means that the
+                // connection broke.
                 let refused = error.get_ref().is_some_and(|why| why.is::<rustls::Error>());
                 let why = format!("TLS: {error}");
                 if refused {
@@ -161,8 +162,9 @@ impl Connector {
         }
     }
 
-    /// Opens a connection for commands and logs in. If Redis refuses the login, the password may have
-    /// changed. So the agent reads the password's file again, and tries once more if it differs.
+    /// Opens a connection for commands and logs in. If Redis refuses the login, the password may
+    /// have changed. So the agent reads the password's file again, and tries once more if it
+    /// differs.
     pub(crate) async fn open(&self) -> Result<Connection, ConnectionError> {
         match self.logged_in().await {
             Err(ConnectionError::Denied(Denial::Login(_))) if self.has_new_login() => {
@@ -178,8 +180,8 @@ impl Connector {
         self.tls.as_ref().is_some_and(Tls::has_changed) || password
     }
 
-    /// Finds out why a connection failed. With too many clients, Redis closes a new connection at once. That
-    /// looks like a broken connection or a refused login.
+    /// Finds out why a connection failed. With too many clients, Redis closes a new connection at
+    /// once. That looks like a broken connection or a refused login.
     pub(crate) async fn explained(&self, error: ConnectionError) -> ConnectionError {
         if !matches!(
             error,
@@ -209,8 +211,8 @@ impl Connector {
                 }
                 error
             }
-            // Without TLS, Redis sends a reason before it closes. A close without a reason comes from a proxy whose
-            // Redis is gone.
+            // Without TLS, Redis sends a reason before it closes. A close without a reason comes
+            // from a proxy whose Redis is gone.
             Ok(Ok(_) | Err(_)) if self.tls.is_none() => error,
             Ok(Ok(_) | Err(_)) => {
                 let why = "Redis closes new connections at once, as it does when maxclients is reached. Close unused \
@@ -273,7 +275,8 @@ impl Connector {
         self.send(&mut None, query.commands(), within).await
     }
 
-    /// Opens a raw connection and logs in. After a refusal, the next attempt uses the files as they are then.
+    /// Opens a raw connection and logs in. After a refusal, the next attempt uses the files as they
+    /// are then.
     pub(crate) async fn open_raw_logged_in(&self) -> Result<RawConnection, ConnectionError> {
         let opening = async {
             let mut connection = self.open_raw().await?;
@@ -290,9 +293,9 @@ impl Connector {
         })
     }
 
-    /// Sends commands on the open connection in `warm`. Connects first if there is none, or if it turns out to be
-    /// closed. After an answer, the open connection is in `warm` again. The commands may be sent twice, so they
-    /// must be safe to repeat.
+    /// Sends commands on the open connection in `warm`. Connects first if there is none, or if it
+    /// turns out to be closed. After an answer, the open connection is in `warm` again. The
+    /// commands may be sent twice, so they must be safe to repeat.
     async fn send(
         &self,
         warm: &mut Option<Connection>,
@@ -323,8 +326,9 @@ impl Connector {
     }
 }
 
-/// A connection for commands, used by one caller at a time. A caller that stops waiting for an answer must
-/// drop the connection. Otherwise the next caller would take the late answer for its own.
+/// A connection for commands, used by one caller at a time. A caller that stops waiting for an
+/// answer must drop the connection. Otherwise the next caller would take the late answer for its
+/// own.
 #[derive(Debug)]
 pub(crate) struct Connection {
     connection: MultiplexedConnection,
@@ -369,7 +373,8 @@ impl Connection {
         self.send(signal.commands(), within).await
     }
 
-    /// Sends commands together, and returns all answers. An error of one command is among the answers.
+    /// Sends commands together, and returns all answers. An error of one command is among the
+    /// answers.
     async fn send(
         &mut self,
         commands: &[Words],

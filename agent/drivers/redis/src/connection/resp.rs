@@ -1,7 +1,7 @@
 //! Finds where the frames of RESP 2 and 3 end, without building their values.
 //!
-//! The proxy does this for every request and reply. The Redis library's parser allocates for each value, and needs a whole
-//! frame in memory.
+//! The proxy does this for every request and reply. The Redis library's parser allocates for each
+//! value, and needs a whole frame in memory.
 
 /// The bytes are not RESP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

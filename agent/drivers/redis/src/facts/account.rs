@@ -1,12 +1,15 @@
 //! The accounts with which replicas log in at their primary.
 //!
-//! An account is for one replica and one run of the primary's process. Its name contains both. The primary's
-//! agent makes the account, without a password, after it has promoted that run. The replica's agent sets a
-//! random password right before its instance attaches, and does not keep it. This has two effects:
+//! An account is for one replica and one run of the primary's process. Its name contains both. The
+//! primary's agent makes the account, without a password, after it has promoted that run. The
+//! replica's agent sets a random password right before its instance attaches, and does not keep it.
+//! This has two effects:
 //!
-//! * A restarted primary, which may be empty, accepts no replica before its agent has checked it. This holds
-//!   even if `CONFIG REWRITE` saved the accounts of an earlier run in the configuration file.
-//! * No password can leak, because no agent keeps one. Setting a password takes the agents' own login.
+//! * A restarted primary, which may be empty, accepts no replica before its agent has checked it.
+//!   This holds even if `CONFIG REWRITE` saved the accounts of an earlier run in the configuration
+//!   file.
+//! * No password can leak, because no agent keeps one. Setting a password takes the agents' own
+//!   login.
 
 /// The prefix of every replica's account.
 pub(crate) const PREFIX: &str = "tenure-replica@";

@@ -1,8 +1,9 @@
 //! Proves that a restarted Redis has loaded every write of its previous process (promise 12).
 //!
-//! The agent's latest reading is no such proof, because more writes may have come after it. One of two things must be known
-//! as well. Either no write could arrive any more, and Redis has loaded exactly what the reading shows. Or every later write
-//! has reached the disk, and Redis has loaded at least what the reading shows, which rules out a restored backup.
+//! The agent's latest reading is no such proof, because more writes may have come after it. One of
+//! two things must be known as well. Either no write could arrive any more, and Redis has loaded
+//! exactly what the reading shows. Or every later write has reached the disk, and Redis has loaded
+//! at least what the reading shows, which rules out a restored backup.
 //!
 //! An exit status says nothing about an append-only file: on a full disk Redis exits with 0 without
 //! its last writes. `tests/disks.rs` checks on a real Redis what these proofs assume.
@@ -14,8 +15,8 @@ use super::history::reach;
 use super::info::AppendOnlyFile;
 use super::status::Status;
 
-/// The journal gets a new checkpoint this often, by the number of the test write. With an old checkpoint, a restored
-/// backup would pass as complete.
+/// The journal gets a new checkpoint this often, by the number of the test write. With an old
+/// checkpoint, a restored backup would pass as complete.
 const JOURNAL_EVERY_MS: u64 = 2_000;
 
 /// What a reading says about the data of one process.
@@ -28,7 +29,8 @@ pub(crate) struct Checkpoint {
     pub(crate) offset: u64,
     pub(crate) test_write: Option<TestWrite>,
     files: Files,
-    /// The history of the snapshot that the process has loaded, for as long as that is the snapshot on disk.
+    /// The history of the snapshot that the process has loaded, for as long as that is the snapshot
+    /// on disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) history_on_disk: Option<String>,
     /// Whether no write can arrive any more, because the instance is detached or is shutting down.
@@ -42,8 +44,8 @@ pub(crate) struct Checkpoint {
 enum Files {
     /// A snapshot that somebody has asked for, if there is one. Redis saves none when it exits.
     Nothing,
-    /// The least offset that a snapshot has if Redis took it after the reading. An earlier snapshot proves nothing, because
-    /// `SHUTDOWN NOSAVE` exits with status 0 too.
+    /// The least offset that a snapshot has if Redis took it after the reading. An earlier snapshot
+    /// proves nothing, because `SHUTDOWN NOSAVE` exits with status 0 too.
     Snapshot {
         later_from: u64,
     },
@@ -67,10 +69,12 @@ impl Files {
 }
 
 impl Checkpoint {
-    /// The checkpoint of a reading that has asked for the test write. `before` is the previous one of the same process.
+    /// The checkpoint of a reading that has asked for the test write. `before` is the previous one
+    /// of the same process.
     pub(crate) fn of(own: &Status, run: u64, before: Option<&Self>) -> Self {
         let (files, upstream) = (Files::of(own), own.replication.upstream.as_ref());
-        // After a full resync the file has the old data, until a rewrite has replaced it. Any other rewrite does no harm.
+        // After a full resync the file has the old data, until a rewrite has replaced it. Any other
+        // rewrite does no harm.
         let is_file_current = match files {
             _ if upstream.is_some_and(|upstream| upstream.syncing) => false,
             Files::AppendOnly(file) if file.is_settled && (own.is_linked() || !own.follows()) => {
@@ -105,7 +109,8 @@ impl Checkpoint {
         self.is_durable |= matches!(self.files, Files::Snapshot { .. });
     }
 
-    /// Whether the journal, which has this checkpoint, can do without a later one. Otherwise each write would cost a sync.
+    /// Whether the journal, which has this checkpoint, can do without a later one. Otherwise each
+    /// write would cost a sync.
     pub(crate) fn stands_for(&self, later: &Self) -> bool {
         let outline = |checkpoint: &Self| {
             (
@@ -119,7 +124,8 @@ impl Checkpoint {
         !self.is_final && !later.is_final && outline(self) == outline(later)
     }
 
-    /// Whether a later process has exactly the data of this checkpoint, to which nothing could be added.
+    /// Whether a later process has exactly the data of this checkpoint, to which nothing could be
+    /// added.
     pub(crate) fn is_exactly(&self, own: &Status) -> bool {
         let is_same = match self.files {
             Files::AppendOnly(file) => {
@@ -139,7 +145,8 @@ impl Checkpoint {
     pub(crate) fn is_loaded_by(&self, own: &Status) -> bool {
         let track = &own.replication.track;
         let is_as_late = self.test_write.is_some() && own.test_write >= self.test_write;
-        // A promotion changes the history but not the offset. Until its first write, only the history shows a new snapshot.
+        // A promotion changes the history but not the offset. Until its first write, only the
+        // history shows a new snapshot.
         let least = |later_from: u64| match &self.history_on_disk {
             Some(old) if reach(track, old).is_none() => self.offset,
             Some(_) | None => later_from,
@@ -148,7 +155,8 @@ impl Checkpoint {
             // Without `appendonly` in its configuration file, Redis has loaded an older snapshot.
             (Files::AppendOnly(_), _) => is_as_late && own.persistence.append_only.is_some(),
             (Files::Snapshot { later_from }, Some(loaded)) => loaded >= least(later_from),
-            // The instance was promoted or attached in its last moment. A snapshot names only the latest history.
+            // The instance was promoted or attached in its last moment. A snapshot names only the
+            // latest history.
             (Files::Snapshot { later_from }, None) => {
                 is_as_late && track.offset >= least(later_from).max(2)
             }
@@ -177,7 +185,8 @@ fn syncs_each_write(own: &Status) -> bool {
     own.get("appendfsync") == "always" && own.get("no-appendfsync-on-rewrite") == "no"
 }
 
-/// The present process has loaded all data of an earlier one, and has not been attached or promoted since.
+/// The present process has loaded all data of an earlier one, and has not been attached or promoted
+/// since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Loaded {
     pub(crate) from: Checkpoint,

@@ -29,8 +29,8 @@ pub(crate) fn compare(own: &HistoryPosition, theirs: &HistoryPosition) -> Option
         .into_iter()
         .flatten()
         .filter_map(|history| Some(reach(own, history)?.min(reach(theirs, history)?)));
-    // A replication id can be inherited without any data. So the fork is never after the offset of either
-    // side.
+    // A replication id can be inherited without any data. So the fork is never after the offset of
+    // either side.
     let fork = shared.max()?.min(own.offset).min(theirs.offset);
     let rejoin = match (own.offset > fork, theirs.offset > fork) {
         (false, false) => Rejoin::Identical,
@@ -41,8 +41,9 @@ pub(crate) fn compare(own: &HistoryPosition, theirs: &HistoryPosition) -> Option
     Some(Comparison { rejoin, fork })
 }
 
-/// Whether a primary has lost data that its replica still has. A restarted primary may have lost anything.
-/// Without a restart, this happens only if the whole machine was rolled back to a snapshot.
+/// Whether a primary has lost data that its replica still has. A restarted primary may have lost
+/// anything. Without a restart, this happens only if the whole machine was rolled back to a
+/// snapshot.
 pub(crate) fn has_lost(own: &HistoryPosition, theirs: &HistoryPosition, restarted: bool) -> bool {
     match compare(own, theirs) {
         Some(found) if restarted => own.offset > found.fork,
@@ -63,8 +64,8 @@ mod tests {
         }
     }
 
-    /// A test case: the instance's data, the primary's data, and the expected result. Each data set has a history, an
-    /// offset and a previous history.
+    /// A test case: the instance's data, the primary's data, and the expected result. Each data set
+    /// has a history, an offset and a previous history.
     type Case<'a> = (
         (&'a str, u64, Option<(&'a str, u64)>),
         (&'a str, u64, Option<(&'a str, u64)>),

@@ -1,4 +1,5 @@
-//! Reads the answers to `INFO`: the role, the position and history of the data, and the attached replicas.
+//! Reads the answers to `INFO`: the role, the position and history of the data, and the attached
+//! replicas.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,8 @@ pub(crate) struct Process {
     pub(crate) uptime_s: u64,
     /// The configuration file that Redis was started with; empty if there was none.
     pub(crate) file: String,
-    /// Whether Redis is about to exit. It takes no more writes, and waits until its replicas have them all.
+    /// Whether Redis is about to exit. It takes no more writes, and waits until its replicas have
+    /// them all.
     pub(crate) is_shutting_down: bool,
 }
 
@@ -223,7 +225,8 @@ pub(crate) struct Replication {
     pub(crate) attached: Vec<Attached>,
     /// The oldest offset in the backlog. A replica that lacks older data needs a full resync.
     pub(crate) backlog_from: Option<u64>,
-    /// Whether the data are still those with which the present history began: `master_repl_offset` is 0.
+    /// Whether the data are still those with which the present history began: `master_repl_offset`
+    /// is 0.
     pub(crate) is_at_start: bool,
 }
 
@@ -241,8 +244,9 @@ impl Replication {
                 read_only: fields.is("slave_read_only", "1"),
             }),
         };
-        // A replica shows 1 if its link broke while the stream was blocked, as by `CLIENT PAUSE`. Redis frees the backlog
-        // before a full resync touches the data, so with a backlog the data are still those of the other offset.
+        // A replica shows 1 if its link broke while the stream was blocked, as by `CLIENT PAUSE`.
+        // Redis frees the backlog before a full resync touches the data, so with a backlog the data
+        // are still those of the other offset.
         let has_forgotten_link =
             fields.is("slave_repl_offset", "1") && fields.is("repl_backlog_active", "1");
         let offset = match &upstream {
@@ -279,16 +283,16 @@ impl Replication {
             .is_some_and(|from| from <= offset.saturating_add(1))
     }
 
-    /// The instance's position. Unknown for a replica that has not received anything from a primary yet. A
-    /// former primary (`was_primary`) that follows nowhere keeps its own history, so it always has a
-    /// position.
+    /// The instance's position. Unknown for a replica that has not received anything from a primary
+    /// yet. A former primary (`was_primary`) that follows nowhere keeps its own history, so it
+    /// always has a position.
     pub(crate) fn position(&self, was_primary: bool) -> Position {
         let without = self
             .upstream
             .as_ref()
             .is_some_and(|upstream| !upstream.linked);
-        // A replica of a new primary may be in sync at offset 0. Without a position it could never take over. Only a
-        // finished sync gives a replica a backlog.
+        // A replica of a new primary may be in sync at offset 0. Without a position it could never
+        // take over. Only a finished sync gives a replica a backlog.
         let is_synced = self.track.offset == 0 && self.backlog_from.is_some();
         if without && self.track.offset <= 1 && !was_primary && !is_synced {
             return Position::Unknown;
@@ -348,8 +352,8 @@ impl Memory {
         self.limit > 0 && self.used >= self.limit - self.limit / 100
     }
 
-    /// Whether Redis would refuse writes, or would evict much at its promotion. A cache is always at its limit. Only a
-    /// replica gets far beyond it.
+    /// Whether Redis would refuse writes, or would evict much at its promotion. A cache is always
+    /// at its limit. Only a replica gets far beyond it.
     pub(crate) fn is_full(&self) -> bool {
         self.is_at_limit()
             && (!self.evicts || self.used >= self.limit.saturating_add(self.limit / 4))

@@ -1,13 +1,14 @@
-//! Detaches replicas that are not members from a primary and locks them out, so that only members acknowledge
-//! writes.
+//! Detaches replicas that are not members from a primary and locks them out, so that only members
+//! acknowledge writes.
 //!
-//! A replica reconnects within a millisecond after its connection is closed, so closing it is not enough. The
-//! primary's agent makes one account for each member ([`super::account`]). When a member may no longer
-//! acknowledge, the agent deletes its account. Redis then closes the member's connections and refuses new
-//! ones. If all replicas share one login, the agent can only detach a non-member each time it appears.
+//! A replica reconnects within a millisecond after its connection is closed, so closing it is not
+//! enough. The primary's agent makes one account for each member ([`super::account`]). When a
+//! member may no longer acknowledge, the agent deletes its account. Redis then closes the member's
+//! connections and refuses new ones. If all replicas share one login, the agent can only detach a
+//! non-member each time it appears.
 //!
-//! Accounts can vanish (`ACL LOAD`, `ACL DELUSER`). So each observation compares the attached replicas with the
-//! permitted ones.
+//! Accounts can vanish (`ACL LOAD`, `ACL DELUSER`). So each observation compares the attached
+//! replicas with the permitted ones.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +56,8 @@ pub(crate) struct Attachments {
 /// What makes the attached replicas equal the members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Admission {
-    /// The members' accounts. Redis does not show their rights to every agent, so the step sets them all.
+    /// The members' accounts. Redis does not show their rights to every agent, so the step sets
+    /// them all.
     pub(crate) accounts: BTreeSet<String>,
     /// The members whose account is missing.
     pub(crate) missing: Vec<String>,
@@ -78,10 +80,12 @@ impl Admission {
 }
 
 impl Attachments {
-    /// `run` is the primary's run id, and `shared_user` the one user of all replicas if there is one.
+    /// `run` is the primary's run id, and `shared_user` the one user of all replicas if there is
+    /// one.
     ///
-    /// The connections up to `adopted_up_to` are those of replicas that an operator has attached. They stay until their
-    /// agents give them accounts of their own. No later connection is trusted for the address that it shows.
+    /// The connections up to `adopted_up_to` are those of replicas that an operator has attached.
+    /// They stay until their agents give them accounts of their own. No later connection is trusted
+    /// for the address that it shows.
     pub(crate) fn admission(
         &self,
         run: &str,
@@ -172,7 +176,8 @@ pub(crate) fn clients(list: &str) -> Vec<Client> {
     found
 }
 
-/// Reads the list of replicas, without backups such as `redis-cli --rdb`. An acknowledgement would be their latest command.
+/// Reads the list of replicas, without backups such as `redis-cli --rdb`. An acknowledgement would
+/// be their latest command.
 pub(crate) fn replicas(list: &str) -> Vec<Client> {
     let mut all = clients(list);
     all.retain(|client| client.command != "sync" || !client.is_by_hand());
@@ -181,10 +186,10 @@ pub(crate) fn replicas(list: &str) -> Vec<Client> {
 
 /// The connections of replicas that are not permitted.
 ///
-/// Redis does not show which connection belongs to which announced address. If each instance has its own
-/// host, the host tells. If instances share a host, the order tells: Redis numbers connections as they are
-/// made, and lists replicas as they attach. A wrong guess does no harm, because a member that was detached by
-/// mistake reconnects.
+/// Redis does not show which connection belongs to which announced address. If each instance has
+/// its own host, the host tells. If instances share a host, the order tells: Redis numbers
+/// connections as they are made, and lists replicas as they attach. A wrong guess does no harm,
+/// because a member that was detached by mistake reconnects.
 fn whom_to_kill(attached: &[Attached], connections: &[Client], permits: &Members) -> Vec<u64> {
     let mut ids = BTreeSet::new();
     for (index, non_member) in attached.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! What the agent knows when it chooses a step: what it has just read, and its notes. `read` makes these values, and
-//! `plan` sees nothing else. Nothing here reads a clock or a socket.
+//! What the agent knows when it chooses a step: what it has just read, and its notes. `read` makes
+//! these values, and `plan` sees nothing else. Nothing here reads a clock or a socket.
 
 pub(crate) mod account;
 pub(crate) mod checkpoint;
@@ -30,27 +30,28 @@ use tail::{DataMatch, DataPair, SaveOutcome};
 
 /// `min-replicas-to-write` of a fenced instance: the largest number that Redis takes.
 pub(crate) const FENCED: &str = "2147483647";
-/// An address where nothing listens, on any machine. A replica of it follows no primary and keeps its data
-/// and position.
+/// An address where nothing listens, on any machine. A replica of it follows no primary and keeps
+/// its data and position.
 pub(crate) const NOWHERE: (&str, u16) = ("127.0.0.1", 1);
 /// The login of a replica whose link is up. No primary has such an account.
 pub(crate) const CLOSED: &str = "tenure-closed";
 /// The prefix of every probe key.
 pub(crate) const KEY_PREFIX: &str = "tenure:probe:";
 
-/// Why the agent has paused the instance. These pauses keep writers from seeing an error while the role moves. Redis does
-/// not show a pause.
+/// Why the agent has paused the instance. These pauses keep writers from seeing an error while the
+/// role moves. Redis does not show a pause.
 ///
-/// Redis checks `min-replicas-to-write` before it looks at a pause. So the agent turns that check off during these
-/// pauses, and turns it on again before it ends them.
+/// Redis checks `min-replicas-to-write` before it looks at a pause. So the agent turns that check
+/// off during these pauses, and turns it on again before it ends them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pause {
     /// A new primary waits for the replicas that a write needs. `min-replicas-to-write` is 0.
     WaitingForReplicas,
-    /// The same at an adopted primary that had to cut its links. Its replicas need longer, because the leader has not told
-    /// their agents to attach them yet.
+    /// The same at an adopted primary that had to cut its links. Its replicas need longer, because
+    /// the leader has not told their agents to attach them yet.
     Adoption,
-    /// The orderly fence of a former primary. It shows the fence's number, but `min-replicas-max-lag` is 0.
+    /// The orderly fence of a former primary. It shows the fence's number, but
+    /// `min-replicas-max-lag` is 0.
     SwitchoverFence,
 }
 
@@ -151,7 +152,8 @@ pub(crate) struct FormerPrimary {
 pub(crate) struct Primary {
     pub(crate) run: String,
     pub(crate) replication: Replication,
-    /// The user with which this instance logs in there. None until the primary's agent has made an account.
+    /// The user with which this instance logs in there. None until the primary's agent has made an
+    /// account.
     pub(crate) user: Option<String>,
     pub(crate) version: String,
     pub(crate) keys: u64,
@@ -189,7 +191,8 @@ pub(crate) enum Found {
     Running(Box<Facts>),
     /// The process has exited. Only an observation finds this.
     Stopped(StartFacts),
-    /// The instance cannot be read, and this is all that is known of it. Only an observation finds this.
+    /// The instance cannot be read, and this is all that is known of it. Only an observation finds
+    /// this.
     Unanswered(Box<Observation>),
 }
 
@@ -199,16 +202,19 @@ pub(crate) struct Facts {
     pub(crate) own: Status,
     /// Read after `own`. None if the goal does not need it.
     pub(crate) primary: Option<Primary>,
-    /// Read before `own`, so that its position covers all that a replica outside this list has acknowledged.
+    /// Read before `own`, so that its position covers all that a replica outside this list has
+    /// acknowledged.
     pub(crate) attachments: Option<Attachments>,
     /// The save of the writes beyond a fork.
     pub(crate) saving: LongStepState<Fork, SaveOutcome>,
     pub(crate) comparing: LongStepState<DataPair, DataMatch>,
-    /// The free bytes in `save_dir`. They are measured only if the instance may have writes of its own.
+    /// The free bytes in `save_dir`. They are measured only if the instance may have writes of its
+    /// own.
     pub(crate) free_space: Option<u64>,
     /// How long a failed save of Redis has kept the agent from asking for another one.
     pub(crate) save_avoided_for: Duration,
-    /// Whether several full resyncs have failed in a row, and the pause before the next is not over.
+    /// Whether several full resyncs have failed in a row, and the pause before the next is not
+    /// over.
     pub(crate) is_resync_paused: bool,
     pub(crate) notes: Notes,
     pub(crate) settings: PlanSettings,
@@ -231,7 +237,8 @@ impl Facts {
             return Position::Empty;
         }
         match self.replicated_position() {
-            // An append-only file has no replication id. After a restart its data begin a history of their own.
+            // An append-only file has no replication id. After a restart its data begin a history
+            // of their own.
             Position::Unknown if replication.is_at_start && own.keys > 0 => {
                 let track = HistoryPosition {
                     offset: 0,
@@ -243,7 +250,8 @@ impl Facts {
         }
     }
 
-    /// The checkpoint of an earlier process, if the instance has loaded all data of that process and still has them.
+    /// The checkpoint of an earlier process, if the instance has loaded all data of that process
+    /// and still has them.
     pub(crate) fn continues(&self) -> Option<&Checkpoint> {
         self.notes.continues(&self.own)
     }
@@ -255,7 +263,8 @@ impl Facts {
             .position(self.notes.as_primary().is_some())
     }
 
-    /// The role that the instance shows. A former primary that is a replica of nowhere counts as fenced.
+    /// The role that the instance shows. A former primary that is a replica of nowhere counts as
+    /// fenced.
     pub(crate) fn role(&self) -> Observed {
         match &self.own.replication.upstream {
             Some(it) if it.is_nowhere() && self.notes.as_primary().is_some() => Observed::Fenced,
@@ -265,8 +274,8 @@ impl Facts {
         }
     }
 
-    /// How the histories compare with those of a primary. None if they have nothing in common, or if the instance's data
-    /// belong to no history.
+    /// How the histories compare with those of a primary. None if they have nothing in common, or
+    /// if the instance's data belong to no history.
     pub(crate) fn compared_with(&self, theirs: &Primary) -> Option<history::Comparison> {
         self.replicated_position().history()?;
         history::compare(&self.own.replication.track, &theirs.replication.track)
@@ -276,7 +285,8 @@ impl Facts {
         self.role() == Observed::Writable && !self.own.persistence.loading
     }
 
-    /// After a restart, a replica looks like a primary, because it follows nothing. Its last role tells the difference.
+    /// After a restart, a replica looks like a primary, because it follows nothing. Its last role
+    /// tells the difference.
     pub(crate) fn was_primary(&self) -> bool {
         match self.notes.role {
             Some(role) => role != Role::Replica,
@@ -297,7 +307,8 @@ impl Facts {
     pub(crate) fn note_following(&self, notes: &mut Notes, epoch: Epoch, primary: &Endpoint) {
         notes.rejoin = Default::default();
         if !notes.follows(epoch, primary) {
-            // Without the primary's run id the agent could not notice later that the primary was restarted.
+            // Without the primary's run id the agent could not notice later that the primary was
+            // restarted.
             notes.followed = self
                 .primary
                 .as_ref()
@@ -308,7 +319,8 @@ impl Facts {
         }
     }
 
-    /// How many replicas a write needs once this pause has ended. None if the instance must refuse every write then.
+    /// How many replicas a write needs once this pause has ended. None if the instance must refuse
+    /// every write then.
     pub(crate) fn replicas_after(&self, pause: Pause) -> Option<u32> {
         let (_, acks) = self.notes.as_primary()?;
         // An operator, or the agent of a successor, may have fenced the instance during the pause.
@@ -320,8 +332,9 @@ impl Facts {
             .is_some_and(|paused| paused.pause.waits_for_replicas())
     }
 
-    /// Whether an admission cuts all links that an operator has set up, at an adopted primary whose writes need them.
-    /// That happens if a replica connects from another address than its endpoint's.
+    /// Whether an admission cuts all links that an operator has set up, at an adopted primary whose
+    /// writes need them. That happens if a replica connects from another address than its
+    /// endpoint's.
     pub(crate) fn would_lose_adopted_links(&self, admission: &Admission) -> bool {
         let (Some((Epoch(1), acks @ 1..)), Some(now)) =
             (self.notes.as_primary(), &self.attachments)
@@ -352,10 +365,12 @@ impl Facts {
             && own.get("replica-read-only") == "yes"
     }
 
-    /// Whether the instance follows this primary with a login from its agent, and its link is up or coming up.
+    /// Whether the instance follows this primary with a login from its agent, and its link is up or
+    /// coming up.
     pub(crate) fn is_attached_to(&self, primary: &Endpoint) -> bool {
         let upstream = self.own.replication.upstream.as_ref();
-        // A replica that an operator attached has another login. It has to attach again with its own account.
+        // A replica that an operator attached has another login. It has to attach again with its
+        // own account.
         let user = self.own.get("masteruser");
         let is_open =
             user.starts_with(PREFIX) || self.settings.shared_user.as_deref() == Some(user);

@@ -23,7 +23,8 @@ pub(crate) const CHANGED: [(&str, &str); 8] = [
     ("masterauth", ""),
 ];
 
-/// The role that the agent gave the instance last. A former primary keeps its role until its link is up.
+/// The role that the agent gave the instance last. A former primary keeps its role until its link
+/// is up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Role {
     /// A write needs `acks` replicas.
@@ -43,7 +44,8 @@ pub(crate) struct Followed {
     pub(crate) run: String,
 }
 
-/// Where the instance's writes part from those of a primary. Reading them replaces the replication id that shows this.
+/// Where the instance's writes part from those of a primary. Reading them replaces the replication
+/// id that shows this.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fork {
     /// The epoch of that primary.
@@ -75,10 +77,12 @@ pub(crate) struct Notes {
     pub(crate) received: Received,
     pub(crate) fork: Option<Fork>,
     pub(crate) rejoin: PendingRejoin,
-    /// [`Status::rejected`](super::status::Status::rejected) for the present data. `CONFIG RESETSTAT` and a restart reset Redis's own count.
+    /// [`Status::rejected`](super::status::Status::rejected) for the present data.
+    /// `CONFIG RESETSTAT` and a restart reset Redis's own count.
     pub(crate) rejected: u64,
     pub(crate) former: Former,
-    /// The highest id among the replicas' connections when the agent first listed them. An operator has set those up.
+    /// The highest id among the replicas' connections when the agent first listed them. An operator
+    /// has set those up.
     pub(crate) adopted_up_to: Option<u64>,
     /// The latest run that has had every write which the instance had acknowledged.
     pub(crate) complete_run: u64,
@@ -86,7 +90,8 @@ pub(crate) struct Notes {
     pub(crate) checkpoint: Option<Checkpoint>,
     pub(crate) loaded: Option<Loaded>,
     pub(crate) rebuild: Option<Rebuild>,
-    /// Redis's count of rejected commands when the latest rebuild began. Those concern the data before.
+    /// Redis's count of rejected commands when the latest rebuild began. Those concern the data
+    /// before.
     #[serde(default)]
     pub(crate) rejected_before: u64,
     /// Whether the replica lacks a database, a module or a command of its primary.
@@ -99,8 +104,8 @@ pub(crate) struct Notes {
     pub(crate) backlog_size: Option<u64>,
     /// The operator's `repl-diskless-sync-delay`, while the agent has set it to 0.
     pub(crate) sync_delay: Option<String>,
-    /// Whether Redis's configuration has ever included the agent's file. The agent adds that line only once, because it
-    /// must not fight with a program that owns the configuration.
+    /// Whether Redis's configuration has ever included the agent's file. The agent adds that line
+    /// only once, because it must not fight with a program that owns the configuration.
     #[serde(default)]
     pub(crate) was_included: bool,
 }
@@ -132,7 +137,8 @@ impl Notes {
         (self.rejected, self.is_count_lost) = (0, false);
     }
 
-    /// Notes a promotion. All that is known of the instance as a replica ends with it, except its losses.
+    /// Notes a promotion. All that is known of the instance as a replica ends with it, except its
+    /// losses.
     pub(crate) fn note_promotion(&mut self, epoch: Epoch, acks: u32) {
         self.received.forget();
         *self = Self {

@@ -1,8 +1,9 @@
 //! Notices that a replica has lost writes although its process was not restarted.
 //!
-//! The replica may have acknowledged these writes. If it still counted as complete, its answer could prove a failover
-//! that loses them. An interrupted full resync empties a replica. `REPLICAOF` by hand moves it to another history. So
-//! the agent compares each reading with what the replica has received from its present primary.
+//! The replica may have acknowledged these writes. If it still counted as complete, its answer
+//! could prove a failover that loses them. An interrupted full resync empties a replica.
+//! `REPLICAOF` by hand moves it to another history. So the agent compares each reading with what
+//! the replica has received from its present primary.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,14 +12,16 @@ use super::info::{Process, Replication};
 /// What a replica has received from its present primary.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Received {
-    /// The history and the offset at the previous reading. None until the link to this primary was up.
+    /// The history and the offset at the previous reading. None until the link to this primary was
+    /// up.
     at: Option<(String, u64)>,
     /// How often the replica has lost writes.
     pub(crate) losses: u64,
 }
 
 impl Received {
-    /// Records a reading of an instance that the agent has attached. Counts a loss if earlier writes are gone.
+    /// Records a reading of an instance that the agent has attached. Counts a loss if earlier
+    /// writes are gone.
     pub(crate) fn note(&mut self, own: &Replication) {
         let track = &own.track;
         let linked = own
@@ -43,28 +46,31 @@ impl Received {
         self.at = counts.then(|| (track.history.clone(), track.offset));
     }
 
-    /// Counts a loss if somebody has pointed the replica elsewhere while no agent ran. A full resync from a replica that
-    /// lags keeps the history, and the journal has no offset that would show the step back.
+    /// Counts a loss if somebody has pointed the replica elsewhere while no agent ran. A full
+    /// resync from a replica that lags keeps the history, and the journal has no offset that would
+    /// show the step back.
     pub(crate) fn note_other_upstream(&mut self) {
         if self.at.take_if(|(_, offset)| *offset == 0).is_some() {
             self.losses = self.losses.wrapping_add(1);
         }
     }
 
-    /// Counts the loss of all data ahead of a rebuild, while the replica is no member. Counted during the copy, it would
-    /// block a failover.
+    /// Counts the loss of all data ahead of a rebuild, while the replica is no member. Counted
+    /// during the copy, it would block a failover.
     pub(crate) fn give_up(&mut self) {
         if self.at.take().is_some() {
             self.losses = self.losses.wrapping_add(1);
         }
     }
 
-    /// Forgets the previous reading. The writes of an earlier primary or process prove nothing any more.
+    /// Forgets the previous reading. The writes of an earlier primary or process prove nothing any
+    /// more.
     pub(crate) fn forget(&mut self) {
         self.at = None;
     }
 
-    /// What a restarted agent must know. The offset is left out, because it changes with every write.
+    /// What a restarted agent must know. The offset is left out, because it changes with every
+    /// write.
     pub(crate) fn without_offset(&self) -> Self {
         let at = self.at.as_ref().map(|(history, _)| (history.clone(), 0));
         Self { at, ..*self }

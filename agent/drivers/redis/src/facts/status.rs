@@ -20,15 +20,19 @@ pub(crate) struct Status {
     pub(crate) persistence: Persistence,
     pub(crate) memory: Memory,
     pub(crate) keys: u64,
-    /// How many commands of a primary it has answered with an error. It has acknowledged them all the same.
+    /// How many commands of a primary it has answered with an error. It has acknowledged them all
+    /// the same.
     pub(crate) rejected: u64,
-    /// Whether somebody has begun a `FAILOVER`. Until it ends, Redis holds writes back and refuses `REPLICAOF`.
+    /// Whether somebody has begun a `FAILOVER`. Until it ends, Redis holds writes back and refuses
+    /// `REPLICAOF`.
     pub(crate) is_failing_over: bool,
-    /// Whether the probe's key is among them. A replica without a link may refuse reads; then the key counts as data.
+    /// Whether the probe's key is among them. A replica without a link may refuse reads; then the
+    /// key counts as data.
     pub(crate) is_probed: bool,
     /// The value of the probe's key. None if there is none, or if the reading did not ask for it.
     pub(crate) test_write: Option<TestWrite>,
-    /// As `ROLE` shows it: `connect` while Redis waits to try again, `connected` when the link is up.
+    /// As `ROLE` shows it: `connect` while Redis waits to try again, `connected` when the link is
+    /// up.
     pub(crate) link: String,
     /// For how many seconds a link that is up has delivered nothing.
     pub(crate) link_silent_s: u64,
@@ -89,7 +93,8 @@ impl Status {
             .is_some_and(|upstream| !upstream.is_nowhere())
     }
 
-    /// Whether Redis could reconnect a broken link by itself, and no connection that is being made needs the login.
+    /// Whether Redis could reconnect a broken link by itself, and no connection that is being made
+    /// needs the login.
     pub(crate) fn has_spare_login(&self) -> bool {
         // Some versions send a full resync over a second connection, which has to log in too.
         let has_second = SECOND_CHANNEL

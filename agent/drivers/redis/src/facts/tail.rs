@@ -9,8 +9,8 @@ use super::notes::Fork;
 pub(crate) struct Counted {
     /// Commands that may change data.
     pub(crate) changes: u64,
-    /// Commands that change no data of clients: pings, probes, barriers, and `SELECT`, `MULTI` and the
-    /// like.
+    /// Commands that change no data of clients: pings, probes, barriers, and `SELECT`, `MULTI` and
+    /// the like.
     pub(crate) others: u64,
 }
 
@@ -39,7 +39,8 @@ impl Tail {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SaveOutcome {
     Saved(Tail),
-    /// Redis has offered all its data, and this many bytes do not fit into the directory. Nothing was written.
+    /// Redis has offered all its data, and this many bytes do not fit into the directory. Nothing
+    /// was written.
     NoRoom {
         bytes: u64,
     },

@@ -1,13 +1,15 @@
-//! A model of Redis and of its driver, with which the real plan and the real repairs run in the model world.
+//! A model of Redis and of its driver, with which the real plan and the real repairs run in the
+//! model world.
 //!
-//! The world's store has the data and the replication link. `server.rs` adds the settings and accounts of Redis, and says
-//! what each command does to both. `read.rs` builds the facts, and `run.rs` takes the steps, as the driver does.
-//! The model obeys every step, however harmful, so only the plan keeps the promises. `simulation.rs` runs the random
-//! faults, and `conformance/` compares the model with real servers.
+//! The world's store has the data and the replication link. `server.rs` adds the settings and
+//! accounts of Redis, and says what each command does to both. `read.rs` builds the facts, and
+//! `run.rs` takes the steps, as the driver does. The model obeys every step, however harmful, so
+//! only the plan keeps the promises. `simulation.rs` runs the random faults, and `conformance/`
+//! compares the model with real servers.
 //!
-//! The model leaves out the configuration file, the clients' connections, a shared login for replicas, replicas that an
-//! operator has attached, and full disks. It counts a replica's loss of writes by the truth, and not by
-//! [`Received`](crate::facts::received::Received).
+//! The model leaves out the configuration file, the clients' connections, a shared login for
+//! replicas, replicas that an operator has attached, and full disks. It counts a replica's loss of
+//! writes by the truth, and not by [`Received`](crate::facts::received::Received).
 
 mod conformance;
 mod read;
@@ -85,7 +87,8 @@ struct Save {
     ends: Moment,
 }
 
-/// The result of an observation. It is reused until the instance changes, because building the facts is slow.
+/// The result of an observation. It is reused until the instance changes, because building the
+/// facts is slow.
 #[derive(Clone)]
 struct Reading {
     at: Moment,
@@ -95,7 +98,8 @@ struct Reading {
     are_repairs_planned: bool,
 }
 
-/// All by which the world can change an instance's repairs, and its role and position while it receives nothing.
+/// All by which the world can change an instance's repairs, and its role and position while it
+/// receives nothing.
 #[derive(Clone, Copy, PartialEq)]
 struct Outline {
     restarts: u64,
@@ -125,7 +129,8 @@ impl Outline {
 
 struct ModelFacts {
     found: Found,
-    /// A fault of the world hides the position. Redis itself does that only while it loads its data.
+    /// A fault of the world hides the position. Redis itself does that only while it loads its
+    /// data.
     hides_position: bool,
 }
 
@@ -160,8 +165,8 @@ impl RedisModel {
 }
 
 impl Instance {
-    /// Promise 11: a full resync replaces writes that the primary lacks only after they were saved and the act was
-    /// journalled.
+    /// Promise 11: a full resync replaces writes that the primary lacks only after they were saved
+    /// and the act was journalled.
     fn check_overwritten(&mut self, world: &mut World, at: At) {
         let overwritten = std::mem::take(&mut world.store_at(at).overwritten);
         if overwritten.is_empty() {
@@ -181,8 +186,8 @@ impl Instance {
         }
     }
 
-    /// Checks a proven goal against the server's own state. The world's clients wait for replicas by themselves, so the
-    /// world would not notice a primary that fails to demand them.
+    /// Checks a proven goal against the server's own state. The world's clients wait for replicas
+    /// by themselves, so the world would not notice a primary that fails to demand them.
     fn check_reached(&self, goal: &Goal, aspect: Aspect) {
         let server = &self.server;
         match (goal, aspect) {
@@ -317,8 +322,8 @@ impl Model for RedisModel {
         plan::repairs(&facts.found)
     }
 
-    /// The world's observation. The role and the position of an instance that receives nothing come from the real facts,
-    /// because they depend on the driver's notes.
+    /// The world's observation. The role and the position of an instance that receives nothing come
+    /// from the real facts, because they depend on the driver's notes.
     fn observe(&mut self, world: &mut World, at: At) -> Observation {
         let now = world.now;
         let instance = self.current(world, at);

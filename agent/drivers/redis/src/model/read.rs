@@ -97,7 +97,8 @@ pub(super) fn reach(world: &World, at: At, other: &Endpoint) -> Result<At, Reque
     })
 }
 
-/// Each write has made one key. While Redis loads its data, it may not have come to the first of them.
+/// Each write has made one key. While Redis loads its data, it may not have come to the first of
+/// them.
 fn keys(store: &Store, now: Moment) -> u64 {
     if now < store.loads_until {
         return 0;

@@ -1,4 +1,5 @@
-//! Takes steps in the model. Each sends the same commands, and makes the same notes, as its counterpart in `crate::run`.
+//! Takes steps in the model. Each sends the same commands, and makes the same notes, as its
+//! counterpart in `crate::run`.
 
 use std::path::PathBuf;
 
@@ -132,7 +133,8 @@ impl RedisModel {
         attached
     }
 
-    /// Fences the primary before this one, if it still takes writes under the history that has ended.
+    /// Fences the primary before this one, if it still takes writes under the history that has
+    /// ended.
     fn depose(&mut self, world: &mut World, at: At, former: FormerPrimary) {
         let node = node_of(&former.endpoint).0;
         let there = At { node, ..at };

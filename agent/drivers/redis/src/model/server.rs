@@ -1,4 +1,5 @@
-//! One process of Redis: its settings and accounts, and what each command does to the world's store.
+//! One process of Redis: its settings and accounts, and what each command does to the world's
+//! store.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,8 @@ pub(super) enum Following {
 
 #[derive(Clone)]
 pub(super) struct Server {
-    /// The world's count of restarts when this process began. None before the model has seen the store.
+    /// The world's count of restarts when this process began. None before the model has seen the
+    /// store.
     restarts: Option<u64>,
     pub(super) run: String,
     pub(super) following: Following,
@@ -131,7 +133,8 @@ impl Server {
         }
     }
 
-    /// A new process is a primary under a new replication id. Only an RDB file names the previous id.
+    /// A new process is a primary under a new replication id. Only an RDB file names the previous
+    /// id.
     fn start(&mut self, world: &mut World, at: At) {
         let history = world.new_history();
         let store = world.store_at(at);
@@ -234,7 +237,8 @@ impl Server {
         self.enforce(world, at);
     }
 
-    /// `CLIENT PAUSE`, which never shortens a pause. None stands for [`commands::ENDLESS`](crate::commands::ENDLESS).
+    /// `CLIENT PAUSE`, which never shortens a pause. None stands for
+    /// [`commands::ENDLESS`](crate::commands::ENDLESS).
     pub(super) fn pause(&mut self, world: &mut World, at: At, lasting: Option<Millis>) {
         let until = world.now.after(lasting.unwrap_or(ENDLESS));
         let store = world.store_at(at);
@@ -282,7 +286,8 @@ impl Server {
             .get_or_insert(store.offset_at(store.log.len()));
     }
 
-    /// `PSYNC` for all data. Without a backlog, Redis takes a new replication id for that and forgets the previous one.
+    /// `PSYNC` for all data. Without a backlog, Redis takes a new replication id for that and
+    /// forgets the previous one.
     pub(super) fn send_all(&mut self, world: &mut World, at: At) {
         if self.backlog_since.is_none() {
             let history = world.new_history();
@@ -291,7 +296,8 @@ impl Server {
         self.create_backlog(store_of(world, at));
     }
 
-    /// [`commands::fence`](crate::commands::fence) and [`commands::orderly_fence`](crate::commands::orderly_fence).
+    /// [`commands::fence`](crate::commands::fence) and
+    /// [`commands::orderly_fence`](crate::commands::orderly_fence).
     pub(super) fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) {
         match kind {
             FenceKind::Full => {
@@ -318,7 +324,8 @@ impl Server {
         self.enforce(world, at);
     }
 
-    /// The password goes with the account, so the replica's login does not work for a later account of the same name.
+    /// The password goes with the account, so the replica's login does not work for a later account
+    /// of the same name.
     pub(super) fn delete_account(&mut self, world: &mut World, at: At, account: &str) {
         let deleted = self.accounts.remove(account);
         let replica = followers(world, at).find(|follower| Some(NodeId(follower.node)) == deleted);

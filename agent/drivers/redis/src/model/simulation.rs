@@ -1,4 +1,5 @@
-//! Runs the random faults of the model world with the real plan. `cargo xtask simulate --store redis` runs more seeds.
+//! Runs the random faults of the model world with the real plan.
+//! `cargo xtask simulate --store redis` runs more seeds.
 
 use tenure_world::faults::{RealPlan, check, further_seeds, seeds};
 use tenure_world::store::Flavor;
@@ -38,7 +39,8 @@ fn further_seeds_take_every_kind_of_step() {
     check(further_seeds(), Some(REDIS));
 }
 
-/// A change of the world or of the plan can take a seed away from its fault, so these do not replace a long run.
+/// A change of the world or of the plan can take a seed away from its fault, so these do not
+/// replace a long run.
 #[test]
 #[ignore = "takes several seconds"]
 fn seeds_that_once_found_a_fault_pass() {

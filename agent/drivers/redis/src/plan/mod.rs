@@ -84,8 +84,8 @@ pub(crate) fn plan(found: &Found, goal: &Goal, attempt: &Attempt<Step>) -> Next<
         (Goal::Primary(_), Aspect::Members) => with_members_alone(facts, attempt),
         (Goal::Replica { epoch, primary, .. }, _) => as_replica(facts, *epoch, primary, attempt),
         (Goal::Idle, _) if facts.own.follows() => Next::step(StepKind::Role, Step::Detach),
-        // A primary has no link to cut. As a replica of nowhere it would look like a replica, whose data may be
-        // discarded.
+        // A primary has no link to cut. As a replica of nowhere it would look like a replica, whose
+        // data may be discarded.
         (Goal::Idle, _) => reached(facts),
     }
 }

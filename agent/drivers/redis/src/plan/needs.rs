@@ -1,7 +1,7 @@
 //! What the two expensive steps need: saving a tail, and a full resync.
 //!
-//! A precondition that is wrongly unmet keeps a replica out for good. So a step gets one only where it is certain to fail
-//! without it.
+//! A precondition that is wrongly unmet keeps a replica out for good. So a step gets one only where
+//! it is certain to fail without it.
 
 use std::time::Duration;
 
@@ -15,12 +15,14 @@ use crate::facts::notes::Fork;
 use crate::facts::tail::SaveOutcome;
 use crate::facts::{Facts, Primary};
 
-/// Redis shows a failed save until the next one works, and without save points it never tries by itself. So the agent
-/// risks one attempt after this time. Otherwise a repaired disk would go unnoticed, while writes may be waiting for this
-/// replica. With save points, Redis itself tries again at the same interval.
+/// Redis shows a failed save until the next one works, and without save points it never tries by
+/// itself. So the agent risks one attempt after this time. Otherwise a repaired disk would go
+/// unnoticed, while writes may be waiting for this replica. With save points, Redis itself tries
+/// again at the same interval.
 const SAVE_AVOIDED_FOR: Duration = Duration::from_secs(5);
 
-/// The releases of Redis that have changed the format of the RDB file, the latest last. No earlier release loads it.
+/// The releases of Redis that have changed the format of the RDB file, the latest last. No earlier
+/// release loads it.
 const RDB_FORMATS: [StoreVersion; 3] = [
     StoreVersion { major: 7, minor: 0 },
     StoreVersion { major: 7, minor: 2 },
@@ -48,8 +50,9 @@ pub(super) fn of_save(facts: &Facts, fork: &Fork) -> Vec<Precondition> {
     if facts.own.is_empty() {
         return Vec::new();
     }
-    // Redis has to send all its data. They may compress to a small part of their size in memory, so only Redis's first
-    // offer shows their size. Before that, a byte for each key is all that is certain.
+    // Redis has to send all its data. They may compress to a small part of their size in memory, so
+    // only Redis's first offer shows their size. Before that, a byte for each key is all that is
+    // certain.
     let needed = match &facts.saving {
         LongStepState::Done {
             key,
@@ -79,8 +82,8 @@ pub(super) fn of_attach(facts: &Facts, primary: &Endpoint, theirs: &Primary) -> 
         return Vec::new();
     }
     let mut needs = Vec::new();
-    // A replica discards its data before it finds out that it cannot load the primary's. Valkey's version says nothing
-    // about the files that it loads.
+    // A replica discards its data before it finds out that it cannot load the primary's. Valkey's
+    // version says nothing about the files that it loads.
     let version = StoreVersion::parse(&theirs.version);
     let format = RDB_FORMATS
         .into_iter()

@@ -1,29 +1,30 @@
-//! Makes an instance a replica. This is what happens to a former primary, or to a replica, that returns with writes of its
-//! own:
+//! Makes an instance a replica. This is what happens to a former primary, or to a replica, that
+//! returns with writes of its own:
 //!
 //! 1. It is made to refuse writes, and waits until the primary's agent has made an account for it.
-//! 2. Its replication history is compared with the primary's (`facts/history.rs`). If it has nothing after the *fork*, the
-//!    last offset that both share, it is attached at once.
-//! 3. Without a common history, as after a restart from an append-only file, a checkpoint may show that the primary has all
-//!    its data (`facts/checkpoint.rs`). Otherwise the keys themselves are compared (`run/compare.rs`). If the primary has
-//!    exactly the same ones, it is attached too. An equal test write never counts, because any
-//!    number of writes may follow it.
-//! 4. Otherwise its *tail*, the commands after the fork, is saved to a file in `save_dir` (`run/tail.rs`). If the fork is
-//!    unknown or older than the backlog, all its data are saved. The step waits while there is no room (`needs.rs`).
-//!    With `on_diverged = "block"` the commands are only counted.
-//! 5. A tail of nothing but pings and test writes is harmless, and the instance is attached. With real writes, it stays
-//!    fenced under `on_diverged = "block"`. By default it is attached in a destructive step, which the journal records,
-//!    and a full resync replaces its data.
+//! 2. Its replication history is compared with the primary's (`facts/history.rs`). If it has
+//!    nothing after the *fork*, the last offset that both share, it is attached at once.
+//! 3. Without a common history, as after a restart from an append-only file, a checkpoint may show
+//!    that the primary has all its data (`facts/checkpoint.rs`). Otherwise the keys themselves are
+//!    compared (`run/compare.rs`). If the primary has exactly the same ones, it is attached too. An
+//!    equal test write never counts, because any number of writes may follow it.
+//! 4. Otherwise its *tail*, the commands after the fork, is saved to a file in `save_dir`
+//!    (`run/tail.rs`). If the fork is unknown or older than the backlog, all its data are saved.
+//!    The step waits while there is no room (`needs.rs`). With `on_diverged = "block"` the commands
+//!    are only counted.
+//! 5. A tail of nothing but pings and test writes is harmless, and the instance is attached. With
+//!    real writes, it stays fenced under `on_diverged = "block"`. By default it is attached in a
+//!    destructive step, which the journal records, and a full resync replaces its data.
 //! 6. The proof of the goal carries the comparison and the file's name into the receipt.
 //!
-//! A write to a replica with `replica-read-only no` moves no offset, so this does not find it. `repairs.rs` keeps that
-//! setting at `yes`.
+//! A write to a replica with `replica-read-only no` moves no offset, so this does not find it.
+//! `repairs.rs` keeps that setting at `yes`.
 //!
-//! The reverse case is a primary that has less than its replica.
-//! Redis reconnects a broken replication link by itself, and copies any data that it finds at the primary's
-//! address. If the primary was restarted empty, the replica would lose its data too. So the agent sets
-//! another login as soon as the link is up: [`CLOSED`](crate::facts::CLOSED), which every primary refuses. When the link
-//! breaks, the agent compares the histories before it attaches the replica again.
+//! The reverse case is a primary that has less than its replica. Redis reconnects a broken
+//! replication link by itself, and copies any data that it finds at the primary's address. If the
+//! primary was restarted empty, the replica would lose its data too. So the agent sets another
+//! login as soon as the link is up: [`CLOSED`](crate::facts::CLOSED), which every primary refuses.
+//! When the link breaks, the agent compares the histories before it attaches the replica again.
 
 use std::time::Duration;
 
@@ -40,11 +41,13 @@ use crate::facts::notes::{Fork, Rebuild};
 use crate::facts::tail::{DataMatch, DataPair, SaveOutcome, Tail};
 use crate::facts::{Facts, Primary};
 
-/// For this long the agent reads the link without a pause. A partial resync takes about a millisecond.
+/// For this long the agent reads the link without a pause. A partial resync takes about a
+/// millisecond.
 const READ_AT_ONCE_FOR: Duration = Duration::from_millis(5);
 /// The pause between reads after that.
 const READ_EVERY: Duration = Duration::from_millis(1);
-/// The agent repeats a failed attempt to link after this time. Redis itself would wait for a second.
+/// The agent repeats a failed attempt to link after this time. Redis itself would wait for a
+/// second.
 const ATTACH_AGAIN_AFTER: Duration = Duration::from_millis(4);
 const ATTACHES_MAX: usize = 8;
 
@@ -107,8 +110,8 @@ fn before_attach(
         primary,
         theirs,
     };
-    // Until Redis has loaded its first key it looks empty. It would be noted as a replica of this primary, and its data
-    // would then be replaced without a save.
+    // Until Redis has loaded its first key it looks empty. It would be noted as a replica of this
+    // primary, and its data would then be replaced without a save.
     let checkpoint = facts.notes.checkpoint.as_ref();
     let is_unchecked =
         checkpoint.is_some_and(|checkpoint| checkpoint.run_id != facts.own.process.run);
@@ -134,7 +137,8 @@ fn before_attach(
              to the replica, or discard the replica's data by running REPLICAOF {host} {port} on it"
         ));
     }
-    // Each full resync costs the primary a fork and all its data. A new primary may need this replica at once.
+    // Each full resync costs the primary a fork and all its data. A new primary may need this
+    // replica at once.
     if facts.is_resync_paused && facts.notes.follows(epoch, primary) {
         return Next::NotYet(format!(
             "waiting a few seconds before the next full resynchronization from {primary}, because the latest ones failed"
@@ -196,10 +200,10 @@ struct Target<'a> {
 impl Target<'_> {
     /// Whether the instance has all its data from this very primary, so that they need no save.
     ///
-    /// A later primary may have started empty, and then these data are the last copy. An agent that is cut off from the
-    /// servers keeps an old goal, so the same endpoint proves nothing: it must have the same process and the same epoch.
-    /// That process must also still be in the history that it sent, which it leaves if its data are
-    /// replaced.
+    /// A later primary may have started empty, and then these data are the last copy. An agent that
+    /// is cut off from the servers keeps an old goal, so the same endpoint proves nothing: it must
+    /// have the same process and the same epoch. That process must also still be in the history
+    /// that it sent, which it leaves if its data are replaced.
     fn is_source_of_data(&self, facts: &Facts) -> bool {
         let (history, theirs) = (&facts.notes.linked_history, &self.theirs.replication.track);
         !facts.was_primary()
@@ -209,7 +213,8 @@ impl Target<'_> {
                 .is_some_and(|history| reach(theirs, history).is_some())
     }
 
-    /// Whether the instance has exactly the data with which it stopped, and the primary's history includes those.
+    /// Whether the instance has exactly the data with which it stopped, and the primary's history
+    /// includes those.
     fn has_all_of_checkpoint(&self, facts: &Facts) -> bool {
         let stopped = facts
             .continues()
@@ -235,11 +240,11 @@ impl Target<'_> {
     }
 }
 
-/// The kind of an attach that destroys nothing. If an operator has stopped a replica's replication, attaching it again is
-/// no part of a change of role.
+/// The kind of an attach that destroys nothing. If an operator has stopped a replica's replication,
+/// attaching it again is no part of a change of role.
 ///
-/// A replica that was only restarted is attached in maintenance too. Otherwise each reboot would leave a member that never
-/// links, and such a member blocks a failover.
+/// A replica that was only restarted is attached in maintenance too. Otherwise each reboot would
+/// leave a member that never links, and such a member blocks a failover.
 fn harmless_kind(facts: &Facts) -> StepKind {
     if facts.own.replication.upstream.is_none() && !facts.was_primary() {
         return StepKind::Routine;
@@ -247,7 +252,8 @@ fn harmless_kind(facts: &Facts) -> StepKind {
     StepKind::Role
 }
 
-/// Saves the writes that may exist only here, unless a comparison of the keys proves that there are none.
+/// Saves the writes that may exist only here, unless a comparison of the keys proves that there are
+/// none.
 fn before_save(facts: &Facts, target: &Target<'_>, fork: Fork) -> Next<Step> {
     // Saving may ask the instance for all its data, which only its own failover makes urgent.
     let kind = if facts.was_primary() {
@@ -319,7 +325,8 @@ fn after_save(facts: &Facts, target: &Target<'_>, fork: &Fork, tail: &Tail) -> N
     target.attach(facts, kind, (compared, said_of(fork, tail)))
 }
 
-/// The fork that an earlier comparison with this epoch's primary has found, if it is about the present data.
+/// The fork that an earlier comparison with this epoch's primary has found, if it is about the
+/// present data.
 fn noted_fork(facts: &Facts, epoch: Epoch) -> Option<&Fork> {
     let own = &facts.own.replication;
     let track = &own.track;
@@ -345,7 +352,8 @@ fn resync(epoch: Epoch) -> Intent {
     }
 }
 
-/// How an instance with a tail returns. `has_moved_on` says whether the primary has written since the fork.
+/// How an instance with a tail returns. `has_moved_on` says whether the primary has written since
+/// the fork.
 fn rejoin(is_harmless: bool, has_moved_on: bool) -> Rejoin {
     match (is_harmless, has_moved_on) {
         (true, true) => Rejoin::Behind,
@@ -355,8 +363,9 @@ fn rejoin(is_harmless: bool, has_moved_on: bool) -> Rejoin {
     }
 }
 
-/// How the primary has lost data which this instance got from it. Following it would delete the last copy of these
-/// data. After a change of primary this does not apply, because that decision already accepts the loss.
+/// How the primary has lost data which this instance got from it. Following it would delete the
+/// last copy of these data. After a change of primary this does not apply, because that decision
+/// already accepts the loss.
 fn has_lost_data(
     facts: &Facts,
     epoch: Epoch,
@@ -369,7 +378,8 @@ fn has_lost_data(
         .as_ref()
         .filter(|_| facts.notes.follows(epoch, primary))?;
     let is_restarted = followed.run != theirs.run;
-    // An account at the restarted primary proves that the primary's agent has checked the new process.
+    // An account at the restarted primary proves that the primary's agent has checked the new
+    // process.
     let is_checked = is_restarted && facts.settings.shared_user.is_none();
     let lost = has_lost(
         &facts.own.replication.track,

@@ -134,7 +134,8 @@ fn chores(facts: &Facts) -> Vec<Repair<Step>> {
             routine(Step::RaiseMaxClients(more)),
         ));
     }
-    // A drain puts the node into maintenance, and the clients of its former primary must leave all the same.
+    // A drain puts the node into maintenance, and the clients of its former primary must leave all
+    // the same.
     if chores.has_old_clients {
         let stay = "clients are still connected to this former primary";
         repairs.push(Repair::new(stay, fence(Step::DisconnectClients)));
@@ -165,7 +166,8 @@ fn wanted_settings(facts: &Facts) -> Vec<(&'static str, String)> {
     // With 0, Redis would ignore `min-replicas-to-write` and accept every write.
     let mut wanted = vec![("min-replicas-max-lag", facts.settings.max_lag.clone())];
     if facts.own.replication.upstream.is_none() {
-        // If an operator has fenced the primary by hand, only a new promotion by the agent lifts that fence.
+        // If an operator has fenced the primary by hand, only a new promotion by the agent lifts
+        // that fence.
         let acks = facts.notes.as_primary().filter(|_| !facts.own.is_fenced());
         wanted.extend(acks.map(|(_, acks)| ("min-replicas-to-write", acks.to_string())));
         return wanted;

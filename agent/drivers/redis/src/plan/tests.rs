@@ -141,7 +141,8 @@ fn saved(facts: &mut Facts, changes: u64) {
     };
 }
 
-/// Restarts the instance from an append-only file, which has no history. Returns the fork that the plan finds then.
+/// Restarts the instance from an append-only file, which has no history. Returns the fork that the
+/// plan finds then.
 fn without_history(facts: &mut Facts) -> Fork {
     facts.own.replication = at("x", 9, None);
     Fork {
@@ -256,7 +257,8 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
         ("it has no data", |facts| { without_history(facts); facts.own.keys = 1; }),
         ("has loaded its data", |facts| { without_history(facts); facts.own.keys = 0; facts.own.persistence.loading = true; }),
         ("SaveTail", |facts| { without_history(facts); facts.notes.role = Some(Role::Replica); }),
-        // Reading the tail has replaced the only id that the primary knows. Then the agent has restarted.
+        // Reading the tail has replaced the only id that the primary knows. Then the agent has
+        // restarted.
         ("SaveTail", |facts| {
             facts.own.replication = at("y", 110, Some(("x", 110)));
             facts.notes.role = Some(Role::Replica);
@@ -462,7 +464,8 @@ fn only_members_stay_attached() {
         ("stale: [\"tenure-replica@two:1/r\"], kill: [7]", |facts| attached(facts, "two", TWO, &[ONE, TWO])),
         // An operator's replication goes on during an adoption, but not later.
         ("Reached", |facts| { attached(facts, "one", "by-hand", &[ONE]); facts.notes.adopted_up_to = Some(7); }),
-        // A connection that is newer than the adoption is not trusted for the address that it shows.
+        // A connection that is newer than the adoption is not trusted for the address that it
+        // shows.
         ("kill: [7]", |facts| { attached(facts, "one", "by-hand", &[ONE]); facts.notes.adopted_up_to = Some(6); }),
         ("kill: [7]", |facts| { attached(facts, "one", "by-hand", &[ONE]); facts.notes.adopted_up_to = Some(7); facts.notes.role = Some(Role::Primary { epoch: Epoch(2), acks: 1 }); }),
     ]);

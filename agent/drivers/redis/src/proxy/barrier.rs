@@ -1,10 +1,12 @@
-//! The barrier of the durable proxy: a replicated message, `WAIT`, and a look at the replication id.
+//! The barrier of the durable proxy: a replicated message, `WAIT`, and a look at the replication
+//! id.
 //!
-//! The message moves the replication offset, so `WAIT` needs fresh acknowledgements. It is no write: Redis takes it while
-//! its memory or its disk is full, and reads go on. The same process with the same replication id has lost nothing.
+//! The message moves the replication offset, so `WAIT` needs fresh acknowledgements. It is no
+//! write: Redis takes it while its memory or its disk is full, and reads go on. The same process
+//! with the same replication id has lost nothing.
 //!
-//! Most barriers are *quick*: they only check that the replicas' connections are those of the latest full barrier. Redis
-//! closes these connections whenever its replication id changes.
+//! Most barriers are *quick*: they only check that the replicas' connections are those of the
+//! latest full barrier. Redis closes these connections whenever its replication id changes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -149,7 +151,8 @@ impl Barrier for Message {
 }
 
 impl Message {
-    /// The connection is kept only once all answers have arrived. The next barrier would take a late one for its own.
+    /// The connection is kept only once all answers have arrived. The next barrier would take a
+    /// late one for its own.
     async fn send(&mut self, acks: u32, instances: &[Endpoint]) -> Result<(), Unconfirmed> {
         let mut warm = match self.warm.take() {
             Some(warm) => warm,
@@ -214,7 +217,8 @@ impl Message {
         let mut signal = Signal::from(commands::get_parameter("min-replicas-to-write"))
             .and(commands::barrier())
             .and(commands::wait(awaited, WAIT_FOR));
-        // A replica acknowledges before it syncs. Only a second request for acknowledgements shows the sync at once.
+        // A replica acknowledges before it syncs. Only a second request for acknowledgements shows
+        // the sync at once.
         if self.wait_aof {
             signal.push(commands::wait_for_sync(awaited, WAIT_FOR));
         }
@@ -245,7 +249,8 @@ impl Message {
                 refused("the instance is a replica")
             });
         }
-        // After a switchover, a replica without an agent may stay attached here while the successor takes writes.
+        // After a switchover, a replica without an agent may stay attached here while the successor
+        // takes writes.
         if answers.parameter(FENCE).map_err(unusable)? == FENCED {
             return Err(refused("the instance is fenced"));
         }
@@ -272,7 +277,8 @@ impl Message {
             Unconfirmed::Lagging("the primary's replicas have changed".to_owned())
         })?;
         self.require(have, acks)?;
-        // Redis counts its good replicas only once a second. After a stall it would refuse the requests that have waited.
+        // Redis counts its good replicas only once a second. After a stall it would refuse the
+        // requests that have waited.
         let info = answers.text(wait + 1).map_err(unusable)?;
         let good = info.lines().find_map(|line| {
             line.strip_prefix("min_slaves_good_slaves:")?
@@ -310,8 +316,9 @@ impl Message {
 }
 
 impl Data {
-    /// Whether the instance still has these data. A primary that resumes after a fence takes a new replication id, and
-    /// remembers the old one. A full resync, which alone discards data in a running process, makes it forget that.
+    /// Whether the instance still has these data. A primary that resumes after a fence takes a new
+    /// replication id, and remembers the old one. A full resync, which alone discards data in a
+    /// running process, makes it forget that.
     fn follow(&mut self, run: &str, now: &HistoryPosition) -> bool {
         let continues = now.history == self.history
             || now
@@ -347,7 +354,8 @@ impl Quick {
     }
 }
 
-/// A connection that is subscribed to both stages of a pause. The agent goes on once a stage has no subscriber left.
+/// A connection that is subscribed to both stages of a pause. The agent goes on once a stage has no
+/// subscriber left.
 struct Subscribed(RawConnection);
 
 impl Subscribed {

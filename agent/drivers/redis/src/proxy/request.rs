@@ -95,8 +95,9 @@ fn upper_case<'a>(word: &[u8], buffer: &'a mut [u8]) -> &'a [u8] {
     buffer
 }
 
-/// A blocking request with the rest of its timeout. With all of it, the client's own timeout could end first. None if the
-/// request waits for a stream's entries "from now on", because a repetition would skip some.
+/// A blocking request with the rest of its timeout. With all of it, the client's own timeout could
+/// end first. None if the request waits for a stream's entries "from now on", because a repetition
+/// would skip some.
 pub(super) fn after_waiting(request: &[u8], waited: Duration) -> Option<Vec<u8>> {
     let mut words = Vec::from_iter(strings(request));
     let name = words.first()?.to_ascii_uppercase();

@@ -313,7 +313,8 @@ impl Conversation {
         Some(())
     }
 
-    /// The unanswered requests, if none of them has had an effect and the connection's state can be restored.
+    /// The unanswered requests, if none of them has had an effect and the connection's state can be
+    /// restored.
     fn to_repeat(&self, mut replies: &[u8], cause: Interruption) -> Option<Vec<u8>> {
         let transaction = self
             .unanswered
@@ -350,9 +351,10 @@ impl Conversation {
 }
 
 impl ConnectionState {
-    /// A subscriber can miss messages while it moves. One that names its channels often waits for one certain message, such
-    /// as a job's result, and looks for a missed one only after a reset. One with patterns is kept, because a reset would
-    /// make a Celery worker close all its connections, including the one on which a job is arriving.
+    /// A subscriber can miss messages while it moves. One that names its channels often waits for
+    /// one certain message, such as a job's result, and looks for a missed one only after a reset.
+    /// One with patterns is kept, because a reset would make a Celery worker close all its
+    /// connections, including the one on which a job is arriving.
     fn awaits_messages(&self) -> bool {
         self.subscriptions
             .iter()
@@ -390,7 +392,8 @@ impl ConnectionState {
                 self.message_type = *reply.first()?;
                 self.confirmations_due = channels().count().checked_sub(1)?;
                 for channel in channels() {
-                    // A cache must hear of the change, because the next primary does not track its keys.
+                    // A cache must hear of the change, because the next primary does not track its
+                    // keys.
                     (channel != b"__redis__:invalidate").then_some(())?;
                     let bytes = channel.len() + HEAD_BYTES;
                     self.bytes += if self.subscriptions.insert((family, channel)) {
@@ -447,7 +450,8 @@ impl ConnectionState {
                 .iter()
                 .map(|script| encode(&[b"SCRIPT", b"LOAD", script])),
         );
-        // A user may have the right to `EVAL` alone, and a script may be one that Redis had refused.
+        // A user may have the right to `EVAL` alone, and a script may be one that Redis had
+        // refused.
         let may_fail = self.settings.len()..requests.len();
         requests.extend(
             self.subscriptions

@@ -1,8 +1,9 @@
 //! Finds out how many of the replicas that `WAIT` has counted are members.
 //!
-//! `WAIT` counts every replica, and any replica can show a member's address. One that connects through a proxy even does so
-//! by accident. So a replica counts only by the account with which it has logged in ([`crate::facts::account`]). Redis does not
-//! say which connections `WAIT` has counted, so every other replica is assumed to be among them.
+//! `WAIT` counts every replica, and any replica can show a member's address. One that connects
+//! through a proxy even does so by accident. So a replica counts only by the account with which it
+//! has logged in ([`crate::facts::account`]). Redis does not say which connections `WAIT` has
+//! counted, so every other replica is assumed to be among them.
 
 use crate::commands::{self, Query};
 use crate::facts::account::{PREFIX, replica_of};
@@ -47,14 +48,17 @@ impl Acknowledgers {
             .map(|members| members.attached)
     }
 
-    /// How many replicas `WAIT` must wait for. An outsider that is faster than the members would otherwise end each wait.
+    /// How many replicas `WAIT` must wait for. An outsider that is faster than the members would
+    /// otherwise end each wait.
     pub(crate) fn awaited(&self, acks: u32) -> u32 {
         acks.saturating_add(self.outsiders)
     }
 
-    /// The command that lists the replicas' connections. It must follow `WAIT` in the same pipeline.
+    /// The command that lists the replicas' connections. It must follow `WAIT` in the same
+    /// pipeline.
     ///
-    /// Redis walks through all its clients to list those of one type, so the usual command names the connections.
+    /// Redis walks through all its clients to list those of one type, so the usual command names
+    /// the connections.
     pub(crate) fn listing(&self) -> Query {
         match &self.members {
             Some(listed) => commands::list_by_id(&listed.connections),
@@ -62,10 +66,11 @@ impl Acknowledgers {
         }
     }
 
-    /// How many of the `confirmed` replicas are certainly members. None if the replicas have changed, so that `listing`
-    /// is incomplete; the next listing is complete.
+    /// How many of the `confirmed` replicas are certainly members. None if the replicas have
+    /// changed, so that `listing` is incomplete; the next listing is complete.
     ///
-    /// `attached` comes from `INFO` in the same pipeline. `is_instance` says whether the service has an instance at `HOST:PORT`.
+    /// `attached` comes from `INFO` in the same pipeline. `is_instance` says whether the service
+    /// has an instance at `HOST:PORT`.
     pub(crate) fn members_among(
         &mut self,
         confirmed: u32,
@@ -85,7 +90,8 @@ impl Acknowledgers {
         };
         let members = connections.iter().filter(is_member).count();
         let mut outsiders = connections.len().max(attached.len()) - members;
-        // A shared account does not say which instance uses it, and the agent cannot lock a former member out.
+        // A shared account does not say which instance uses it, and the agent cannot lock a former
+        // member out.
         if self.shared_user.is_some() {
             let is_foreign =
                 |replica: &&Attached| !is_instance(&format!("{}:{}", replica.host, replica.port));

@@ -1,8 +1,9 @@
-//! Finds applications that write to a primary past the durable proxies, and do not send `WAIT`. A failover can lose their
-//! last writes.
+//! Finds applications that write to a primary past the durable proxies, and do not send `WAIT`. A
+//! failover can lose their last writes.
 //!
-//! Redis does not say who has written. So the agent samples the latest command of each connection. For connections that
-//! are too short for that, it compares Redis's counts of commands with what Tenure itself has sent.
+//! Redis does not say who has written. So the agent samples the latest command of each connection.
+//! For connections that are too short for that, it compares Redis's counts of commands with what
+//! Tenure itself has sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -79,7 +80,8 @@ pub(crate) struct Bypass {
     counts: Option<Counts>,
     /// The direct connections that were seen writing.
     writers: BTreeSet<u64>,
-    /// The machines of those that were direct in two samples. One sample may miss a proxy that reconnects.
+    /// The machines of those that were direct in two samples. One sample may miss a proxy that
+    /// reconnects.
     hosts: BTreeSet<String>,
     /// In how many intervals in a row applications have written while no proxy had a client.
     unexplained: u32,
@@ -216,7 +218,8 @@ fn calls_in(line: &str) -> Option<(&str, u64)> {
 mod tests {
     use super::*;
 
-    /// The warning after three samples, between which applications have sent so many writes and waits.
+    /// The warning after three samples, between which applications have sent so many writes and
+    /// waits.
     fn warning(list: &str, writes: u64, waits: u64) -> Option<String> {
         let mut bypass = Bypass {
             is_write: [("set".to_owned(), true)].into(),

@@ -1,7 +1,7 @@
 //! Finds out whether a replica could reject a write of its primary.
 //!
-//! A replica acknowledges a command that it rejects, and counts the rejection only in memory. If it restarts while its
-//! agent is away, only this comparison is left to say that it may lack a write.
+//! A replica acknowledges a command that it rejects, and counts the rejection only in memory. If it
+//! restarts while its agent is away, only this comparison is left to say that it may lack a write.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::connection::Connector;
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// The writes that operators often disable or rename. A replica rejects one that only its primary knows.
+/// The writes that operators often disable or rename. A replica rejects one that only its primary
+/// knows.
 pub(crate) const OFTEN_RENAMED: [&str; 11] = [
     "del",
     "flushall",
@@ -55,7 +56,8 @@ impl Capabilities {
         })
     }
 
-    /// The settings in which this instance has less than the primary, by their names in `may_differ`.
+    /// The settings in which this instance has less than the primary, by their names in
+    /// `may_differ`.
     fn lacks(&self, primary: &Self) -> Vec<&'static str> {
         let renamed = self.renamed.as_ref().zip(primary.renamed.as_ref());
         let all = [
@@ -90,7 +92,8 @@ pub(crate) fn modules(info: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Compares a replica with its primary. It works in the background, because a frozen primary must not delay an observation.
+/// Compares a replica with its primary. It works in the background, because a frozen primary must
+/// not delay an observation.
 #[derive(Debug, Default)]
 pub(super) struct CapabilityCheck {
     every: Every,
@@ -98,7 +101,8 @@ pub(super) struct CapabilityCheck {
 }
 
 impl CapabilityCheck {
-    /// Returns [what the replica lacks](Capabilities::lacks) if a comparison has just ended, and begins one if it is due.
+    /// Returns [what the replica lacks](Capabilities::lacks) if a comparison has just ended, and
+    /// begins one if it is due.
     pub(super) fn poll(
         &mut self,
         own: &Connector,

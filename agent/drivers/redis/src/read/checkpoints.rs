@@ -1,4 +1,5 @@
-//! Keeps the [`Checkpoint`] of the present process, and puts it into the journal whenever it could prove something.
+//! Keeps the [`Checkpoint`] of the present process, and puts it into the journal whenever it could
+//! prove something.
 
 use tenure_agent::driver::Journal;
 use tenure_agent::driver::process::pid::LocalProcess;
@@ -58,7 +59,8 @@ impl Checkpoints {
         journal.note(|notes| notes.checkpoint = Some(latest.clone()));
     }
 
-    /// Forgets the latest reading, because it is of another process, or because the agent cannot keep it recent.
+    /// Forgets the latest reading, because it is of another process, or because the agent cannot
+    /// keep it recent.
     pub(super) fn forget(&mut self) {
         self.latest = None;
     }
@@ -80,12 +82,14 @@ impl Checkpoints {
                     history: latest.history.clone(),
                 });
             }
-            // If this process ends before the core has heard of it, the next one must name the run that the core knows.
+            // If this process ends before the core has heard of it, the next one must name the run
+            // that the core knows.
             if let Some(from) = notes.continues(own).filter(|_| self.reported != run) {
                 latest.run = from.run;
             }
             self.latest = Some(latest.clone());
-            // A failover detaches each replica. To journal that would put a sync of the disk before each promotion.
+            // A failover detaches each replica. To journal that would put a sync of the disk before
+            // each promotion.
             latest.is_final &= notes.as_primary().is_some() || notes.loaded.is_some();
             if !notes
                 .checkpoint
@@ -97,7 +101,8 @@ impl Checkpoints {
         });
     }
 
-    /// Promise 3: takes back what a step is about to make untrue, and waits until the disk has that.
+    /// Promise 3: takes back what a step is about to make untrue, and waits until the disk has
+    /// that.
     pub(crate) async fn before(
         &mut self,
         opening: Opening,

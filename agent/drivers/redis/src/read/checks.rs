@@ -1,4 +1,5 @@
-//! Checks now what only a failover would show otherwise: commands, rights, certificates and free connections.
+//! Checks now what only a failover would show otherwise: commands, rights, certificates and free
+//! connections.
 
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ use crate::settings::Settings;
 const NEEDED: [&str; 6] = ["replicaof", "client", "role", "script", "psync", "acl"];
 /// How long the instance's remark names a command that has blocked all others.
 const NAMED_FOR: Duration = Duration::from_secs(60);
-/// The shortest timeout of the query for a slow command. The agent asks only once, while Redis is still busy.
+/// The shortest timeout of the query for a slow command. The agent asks only once, while Redis is
+/// still busy.
 const NAMED_WITHIN: Duration = Duration::from_secs(1);
 
 /// What the agent has found out about one process of Redis.
@@ -80,7 +82,8 @@ impl Checks {
         warn(seen, self.room.said());
     }
 
-    /// Finds commands that `rename-command` has removed. Redis renames commands only when it starts.
+    /// Finds commands that `rename-command` has removed. Redis renames commands only when it
+    /// starts.
     pub(crate) async fn look_for_commands(
         &mut self,
         connections: &mut Connections,
@@ -167,7 +170,8 @@ impl Checks {
         self.more_clients
     }
 
-    /// Notes that a step is about to raise `maxclients`. If it fails, the next attempt waits for the next check.
+    /// Notes that a step is about to raise `maxclients`. If it fails, the next attempt waits for
+    /// the next check.
     pub(crate) fn note_raising(&mut self) {
         self.more_clients = None;
     }
@@ -191,7 +195,8 @@ fn slowest(slowlog: &Answers) -> Option<String> {
     Some(text(entries.max_by_key(took)?.get(3)?.as_sequence()?.first()?)?.to_uppercase())
 }
 
-/// Marks the instance, or looks for another agent's mark. Tries the agent's login and rights on a new connection.
+/// Marks the instance, or looks for another agent's mark. Tries the agent's login and rights on a
+/// new connection.
 pub(crate) async fn check_readiness(
     checks: &mut Checks,
     connections: &mut Connections,
@@ -249,7 +254,8 @@ pub(crate) async fn check_readiness(
     readiness.logins = users.map(|users| digest(&users, is_protected));
 }
 
-/// The first refusal among the answers to [`commands::try_rights`] that shows a missing right or command.
+/// The first refusal among the answers to [`commands::try_rights`] that shows a missing right or
+/// command.
 pub(crate) fn missing_right(answers: &Answers) -> Option<Refusal> {
     let mut refusals = (0..RIGHTS_TRIED).filter_map(|index| answers.refusal(index));
     refusals.find(|refusal| {
@@ -257,8 +263,9 @@ pub(crate) fn missing_right(answers: &Answers) -> Option<Refusal> {
     })
 }
 
-/// Covers the names of the users, whether each is on, and their passwords. Versions of Redis print the rights
-/// differently, so those are left out. The digest is too short to test a guessed password.
+/// Covers the names of the users, whether each is on, and their passwords. Versions of Redis print
+/// the rights differently, so those are left out. The digest is too short to test a guessed
+/// password.
 fn digest(users: &[String], is_protected: bool) -> String {
     let mut logins: Vec<String> = users.iter().filter_map(|line| login(line)).collect();
     logins.sort();

@@ -1,7 +1,9 @@
-//! Checks that Redis would start fenced. Otherwise an instance that is started without its agent takes writes.
+//! Checks that Redis would start fenced. Otherwise an instance that is started without its agent
+//! takes writes.
 //!
-//! The fence is in a file of the agent's own, beside Redis's configuration, which must include it. That configuration
-//! belongs to the operator, so the agent checks every second that the line is still there.
+//! The fence is in a file of the agent's own, beside Redis's configuration, which must include it.
+//! That configuration belongs to the operator, so the agent checks every second that the line is
+//! still there.
 
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -64,7 +66,8 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// The agent's own file. Its name must not end in `.conf`, or an `include` of a pattern would read it too early.
+    /// The agent's own file. Its name must not end in `.conf`, or an `include` of a pattern would
+    /// read it too early.
     pub(crate) fn fence_file(&self) -> PathBuf {
         self.file.with_added_extension("tenure")
     }
@@ -101,8 +104,8 @@ impl Place {
 
     /// Whether the configuration includes the agent's file, and nothing after that line undoes it.
     ///
-    /// `CONFIG REWRITE` appends the present settings. A primary then still starts as a replica of nowhere, and a replica
-    /// with a login that no primary accepts.
+    /// `CONFIG REWRITE` appends the present settings. A primary then still starts as a replica of
+    /// nowhere, and a replica with a login that no primary accepts.
     pub(crate) fn is_included_in(&self, configuration: &[u8]) -> bool {
         let text = String::from_utf8_lossy(configuration);
         let mut later = Vec::new();
@@ -158,7 +161,8 @@ pub(crate) fn fence() -> String {
     )
 }
 
-/// The parameter of a line under its present name, and its value without quotes. None for a comment.
+/// The parameter of a line under its present name, and its value without quotes. None for a
+/// comment.
 pub(crate) fn directive(line: &str) -> Option<(String, &str)> {
     let line = Some(line.trim()).filter(|line| !line.starts_with('#'))?;
     let (key, value) = line.split_once(char::is_whitespace)?;
@@ -205,8 +209,8 @@ pub(crate) fn warning(restart: &Restart) -> Option<String> {
     ))
 }
 
-/// The latest result, and the check that is running. A check runs in the background, so that a slow disk
-/// never delays the agent.
+/// The latest result, and the check that is running. A check runs in the background, so that a slow
+/// disk never delays the agent.
 #[derive(Debug, Default)]
 pub(crate) struct FileWatch {
     known: Restart,
@@ -216,7 +220,8 @@ pub(crate) struct FileWatch {
 }
 
 impl FileWatch {
-    /// Returns the latest result, and starts another check when that is due. Must be called within a tokio runtime.
+    /// Returns the latest result, and starts another check when that is due. Must be called within
+    /// a tokio runtime.
     pub(crate) async fn look(&mut self, place: Place) -> ConfigFile {
         if let Some(looking) = self.looking.take_if(|task| task.is_finished()) {
             match looking.await {

@@ -1,4 +1,5 @@
-//! Reads an instance, its primary and its configuration file, and makes the facts and the report. Nothing here writes.
+//! Reads an instance, its primary and its configuration file, and makes the facts and the report.
+//! Nothing here writes.
 
 pub(crate) mod acknowledgers;
 pub(crate) mod bypass;
@@ -43,8 +44,8 @@ use crate::settings::OnRestart;
 use checks::Checks;
 use old_clients::OldClients;
 
-/// How often the agent checks the account of each connection while all members are attached. Redis walks
-/// through all its clients for each check.
+/// How often the agent checks the account of each connection while all members are attached. Redis
+/// walks through all its clients for each check.
 const ATTACHMENTS_EVERY: Duration = Duration::from_secs(1);
 
 impl Redis {
@@ -54,7 +55,8 @@ impl Redis {
             .run_number(self.journal.notes().run.as_deref())
     }
 
-    /// Puts the notes beside a reading. Counts a loss if the replica lacks writes that it had received.
+    /// Puts the notes beside a reading. Counts a loss if the replica lacks writes that it had
+    /// received.
     pub(crate) fn facts(&mut self, own: Status) -> Facts {
         let notes = self.journal.notes();
         if let Some(followed) = notes
@@ -143,7 +145,8 @@ impl Redis {
             ..self.facts(own)
         };
         if let (Goal::Replica { epoch, primary, .. }, Aspect::Role) = (goal, aspect) {
-            // Only an instance that receives nothing is compared, so the latest observation still has its test write.
+            // Only an instance that receives nothing is compared, so the latest observation still
+            // has its test write.
             facts.own.test_write = self.checkpoints.test_write();
             facts.primary = self.read_primary_for(&facts, *epoch, primary).await?;
             self.read_costs(&mut facts).await;
@@ -151,7 +154,8 @@ impl Redis {
         Ok(facts)
     }
 
-    /// Adds what the preconditions of a save and of a full resync need. A replica that can continue costs no time here.
+    /// Adds what the preconditions of a save and of a full resync need. A replica that can continue
+    /// costs no time here.
     async fn read_costs(&mut self, facts: &mut Facts) {
         let Some(theirs) = &facts.primary else {
             return;
@@ -271,7 +275,8 @@ impl Redis {
 
     pub(crate) async fn observe(&mut self) -> Found {
         self.supervisor.probe();
-        // The loop reads again right after the step. If it found the new process, it would report it without a fence.
+        // The loop reads again right after the step. If it found the new process, it would report
+        // it without a fence.
         if std::mem::take(&mut self.has_just_started) {
             return Found::Stopped(StartFacts::default());
         }
@@ -290,7 +295,8 @@ impl Redis {
             Ok(own) => own,
             Err(error) => return self.unread(&error).await,
         };
-        // Under `replica-serve-stale-data no`, a restarted instance could otherwise never prove what it has loaded.
+        // Under `replica-serve-stale-data no`, a restarted instance could otherwise never prove
+        // what it has loaded.
         if answers.has("MASTERDOWN") && own.persistence.append_only.is_some() {
             let query = commands::get_probe_key_despite_staleness(&self.instance.service);
             match self.connections.query(&query).await {
@@ -307,8 +313,8 @@ impl Redis {
         let is_another = before.as_ref() != Some(&own.process.run);
         if is_another {
             self.supervisor.fence_due |= before.is_some() && self.supervisor.managed;
-            // Replicas must not attach to a new process before its agent has checked it. So the agent makes
-            // no accounts there yet.
+            // Replicas must not attach to a new process before its agent has checked it. So the
+            // agent makes no accounts there yet.
             self.members = None;
             self.paused = None;
             self.deposing.forget();
@@ -323,7 +329,8 @@ impl Redis {
                 .note(|notes| notes.note_new_run(&own.process.run));
         }
         if is_another || self.checks.process.is_none() {
-            // An earlier agent may have ended during a promotion. The new history of a primary is no loss.
+            // An earlier agent may have ended during a promotion. The new history of a primary is
+            // no loss.
             if own.replication.upstream.is_none() && !own.is_fenced() {
                 self.received.forget();
             }
@@ -362,7 +369,8 @@ impl Redis {
             // The next observation retries.
             facts.attachments = self.read_attachments().await.ok().flatten();
         }
-        // Nothing may delay the fence of a restarted process. The reading after that step has these.
+        // Nothing may delay the fence of a restarted process. The reading after that step has
+        // these.
         if !facts.is_fence_due {
             facts.chores = self.read_chores(&facts).await;
             self.check(&facts).await;
@@ -479,8 +487,8 @@ impl Redis {
         !is_as_wanted || self.checks.attachments.is_due(ATTACHMENTS_EVERY)
     }
 
-    /// Finds the instance's process by its id. The id counts only if it is proven to be this instance on this
-    /// machine.
+    /// Finds the instance's process by its id. The id counts only if it is proven to be this
+    /// instance on this machine.
     fn find_process(&mut self, process: &Process) {
         let port = self.connections.connector.port();
         let found = process.id.and_then(|id| LocalProcess::find(id, port));

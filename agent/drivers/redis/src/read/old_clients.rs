@@ -1,7 +1,8 @@
 //! Finds out when the agent has to end the clients' connections at a former primary.
 //!
-//! Some clients ask for the primary only when they connect. They would get `READONLY` for ever. The fence leaves their
-//! connections open, because the clients would reconnect before a new primary exists.
+//! Some clients ask for the primary only when they connect. They would get `READONLY` for ever. The
+//! fence leaves their connections open, because the clients would reconnect before a new primary
+//! exists.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use tokio::time::Instant;
 use crate::commands;
 use crate::connection::connections::Connections;
 
-/// A client with an outdated address comes back at once. So for this long, the agent ends the connections again
-/// whenever the instance has refused writes.
+/// A client with an outdated address comes back at once. So for this long, the agent ends the
+/// connections again whenever the instance has refused writes.
 const WATCHED_FOR: Duration = Duration::from_secs(60);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -22,7 +23,8 @@ pub(crate) struct OldClients {
     epoch: Epoch,
     since: Instant,
     check_at: Instant,
-    /// How many writes Redis had refused when the agent last ended the connections. None before that.
+    /// How many writes Redis had refused when the agent last ended the connections. None before
+    /// that.
     refused: Option<u64>,
 }
 
@@ -34,7 +36,8 @@ fn refused_writes(info: &str) -> u64 {
 }
 
 impl OldClients {
-    /// Notes that another instance is primary now. The next observation ends the clients' connections.
+    /// Notes that another instance is primary now. The next observation ends the clients'
+    /// connections.
     pub(crate) fn note_successor(known: &mut Option<Self>, epoch: Epoch) {
         if known.as_ref().is_none_or(|known| known.epoch != epoch) {
             let now = Instant::now();
@@ -47,7 +50,8 @@ impl OldClients {
         }
     }
 
-    /// Whether the clients' connections have to end. The answer stays the same until [`Self::note_ended`].
+    /// Whether the clients' connections have to end. The answer stays the same until
+    /// [`Self::note_ended`].
     pub(crate) async fn are_connected(&mut self, connections: &mut Connections) -> bool {
         let Some(before) = self.refused else {
             return true;

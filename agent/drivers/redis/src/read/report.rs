@@ -101,7 +101,8 @@ impl Redis {
         if let Some(run) = self.recovery.complete_run() {
             self.journal.note(|notes| notes.complete_run = run);
         }
-        // With a shared account, the replica may have attached to a primary that has itself lost writes in a restart.
+        // With a shared account, the replica may have attached to a primary that has itself lost
+        // writes in a restart.
         reported.has_caught_up =
             self.recovery.has_caught_up() && facts.settings.shared_user.is_none();
         seen.facts = reported;
@@ -117,7 +118,8 @@ impl Redis {
         seen
     }
 
-    /// The observation without its facts and attributes. `remarks` do not make the instance degraded.
+    /// The observation without its facts and attributes. `remarks` do not make the instance
+    /// degraded.
     fn health(&mut self, facts: &Facts, remarks: Vec<String>) -> Observation {
         let own = &facts.own;
         let probe_status = self.supervisor.probe().status();
@@ -153,8 +155,8 @@ impl Redis {
             && self
                 .recovery
                 .is_behind(|goal| own.replication.track.offset >= *goal);
-        // The leader leaves out a replica that does not link in time. A full resync takes longer, and so may
-        // a comparison of all keys, so the replica reports that it is starting.
+        // The leader leaves out a replica that does not link in time. A full resync takes longer,
+        // and so may a comparison of all keys, so the replica reports that it is starting.
         let health =
             if own.persistence.loading || is_syncing || is_waiting || is_comparing || is_behind {
                 Health::Starting

@@ -1,8 +1,9 @@
-//! Finds out whether a replica without a link waits for a full resync, and whether resyncs fail again and again.
+//! Finds out whether a replica without a link waits for a full resync, and whether resyncs fail
+//! again and again.
 //!
-//! The leader leaves out a replica that does not link in time. But a primary may let a replica wait longer:
-//! for `repl-diskless-sync-delay`, or until another replica has all data. Meanwhile the replica looks as if
-//! its primary did not answer. So the replica's agent asks the primary.
+//! The leader leaves out a replica that does not link in time. But a primary may let a replica wait
+//! longer: for `repl-diskless-sync-delay`, or until another replica has all data. Meanwhile the
+//! replica looks as if its primary did not answer. So the replica's agent asks the primary.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use crate::facts::info::{Replication, Upstream};
 
 /// How long the primary's confirmation of a wait stays valid. The agent asks about twice a second.
 const COUNTS_FOR: Duration = Duration::from_secs(3);
-/// How long a replica may wait. It would wait forever for a primary that cannot save its data. After this
-/// time the leader leaves the replica out, and lets it try again later.
+/// How long a replica may wait. It would wait forever for a primary that cannot save its data.
+/// After this time the leader leaves the replica out, and lets it try again later.
 const WAITS_MOST: Duration = Duration::from_secs(60);
 
 /// The latest wait for a full resync.
@@ -29,8 +30,8 @@ struct Wait {
 }
 
 impl ResyncWait {
-    /// Notes that the primary lets the replica wait. This is the same wait as before if the connection was
-    /// broken only for a moment.
+    /// Notes that the primary lets the replica wait. This is the same wait as before if the
+    /// connection was broken only for a moment.
     fn goes_on(&mut self, now: Instant) {
         let same = self.0.filter(|wait| now - wait.confirmed < COUNTS_FOR);
         self.0 = Some(Wait {
@@ -50,7 +51,8 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 /// This many full resyncs within [`REPEATS_WITHIN`] get a remark.
 const REPEATS: usize = 3;
 const REPEATS_WITHIN: Duration = Duration::from_secs(600);
-/// After that many without a link, the agent pauses this long before the next one, and twice as long each further time.
+/// After that many without a link, the agent pauses this long before the next one, and twice as
+/// long each further time.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// Writes may be waiting for this replica, so a repair must not go unnoticed for long.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);

@@ -51,7 +51,8 @@ pub(crate) fn query() -> Query {
     query.and(commands::role())
 }
 
-/// Reads the answers to [`query`], and that to an `EXISTS` or a `GET` of the probe's key if it follows.
+/// Reads the answers to [`query`], and that to an `EXISTS` or a `GET` of the probe's key if it
+/// follows.
 pub(crate) fn parse(answers: &Answers) -> Result<Status, AnswerError> {
     let process = Process::read(&answers.text(0)?);
     let replication = answers.replication(1)?;

@@ -1,4 +1,5 @@
-//! Watches the replication stream over time: how fast it flows, and whether a link that is up still delivers.
+//! Watches the replication stream over time: how fast it flows, and whether a link that is up still
+//! delivers.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::facts::status::Status;
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 /// The agent warns once the backlog has been too small in this many samples in a row.
 const OVERRUNS_MAX: u32 = 3;
-/// The primary's test writes come several times a second. A link that is silent for this many seconds is suspect.
+/// The primary's test writes come several times a second. A link that is silent for this many
+/// seconds is suspect.
 const SILENT_SECONDS: u64 = 3;
 /// The primary may be lost, and a failover then waits for this observation.
 const ANSWER_WITHIN: Duration = Duration::from_millis(50);
@@ -70,7 +72,8 @@ impl StreamWatch {
         ))
     }
 
-    /// Whether the link delivers nothing, although the primary answers and has more. Redis would wait for `repl-timeout`.
+    /// Whether the link delivers nothing, although the primary answers and has more. Redis would
+    /// wait for `repl-timeout`.
     pub(super) async fn is_link_dead(
         &mut self,
         facts: &Facts,

@@ -12,7 +12,8 @@ use crate::test_server::server::Server;
 
 const FILE: &str = "save \"\"\nslowlog-log-slower-than 0\nslowlog-max-len 100000\n";
 
-/// The beginnings of all commands in the first section of `commands.rs` that reading sends, and of the test's own.
+/// The beginnings of all commands in the first section of `commands.rs` that reading sends, and of
+/// the test's own.
 const READS: [&str; 16] = [
     "INFO",
     "ROLE",

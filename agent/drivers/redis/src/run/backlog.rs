@@ -1,8 +1,9 @@
 //! Gives a backlog to an instance that has started as a replica, before it is promoted.
 //!
-//! Such an instance has its replication id and offset from its snapshot, but creates a backlog only once a primary has
-//! accepted them. As a primary without one it would answer each replica with a full resync, even if both have the same
-//! data. So the agent plays the primary for one handshake, and sends no data.
+//! Such an instance has its replication id and offset from its snapshot, but creates a backlog only
+//! once a primary has accepted them. As a primary without one it would answer each replica with a
+//! full resync, even if both have the same data. So the agent plays the primary for one handshake,
+//! and sends no data.
 
 use std::io;
 use std::time::Duration;
@@ -19,7 +20,8 @@ const HANDSHAKE_WITHIN: Duration = Duration::from_secs(1);
 const HANDSHAKE_BYTES_MAX: u64 = 16 * 1024;
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Leaves the instance detached. A handshake that fails only costs the replicas a copy, so it is no error.
+/// Leaves the instance detached. A handshake that fails only costs the replicas a copy, so it is no
+/// error.
 pub(super) async fn create(
     connections: &mut Connections,
     run: &str,

@@ -1,9 +1,10 @@
-//! Compares the keys of an instance with those of its primary, where their histories cannot be compared.
+//! Compares the keys of an instance with those of its primary, where their histories cannot be
+//! compared.
 //!
-//! An append-only file has no replication id. So a primary that was restarted from one, as by a package upgrade, cannot
-//! show that it has no writes of its own. But if its successor has exactly the same keys, values and times of expiry, then
-//! replacing its data destroys nothing. That is the only conclusion drawn here. Any difference or error proves nothing,
-//! and the data are saved.
+//! An append-only file has no replication id. So a primary that was restarted from one, as by a
+//! package upgrade, cannot show that it has no writes of its own. But if its successor has exactly
+//! the same keys, values and times of expiry, then replacing its data destroys nothing. That is the
+//! only conclusion drawn here. Any difference or error proves nothing, and the data are saved.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ use crate::facts::tail::DataMatch;
 const COMPARED_WITHIN: Duration = Duration::from_secs(30);
 /// The instance is not promoted during a comparison, so that must end soon if the primary freezes.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
-/// Redis serves nobody while it serializes values. So the agent asks for at most about this many bytes at once.
+/// Redis serves nobody while it serializes values. So the agent asks for at most about this many
+/// bytes at once.
 const BATCH_BYTES_MAX: i64 = 8 * 1024 * 1024;
 
 /// The instance must refuse writes meanwhile. `primary_run` is the run id of the primary's process.
@@ -39,8 +41,8 @@ pub(super) async fn compare(own: Connector, primary: Connector, primary_run: &st
 
 /// The methods return None at the first difference or error.
 ///
-/// The agent closes all connections of a former primary's clients, and so this one too. Each request therefore selects its
-/// database again, so that it can be repeated on a new connection.
+/// The agent closes all connections of a former primary's clients, and so this one too. Each
+/// request therefore selects its database again, so that it can be repeated on a new connection.
 struct Sides {
     own: Connections,
     primary: Connections,
@@ -95,7 +97,8 @@ impl Sides {
                 let Value::BulkString(key) = key else {
                     return None;
                 };
-                // A key that is no text would be asked for under another name, which is missing on both sides.
+                // A key that is no text would be asked for under another name, which is missing on
+                // both sides.
                 let key = str::from_utf8(key).ok()?;
                 query.push(commands::get_expiry(key));
                 // The test writes of the new primary have replaced the value of the probe's key.

@@ -1,5 +1,5 @@
-//! Writes the agent's own file. Redis's configuration changes only twice: it gets the line that includes that file, and at
-//! a release it loses the line and gets the instance's present role.
+//! Writes the agent's own file. Redis's configuration changes only twice: it gets the line that
+//! includes that file, and at a release it loses the line and gets the instance's present role.
 //!
 //! Redis names the file, and this may run as root. So a file is changed only if it is shown to be
 //! Redis's own, and only with the rights of its owner.
@@ -61,8 +61,8 @@ pub(super) fn begin_edit(
     })
 }
 
-/// Makes the configuration include the agent's file, which has no fence before the agent manages the instance. Returns
-/// the configuration, and whether anything has changed.
+/// Makes the configuration include the agent's file, which has no fence before the agent manages
+/// the instance. Returns the configuration, and whether anything has changed.
 pub(crate) fn prepare(place: &Place, access: &WriteAccess) -> Result<(StoreFile, bool), FileError> {
     let configuration = Configuration::read(place)?;
     configuration.require_redis_own()?;

@@ -1,7 +1,9 @@
-//! Fences a former primary whose own agent has not done so, and ends the connections of its clients.
+//! Fences a former primary whose own agent has not done so, and ends the connections of its
+//! clients.
 //!
-//! Without this, a client that is connected there would stay for ever. Where writes need no replica, it would go on
-//! writing. The leader does not count on this fence: the instance may be out of reach.
+//! Without this, a client that is connected there would stay for ever. Where writes need no
+//! replica, it would go on writing. The leader does not count on this fence: the instance may be
+//! out of reach.
 
 use std::time::Duration;
 
@@ -16,15 +18,16 @@ use crate::connection::connections::Connections;
 use crate::facts::Pause;
 use crate::read::status;
 
-/// Makes one attempt. `history` is the replication id of the epoch that has ended. An instance with any other is left
-/// alone.
+/// Makes one attempt. `history` is the replication id of the epoch that has ended. An instance with
+/// any other is left alone.
 pub(super) async fn attempt(
     connections: Connections,
     history: String,
     max_lag_s: u64,
     access: WriteAccess,
 ) -> Result<(), StoreError> {
-    // The clients are disconnected before the fence ends a pause, so that none of them gets an error.
+    // The clients are disconnected before the fence ends a pause, so that none of them gets an
+    // error.
     let fence = commands::disconnect_clients()
         .and(commands::disconnect_subscribers())
         .and(commands::fence(max_lag_s));
@@ -63,8 +66,8 @@ async fn depose(
     if found == Former::Ended {
         return Ok(false);
     }
-    // Its own agent must claim the connection for steps before it promotes the instance again. That closes this one. So
-    // a late fence cannot hit a later epoch.
+    // Its own agent must claim the connection for steps before it promotes the instance again. That
+    // closes this one. So a late fence cannot hit a later epoch.
     let mut conn = connections.claim(connections.within).await?.connection;
     if read(&mut conn, history, connections.within).await? == Former::Ended {
         return Ok(false);

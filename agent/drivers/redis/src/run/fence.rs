@@ -1,5 +1,5 @@
-//! Fences an instance: makes it refuse every write in any state, and checks that it does. `commands.rs` says what each
-//! of the two fences does.
+//! Fences an instance: makes it refuse every write in any state, and checks that it does.
+//! `commands.rs` says what each of the two fences does.
 
 use std::time::Duration;
 
@@ -51,14 +51,15 @@ pub(super) async fn orderly(
     {
         return Ok(fenced);
     }
-    // After the pause, the primary asks its replicas for the acknowledgements that clients wait for.
-    // This request moves its position. If a replica has the request and the successor does not, the
-    // replica needs a resync. So the agent reads the position once more, after the request.
+    // After the pause, the primary asks its replicas for the acknowledgements that clients wait
+    // for. This request moves its position. If a replica has the request and the successor does
+    // not, the replica needs a resync. So the agent reads the position once more, after the
+    // request.
     send(connections, settings, &fence, access).await
 }
 
-/// Ends the pause of an orderly fence, if somebody waits for replicas to confirm a write that is done. Redis asks
-/// them only while it is not paused. None if the pause goes on.
+/// Ends the pause of an orderly fence, if somebody waits for replicas to confirm a write that is
+/// done. Redis asks them only while it is not paused. None if the pause goes on.
 async fn let_replicas_confirm(
     connections: &mut Connections,
     settings: &Settings,
@@ -108,8 +109,8 @@ async fn send(
             Ok(Ok(answers)) if is_over || !answers.has("BUSY") => {
                 return proven(&answers).map(Some);
             }
-            // Redis obeys no other command while a script runs. A script that has written cannot be ended. The
-            // answer to the next attempt shows whether this has worked.
+            // Redis obeys no other command while a script runs. A script that has written cannot be
+            // ended. The answer to the next attempt shows whether this has worked.
             Ok(_) | Err(ConnectionError::Server { .. }) => {
                 let _ = connections
                     .execute_unclaimed(&commands::kill_scripts(), half, access)
@@ -122,8 +123,8 @@ async fn send(
 
 /// Checks the instance's answers to a fence. Returns its replication state.
 pub(super) fn proven(answers: &Answers) -> Result<Replication, StoreError> {
-    // An instance that still loads its data takes no writes. It also refuses to become a replica, which
-    // does no harm.
+    // An instance that still loads its data takes no writes. It also refuses to become a replica,
+    // which does no harm.
     if !answers.has("LOADING") {
         answers.all_done()?;
     }

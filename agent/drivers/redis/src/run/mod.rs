@@ -1,4 +1,5 @@
-//! Takes steps. With the fence, the test writes and the barrier, these are all that the agent changes in Redis.
+//! Takes steps. With the fence, the test writes and the barrier, these are all that the agent
+//! changes in Redis.
 
 mod backlog;
 mod compare;
@@ -182,7 +183,8 @@ impl Redis {
         Ok(answers.all_done()?)
     }
 
-    /// Sends a change that ends the agent's pause, or begins another. Redis must count replicas again before that.
+    /// Sends a change that ends the agent's pause, or begins another. Redis must count replicas
+    /// again before that.
     async fn replace_pause(
         &mut self,
         change: Change,
@@ -355,7 +357,8 @@ impl Redis {
         self.replace_pause(change, facts, access).await
     }
 
-    /// The primary may never hear that the replica has closed the link, and would then count the replica twice.
+    /// The primary may never hear that the replica has closed the link, and would then count the
+    /// replica twice.
     async fn drop_link(&mut self, facts: &Facts, access: &WriteAccess) -> Result<(), StoreError> {
         if let (Some(followed), None) = (&facts.notes.followed, &facts.settings.shared_user) {
             let (host, port) = &facts.settings.announced;
@@ -401,7 +404,8 @@ impl Redis {
         self.journal.note(|notes| notes.fork = Some(fork.clone()));
         let own = &facts.own.replication;
         if own.upstream.is_some() {
-            // A replica without a link refuses to send its replication stream. As a primary it stays fenced.
+            // A replica without a link refuses to send its replication stream. As a primary it
+            // stays fenced.
             self.journal.flush().await?;
             return self.apply(&commands::become_primary(), facts, access).await;
         }
@@ -460,8 +464,9 @@ impl Redis {
     }
 
     async fn disconnect_clients(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
-        // Redis walks all clients for each `CLIENT KILL`. One command for each client would stall it.
-        // Replicas and the connection for steps stay. The agent opens its other connections again.
+        // Redis walks all clients for each `CLIENT KILL`. One command for each client would stall
+        // it. Replicas and the connection for steps stay. The agent opens its other connections
+        // again.
         let change = commands::disconnect_clients()
             .and(commands::disconnect_subscribers())
             .and(commands::info("errorstats"));
@@ -476,7 +481,8 @@ impl Redis {
         Ok(())
     }
 
-    /// A failure needs no report of its own, because the agent warns anyway while few connections are free.
+    /// A failure needs no report of its own, because the agent warns anyway while few connections
+    /// are free.
     async fn raise_max_clients(&mut self, more: MoreClients, access: &WriteAccess) {
         self.checks.note_raising();
         let raise = commands::set_parameter("maxclients", &more.to.to_string());
@@ -527,7 +533,8 @@ impl Redis {
 
     fn note_fenced(&mut self) {
         self.supervisor.fence_due = false;
-        // Clients may have written since the tail was saved. The fence also cuts a running save off.
+        // Clients may have written since the tail was saved. The fence also cuts a running save
+        // off.
         self.forget_tail();
     }
 }

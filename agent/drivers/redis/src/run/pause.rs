@@ -17,7 +17,8 @@ const STAGES: [(PauseStage, Duration); 2] = [
 const READY_WITHIN: Duration = Duration::from_millis(400);
 const ASK_EVERY: Duration = Duration::from_millis(1);
 
-/// Lets the durable proxies get their last answers confirmed. A failure only leaves some of these answers in doubt.
+/// Lets the durable proxies get their last answers confirmed. A failure only leaves some of these
+/// answers in doubt.
 pub(super) async fn announce(connector: &Connector, access: &WriteAccess) {
     let announcing = async {
         // During another pause `PUBLISH` would block the agent's own connection.

@@ -163,8 +163,8 @@ impl ProbeWriter for KeyWriter {
     }
 }
 
-/// Classifies the answer to a write. `Stuck` is only for faults that a failover would fix. A limit that all
-/// instances share is `Buffered`, and a missing right is `Untested`.
+/// Classifies the answer to a write. `Stuck` is only for faults that a failover would fix. A limit
+/// that all instances share is `Buffered`, and a missing right is `Untested`.
 fn classify(refusal: Option<Refusal>) -> ProbeOutcome {
     let Some(refusal) = refusal else {
         return ProbeOutcome::Written;

@@ -1,8 +1,9 @@
 //! Lets a member whose agent is gone reconnect its link.
 //!
-//! A replica forgets its login once its link is up. If it kept the login, it would copy a primary that was rolled back, or
-//! restarted with accounts that `CONFIG REWRITE` had saved. So the primary's agent does what the replica's would: it
-//! compares the histories, and lends a login for one attempt. It never changes whom the replica follows.
+//! A replica forgets its login once its link is up. If it kept the login, it would copy a primary
+//! that was rolled back, or restarted with accounts that `CONFIG REWRITE` had saved. So the
+//! primary's agent does what the replica's would: it compares the histories, and lends a login for
+//! one attempt. It never changes whom the replica follows.
 
 use std::time::Duration;
 
@@ -32,7 +33,8 @@ const LENT_FOR: Duration = Duration::from_secs(60);
 
 /// Helps each of these members. `run` is the primary's run id.
 ///
-/// Each loan has a task of its own that nothing stops, not even a change of role, because it must take the login back.
+/// Each loan has a task of its own that nothing stops, not even a change of role, because it must
+/// take the login back.
 pub(super) fn help(
     away: &Members,
     primary: &Connections,
@@ -78,7 +80,8 @@ async fn query(connections: &mut Connections, query: &Query) -> Result<Answers, 
     answers.map_err(|error| failed(error, connections))
 }
 
-/// Sends a change on the connection for observations. That for steps belongs to the instance's own agent.
+/// Sends a change on the connection for observations. That for steps belongs to the instance's own
+/// agent.
 async fn execute(
     connections: &mut Connections,
     change: &Change,
@@ -138,10 +141,11 @@ impl Loan {
         .and(lent)
     }
 
-    /// Makes a replica that an operator has attached announce its endpoint. Returns whether it had announced another.
+    /// Makes a replica that an operator has attached announce its endpoint. Returns whether it had
+    /// announced another.
     ///
-    /// Otherwise the primary takes it for a non-member, which reconnects at once after each detach. And its own agent gets
-    /// no role before the primary is rid of non-members.
+    /// Otherwise the primary takes it for a non-member, which reconnects at once after each detach.
+    /// And its own agent gets no role before the primary is rid of non-members.
     async fn announce(&mut self, access: &WriteAccess) -> Result<bool, StoreError> {
         let (host, port) = host_and_port(&self.replica.connector.endpoint);
         let wanted = [

@@ -53,8 +53,8 @@ impl<'a> Counter<'a> {
                 State::Line(line) => {
                     let end = bytes.iter().position(|byte| *byte == b'\n');
                     let taken = end.map_or(bytes.len(), |end| end + 1);
-                    // A valid line is a short number. A longer line is not from a replication stream, and
-                    // counts as a change.
+                    // A valid line is a short number. A longer line is not from a replication
+                    // stream, and counts as a change.
                     let room = HEAD_BYTES_MAX.saturating_sub(line.len());
                     line.extend_from_slice(&bytes[..taken.min(room)]);
                     if end.is_some() {
@@ -129,8 +129,8 @@ impl<'a> Counter<'a> {
     }
 }
 
-/// The database that is selected at the end of the stream. None if no command shows it. The bytes may begin
-/// in the middle of a command.
+/// The database that is selected at the end of the stream. None if no command shows it. The bytes
+/// may begin in the middle of a command.
 pub(crate) fn database_at_end(stream: &[u8], own_keys: &str) -> Option<u32> {
     let mut rest = stream;
     while let Some(at) = rest.iter().rposition(|byte| *byte == b'*') {
@@ -144,8 +144,8 @@ pub(crate) fn database_at_end(stream: &[u8], own_keys: &str) -> Option<u32> {
 
 /// The database that this command proves to be selected. None if the command proves nothing.
 ///
-/// Redis sends a `SELECT` only when the database changes, and the last one may be long ago. The agent writes
-/// its own keys several times a second, and always to database 0.
+/// Redis sends a `SELECT` only when the database changes, and the last one may be long ago. The
+/// agent writes its own keys several times a second, and always to database 0.
 pub(crate) fn database_of(command: &[u8], own_keys: &str) -> Option<u32> {
     let begins_with = |words: &[u8]| {
         let head = command.get(..words.len());

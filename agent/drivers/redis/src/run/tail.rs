@@ -1,11 +1,11 @@
 //! Saves the tail of an instance: its writes after the fork, which no other instance has.
 //!
-//! The agent reads the tail as a replica would. The file holds the commands after the fork, ready for
-//! `redis-cli --pipe`. If the fork is unknown, or older than the backlog, Redis sends all its data. The file
-//! is then an RDB file.
+//! The agent reads the tail as a replica would. The file holds the commands after the fork, ready
+//! for `redis-cli --pipe`. If the fork is unknown, or older than the backlog, Redis sends all its
+//! data. The file is then an RDB file.
 //!
-//! The stream may not show the database of the first commands. The name of the file then says so, and Redis
-//! refuses to replay it ([`UNKNOWN`]).
+//! The stream may not show the database of the first commands. The name of the file then says so,
+//! and Redis refuses to replay it ([`UNKNOWN`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,15 +24,18 @@ use crate::connection::{Connector, RawConnection};
 use crate::facts::KEY_PREFIX;
 use crate::facts::tail::{SaveOutcome, Tail};
 
-/// How long the instance may send nothing. While Redis prepares its data, it sends an empty line each second.
+/// How long the instance may send nothing. While Redis prepares its data, it sends an empty line
+/// each second.
 const SILENT_MOST: Duration = Duration::from_secs(30);
-/// How many bytes before the fork the agent searches to learn which database is selected. The agent's own writes reveal
-/// the database. This distance reaches the latest such write at up to 32 MiB a second.
+/// How many bytes before the fork the agent searches to learn which database is selected. The
+/// agent's own writes reveal the database. This distance reaches the latest such write at up to
+/// 32 MiB a second.
 const LOOK_BACK: u64 = 8 * 1024 * 1024;
 /// How many bytes after the fork the agent also searches for the database: enough for one `SELECT`.
 const START_BYTES: u64 = 64;
-/// The first lines of a file whose first commands are for an unknown database. Without them, a replay would
-/// write to database 0. Redis refuses the first line, and closes the connection at the second.
+/// The first lines of a file whose first commands are for an unknown database. Without them, a
+/// replay would write to database 0. Redis refuses the first line, and closes the connection at the
+/// second.
 const UNKNOWN: &[u8] = b"SELECT unknown\r\nQUIT\r\n";
 const LINE_BYTES_MAX: u64 = 1024;
 const CHUNK: usize = 64 * 1024;
@@ -48,7 +51,8 @@ pub(crate) struct TailSpec {
     pub(crate) to: u64,
     /// The oldest offset in the instance's backlog.
     pub(crate) backlog_from: Option<u64>,
-    /// The file's path without offsets and extension. None to count the commands without saving them.
+    /// The file's path without offsets and extension. None to count the commands without saving
+    /// them.
     pub(crate) stem: Option<PathBuf>,
     /// The file's path while it is incomplete. It is the same for every save of the instance.
     pub(crate) part: PathBuf,
@@ -57,7 +61,8 @@ pub(crate) struct TailSpec {
 /// Reads the tail. `done` counts the bytes that were read so far.
 ///
 /// # Errors
-/// [`StoreError`]. A retry is safe: it starts from the beginning and overwrites the incomplete file.
+/// [`StoreError`]. A retry is safe: it starts from the beginning and overwrites the incomplete
+/// file.
 pub(crate) async fn read(
     connector: Connector,
     wanted: TailSpec,
@@ -98,7 +103,8 @@ pub(crate) async fn read(
                 }));
             };
             let length = source.length().await?;
-            // The directory may be on the disk of the journal, or of a server. It must not run full.
+            // The directory may be on the disk of the journal, or of a server. It must not run
+            // full.
             if disk::free_space(stem)
                 .await
                 .is_some_and(|free| free < length)
@@ -148,8 +154,8 @@ impl Source {
         Ok(source)
     }
 
-    /// Sends `PSYNC`. Returns the first word of the answer if Redis accepts, and the whole answer if it
-    /// refuses.
+    /// Sends `PSYNC`. Returns the first word of the answer if Redis accepts, and the whole answer
+    /// if it refuses.
     async fn psync(
         &mut self,
         from: Option<(&str, u64)>,
@@ -356,8 +362,8 @@ impl Sink {
         Ok(())
     }
 
-    /// Saves the file durably under its final name. Deletes it if it holds `commands` and none of them
-    /// changes data.
+    /// Saves the file durably under its final name. Deletes it if it holds `commands` and none of
+    /// them changes data.
     async fn close(self, bytes: u64, end: &str, commands: bool) -> Result<Tail, StoreError> {
         let counted = commands.then(|| self.counter.counted());
         let worthless = counted.is_some_and(|counted| counted.changes == 0);

@@ -1,4 +1,5 @@
-//! Reads an instance for `tenure adopt` and `tenure check`. It uses a connection of its own, and changes nothing.
+//! Reads an instance for `tenure adopt` and `tenure check`. It uses a connection of its own, and
+//! changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,12 +15,14 @@ use crate::facts::info::{Memory, Process, Upstream};
 use crate::read::checks::missing_right;
 use crate::read::report::MEMORY_FULL;
 
-/// The rights of the agent's user, as in `docs/guides/redis.md`. Redis 6.2 does not know those in [`SINCE_7`].
+/// The rights of the agent's user, as in `docs/guides/redis.md`. Redis 6.2 does not know those in
+/// [`SINCE_7`].
 const RIGHTS: &str = "+info +role +exists +get +config|get +config|set +replicaof +client|pause \
     +client|unpause +client|list +client|kill +client|setname +script|kill +psync +set +wait +acl|users +acl|setuser \
     +acl|deluser +publish +subscribe +unsubscribe +pubsub|numsub +client|unblock +multi +exec";
 const SINCE_7: &str = "+function|kill";
-/// Redis refuses a pattern for a user that has all keys or channels. So each is a statement of its own.
+/// Redis refuses a pattern for a user that has all keys or channels. So each is a statement of its
+/// own.
 const PATTERNS: [&str; 2] = ["~tenure:probe:*", "&tenure:probe:* &"];
 const OLDEST: (u32, u32) = (6, 2);
 /// Longer than the agent waits. A busy moment is no reason to call a store unreachable.
@@ -114,7 +117,8 @@ async fn of_replica(
     else {
         return lacks;
     };
-    // The agents log in at each other's instances. Plain replication also works with different passwords.
+    // The agents log in at each other's instances. Plain replication also works with different
+    // passwords.
     let theirs = Box::pin(inspect(&connector.to(&primary), user, false)).await;
     if theirs.version.as_ref() == Some(&process.version) {
         lacks.extend(of_users(connector, &primary).await);

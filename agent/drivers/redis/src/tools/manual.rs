@@ -1,4 +1,5 @@
-//! The settings of Redis that change who may acknowledge, follow or be promoted, and what the agent does about each.
+//! The settings of Redis that change who may acknowledge, follow or be promoted, and what the agent
+//! does about each.
 
 use tenure_agent::driver::settings::Treatment::{self, Honoured, Named, Repaired};
 use tenure_agent::driver::settings::{self, StoreSetting};

@@ -1,4 +1,5 @@
-//! What `tenure` does with Redis while no agent needs to run: inspecting, releasing, and importing from Sentinel.
+//! What `tenure` does with Redis while no agent needs to run: inspecting, releasing, and importing
+//! from Sentinel.
 
 mod inspect;
 pub(crate) mod manual;

@@ -1,4 +1,5 @@
-//! Reads what must match between the instances of a service, and tries the rights that only a failover needs.
+//! Reads what must match between the instances of a service, and tries the rights that only a
+//! failover needs.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -15,7 +16,8 @@ use crate::facts::info::Process;
 use crate::read::capabilities::{OFTEN_RENAMED, modules, renamed_commands};
 use crate::settings::Settings;
 
-/// The parameters whose change applications would notice, or with which a replica rejects what its primary accepts.
+/// The parameters whose change applications would notice, or with which a replica rejects what its
+/// primary accepts.
 const COMPARED: [&str; 7] = [
     "appendonly",
     "client-query-buffer-limit",

@@ -1,4 +1,5 @@
-//! Gives an instance back to the operator: with plain replication, its former settings and a clean file.
+//! Gives an instance back to the operator: with plain replication, its former settings and a clean
+//! file.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -173,7 +174,8 @@ impl Release<'_> {
         Ok(change)
     }
 
-    /// Whether Redis still accepts a login for replication. The operator may have changed its password since.
+    /// Whether Redis still accepts a login for replication. The operator may have changed its
+    /// password since.
     async fn accepts(&self, user: &str, password: &str) -> bool {
         let auth = commands::auth(Some(user).filter(|user| !user.is_empty()), password);
         let answers = self

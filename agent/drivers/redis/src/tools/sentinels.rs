@@ -1,4 +1,5 @@
-//! Asks a running Redis Sentinel. Its file keeps dead replicas and Sentinels for ever, and does not mark them.
+//! Asks a running Redis Sentinel. Its file keeps dead replicas and Sentinels for ever, and does not
+//! mark them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +46,8 @@ pub enum AskSentinelError {
     NoPrimary,
 }
 
-/// Asks the Sentinel at `at` about the primary `name`, without TLS. It changes nothing, and takes a second at most.
+/// Asks the Sentinel at `at` about the primary `name`, without TLS. It changes nothing, and takes a
+/// second at most.
 ///
 /// # Errors
 /// The Sentinel does not answer, refuses the login, or does not know the name. A retry is safe.

@@ -1,8 +1,9 @@
-//! Tries every combination of answers to a survey, and compares each proof with what the replicas really contain.
+//! Tries every combination of answers to a survey, and compares each proof with what the replicas
+//! really contain.
 //!
-//! An earlier primary wrote history `a`. The old primary was chosen at offset 2 of it, and has written history `b` up to
-//! offset 4. So writes 1 and 2 are in both histories, 3 and 4 are in `b`, and an offset of 3 in `a` is a write that was
-//! never acknowledged.
+//! An earlier primary wrote history `a`. The old primary was chosen at offset 2 of it, and has
+//! written history `b` up to offset 4. So writes 1 and 2 are in both histories, 3 and 4 are in `b`,
+//! and an offset of 3 in `a` is a write that was never acknowledged.
 
 #![expect(clippy::arithmetic_side_effects, reason = "all numbers are small")]
 
@@ -179,8 +180,8 @@ fn check(replicas: &[Replica], write_acks: u32, primary: &str) -> bool {
     true
 }
 
-/// Whether nothing shows that a replica's data were replaced: its agent has not noticed, and the old primary's history is
-/// unknown, so there is nothing to compare them with.
+/// Whether nothing shows that a replica's data were replaced: its agent has not noticed, and the
+/// old primary's history is unknown, so there is nothing to compare them with.
 fn is_undetectable(replicas: &[Replica], to: NodeId, primary: &str) -> bool {
     primary == "unknown"
         && replicas[usize::try_from(to.0).unwrap() - 2].reply == Reply::Intact("x:9")
@@ -194,7 +195,8 @@ fn check_all(count: u32) -> usize {
         let state = |place| states[number / states.len().pow(place) % states.len()];
         let replicas: Vec<Replica> = (0..count).map(state).collect();
         for write_acks in 1..=count {
-            // The leader knows the old primary's position, an earlier one without ancestry, or none.
+            // The leader knows the old primary's position, an earlier one without ancestry, or
+            // none.
             for primary in ["b:4 a:2", "b:2", "unknown"] {
                 proofs += usize::from(check(&replicas, write_acks, primary));
             }

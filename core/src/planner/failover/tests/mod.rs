@@ -67,8 +67,8 @@ fn assignment(in_sync: &[u64], syncing: &[u64]) -> Assignment {
     }
 }
 
-/// The input of a decision. By default nodes 2, 3 and 4 are in sync, one must have each write, and nothing
-/// may be lost.
+/// The input of a decision. By default nodes 2, 3 and 4 are in sync, one must have each write, and
+/// nothing may be lost.
 struct Message {
     assignment: Assignment,
     loss: LossPolicy,
@@ -144,7 +144,8 @@ fn zones(message: &mut Message, of: [&str; 3]) {
     }
 }
 
-/// Each row adds a difference of higher priority than the previous row's, and that difference decides.
+/// Each row adds a difference of higher priority than the previous row's, and that difference
+/// decides.
 #[test]
 fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
     let rows: [(&str, u64, Change); 11] = [
@@ -348,8 +349,8 @@ fn policies_that_allow_loss_say_how_much() {
     }
 }
 
-/// A restarted candidate proves nothing, even if it is ahead. If the others prove that they have everything, its
-/// extra writes were never acknowledged.
+/// A restarted candidate proves nothing, even if it is ahead. If the others prove that they have
+/// everything, its extra writes were never acknowledged.
 #[test]
 fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
     let message = changed(|message| {
@@ -389,7 +390,8 @@ fn offsets_of_other_histories_do_not_compare() {
     assert!(ancestor.choose().unwrap().completeness.is_lossless());
 }
 
-/// A Redis replica names its new primary's history as soon as it attaches, however far behind it is.
+/// A Redis replica names its new primary's history as soon as it attaches, however far behind it
+/// is.
 #[test]
 fn a_replica_in_the_newer_history_may_have_less() {
     let input = changed(|message| {
@@ -403,7 +405,8 @@ fn a_replica_in_the_newer_history_may_have_less() {
     assert!(choice.completeness.is_lossless());
 }
 
-/// After a power cut, each instance is in a history of its own, at offset 0. Only a dead node still has a high offset.
+/// After a power cut, each instance is in a history of its own, at offset 0. Only a dead node still
+/// has a high offset.
 #[test]
 fn where_positions_do_not_compare_the_latest_test_write_wins() {
     let input = changed(|message| {
@@ -450,7 +453,8 @@ fn a_candidate_without_a_bound_does_not_block_one_within_the_bound() {
     );
 }
 
-/// The primary has loaded its append-only file, which has writes after the test write that the replica never got.
+/// The primary has loaded its append-only file, which has writes after the test write that the
+/// replica never got.
 #[test]
 fn with_the_same_test_write_a_restarted_primary_comes_before_a_replica_that_is_catching_up() {
     let input = changed(|message| {

@@ -9,8 +9,8 @@ fn test_write(number: u64) -> TestWrite {
     }
 }
 
-/// The primary is back in a history of its own. One of three replicas has answered. It was behind, and has the same
-/// test write as the primary.
+/// The primary is back in a history of its own. One of three replicas has answered. It was behind,
+/// and has the same test write as the primary.
 fn after_a_restart() -> Message {
     let primary = Candidate {
         position: at("restarted", 5),

@@ -1,4 +1,5 @@
-//! The calls that the log load makes: like those of a server that votes, leads, follows and installs snapshots.
+//! The calls that the log load makes: like those of a server that votes, leads, follows and
+//! installs snapshots.
 
 use std::collections::BTreeMap;
 

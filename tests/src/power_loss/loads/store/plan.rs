@@ -23,7 +23,8 @@ pub enum Call {
     Apply,
     /// Makes a checkpoint of the applied state.
     Checkpoint,
-    /// Installs a snapshot from another server. The snapshot includes these entries, which the local log lacks.
+    /// Installs a snapshot from another server. The snapshot includes these entries, which the
+    /// local log lacks.
     Install(Vec<Entry>),
     /// Closes the store and opens it again.
     Reopen,

@@ -102,7 +102,8 @@ struct Other {
 }
 
 impl Other {
-    /// Creates the server's directory beside `marks`. This process may be killed, so the test that owns `marks` cleans up.
+    /// Creates the server's directory beside `marks`. This process may be killed, so the test that
+    /// owns `marks` cleans up.
     fn beside(marks: &Path) -> io::Result<Self> {
         let place = marks
             .parent()

@@ -7,8 +7,8 @@ use tenure_core::{
 };
 
 impl World {
-    /// Checks that no node is to fetch and to delete the same item. It would go on reporting the result of one order after
-    /// the other has made that untrue.
+    /// Checks that no node is to fetch and to delete the same item. It would go on reporting the
+    /// result of one order after the other has made that untrue.
     pub(super) fn check_orders(&mut self, node: u64, orders: &[CopyOrder]) {
         let of_kind = |kind| orders.iter().filter(move |order| order.kind == kind);
         for CopyOrder { item, .. } in of_kind(OrderKind::Fetch) {
@@ -70,8 +70,9 @@ impl World {
         }
     }
 
-    /// Whether the catalog counts a copy on a disk that was replaced while its node is off. Until that node's lease ends,
-    /// nothing tells the leader so, and it may drop a surplus copy elsewhere.
+    /// Whether the catalog counts a copy on a disk that was replaced while its node is off. Until
+    /// that node's lease ends, nothing tells the leader so, and it may drop a surplus copy
+    /// elsewhere.
     fn counts_on_unseen_disk(&self, item: &Item) -> bool {
         item.copies.iter().any(|(node, state)| {
             let local_store =

@@ -37,7 +37,8 @@ impl World {
         }
     }
 
-    /// Whether a node has lost the item's version unnoticed. The catalog may then have given up a good copy for that one.
+    /// Whether a node has lost the item's version unnoticed. The catalog may then have given up a
+    /// good copy for that one.
     pub(super) fn was_damaged(&self, item: &Item) -> bool {
         let on = |node| (item.name.clone(), item.version, NodeId(node));
         self.items

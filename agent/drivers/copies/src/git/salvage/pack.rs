@@ -1,5 +1,6 @@
-//! Joins damaged copies of one pack. Git gives a whole pack up if its header or its end is damaged, and dies of some
-//! damaged objects without trying another pack. See gitformat-pack(5) for the layout.
+//! Joins damaged copies of one pack. Git gives a whole pack up if its header or its end is damaged,
+//! and dies of some damaged objects without trying another pack. See gitformat-pack(5) for the
+//! layout.
 
 use super::passes;
 use crate::{
@@ -63,7 +64,8 @@ impl Entry {
     ) -> Result<Option<impl Read + use<>>, Error> {
         for pack in copies {
             let length = pack.metadata().map_err(at(pack))?.len();
-            // The index does not say where the last object ends, and the hash after it may be cut short.
+            // The index does not say where the last object ends, and the hash after it may be cut
+            // short.
             let ends = match next {
                 Some(next) => next.offset..=next.offset,
                 None => length.saturating_sub(HASH_BYTES)..=length,
@@ -78,8 +80,9 @@ impl Entry {
     }
 }
 
-/// Writes the pack that belongs to the sound `index` in the repository `pool`, with each object that is sound in one of the
-/// `copies`. The other objects become zeros, which make git look for them in other packs.
+/// Writes the pack that belongs to the sound `index` in the repository `pool`, with each object
+/// that is sound in one of the `copies`. The other objects become zeros, which make git look for
+/// them in other packs.
 pub(super) fn join_copies(pool: &Path, index: &Path, copies: &[PathBuf]) -> Result<(), Error> {
     let entries = entries_of(pool, index)?;
     let mut pack = File::create_new(index.with_extension("pack"))?;

@@ -3,8 +3,9 @@
 use super::*;
 use crate::git::{Push, objects::walk};
 
-/// Three copies of a repository with the unrelated branches `a` and `b`. `one` and `same` have the same pack, and `other`
-/// has another with the same objects. The commit of `b` is the first object of each pack.
+/// Three copies of a repository with the unrelated branches `a` and `b`. `one` and `same` have the
+/// same pack, and `other` has another with the same objects. The commit of `b` is the first object
+/// of each pack.
 const COPIES: &str = r#"
     export GIT_DIR=source GIT_CONFIG_GLOBAL=/dev/null
     git init -q --bare

@@ -1,4 +1,5 @@
-//! Runs one script of requests and faults against real servers and against the model, and compares what happens.
+//! Runs one script of requests and faults against real servers and against the model, and compares
+//! what happens.
 //!
 //! A difference means that the model is wrong, so that the simulation proves less than it claims.
 
@@ -119,7 +120,8 @@ impl<D: Deployment> Script<D> {
         self.name_members(&[1, 2]).await;
     }
 
-    /// A primary is replaced before any replica has attached, so that only it has the row of its epoch.
+    /// A primary is replaced before any replica has attached, so that only it has the row of its
+    /// epoch.
     async fn return_with_an_empty_epoch(&mut self) {
         self.request(
             3,
@@ -233,7 +235,8 @@ impl<D: Deployment> Script<D> {
         self.describe(Some((node, proof.position))).await;
     }
 
-    /// Waits until nothing changes any more, and writes down the facts. `proven` is a node with the position of its proof.
+    /// Waits until nothing changes any more, and writes down the facts. `proven` is a node with the
+    /// position of its proof.
     async fn describe(&mut self, proven: Option<(u64, Position)>) {
         let all = self.settle().await;
         let reference = &all[&self.primary].0.position;

@@ -1,4 +1,5 @@
-//! The script's deployment in the model. The world has no agents here, so only the script makes requests.
+//! The script's deployment in the model. The world has no agents here, so only the script makes
+//! requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

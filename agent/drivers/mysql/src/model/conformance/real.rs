@@ -27,7 +27,8 @@ use harness::config::{self, Files, OPERATOR, WRITER};
 use harness::link;
 use harness::template::Template;
 
-/// The files and accounts of the servers in the other tests. That crate depends on this one, so its sources are included.
+/// The files and accounts of the servers in the other tests. That crate depends on this one, so its
+/// sources are included.
 #[path = "../../../../../../tests/src/mariadb"]
 #[allow(dead_code, unreachable_pub, reason = "other tests use the rest")]
 mod harness {
@@ -195,7 +196,8 @@ fn reconciler(address: SocketAddr, files: &Files, record: Arc<Mutex<Record>>) ->
     };
     let password = files.password();
     let start = files.wanted();
-    // After its first test write the probe rests, so that positions stay as they are. No time limit is the subject here.
+    // After its first test write the probe rests, so that positions stay as they are. No time limit
+    // is the subject here.
     let table = format!(
         "password_file = {password:?}\nstart = ['touch', {start:?}]\nprobe_every = '1m'\nconnect_within = '10s'\n\
          answer_within = '10s'\nfence_within = '10s'\nlink_within = '10s'"

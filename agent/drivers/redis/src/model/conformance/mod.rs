@@ -1,7 +1,8 @@
-//! Runs one script against the model and against real servers, and compares the two after each act. A difference means
-//! that the model is wrong.
+//! Runs one script against the model and against real servers, and compares the two after each act.
+//! A difference means that the model is wrong.
 //!
-//! The real driver's test writes move the offsets, so only what the plan concludes from them is compared.
+//! The real driver's test writes move the offsets, so only what the plan concludes from them is
+//! compared.
 
 mod modelled;
 mod real;

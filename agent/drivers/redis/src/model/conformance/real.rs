@@ -23,7 +23,8 @@ use crate::test_server::server::Server;
 const BOUND: Duration = Duration::from_secs(20);
 const ASK_EVERY: Duration = Duration::from_millis(10);
 
-/// The servers start fenced, as the model's do. A ping would move a fenced primary's offset at a random time.
+/// The servers start fenced, as the model's do. A ping would move a fenced primary's offset at a
+/// random time.
 const ARGUMENTS: [&str; 8] = [
     "--save",
     "",
