@@ -134,11 +134,11 @@ mod planted {{
     )
 }
 
-/// The manifest of a workspace with the core alone. The copy lacks the directory `vendor`.
+/// The manifest of a workspace with the core alone.
 fn alone(manifest: &str) -> String {
     let kept = manifest
         .lines()
-        .filter(|line| !line.starts_with("default-members") && !line.contains("\"vendor/"));
+        .filter(|line| !line.starts_with("default-members"));
     let mut lines: Vec<&str> = Vec::new();
     for line in kept {
         lines.push(if line.starts_with("members") {
@@ -231,7 +231,7 @@ mod unit {
     #[test]
     fn the_core_stands_alone() {
         let manifest = "[workspace]\nmembers = [\"core\", \"x\"]\ndefault-members = [\"x\"]\n";
-        let alone = alone(&format!("{manifest}y = {{ path = \"vendor/y\" }}"));
+        let alone = alone(manifest);
         assert!(alone.starts_with("[workspace]\nmembers = [\"core\"]\n\n[profile.test]"));
     }
 }
