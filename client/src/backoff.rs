@@ -1,9 +1,12 @@
 //! The pauses between retries.
 
 use std::{
-    sync::atomic::{AtomicU64, AtomicUsize, Ordering},
+    sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
+
+use fastrand::Rng;
+use parking_lot::Mutex;
 
 const FIRST: Duration = Duration::from_millis(4);
 const LONGEST: Duration = Duration::from_millis(24);
@@ -13,7 +16,7 @@ const LONGEST_IN_CROWD: Duration = Duration::from_secs(1);
 /// with retries. So the pauses grow with the number of calls that pause at the same time. The first
 /// call that finds the leader wakes the others.
 pub(crate) struct Backoff {
-    seed: AtomicU64,
+    random: Mutex<Rng>,
     pausing: AtomicUsize,
 }
 
@@ -29,7 +32,7 @@ impl Drop for Pausing<'_> {
 impl Backoff {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            seed: AtomicU64::new(seed),
+            random: Mutex::new(Rng::with_seed(seed)),
             pausing: AtomicUsize::new(0),
         }
     }
@@ -67,16 +70,9 @@ impl Backoff {
         certain + Duration::from_micros(self.number() % (chance + 1))
     }
 
-    /// The next number of a splitmix64 sequence, which is random enough for jitter.
+    /// A random number, which is good enough for jitter but not for a secret.
     pub(crate) fn number(&self) -> u64 {
-        let step = 0x9e37_79b9_7f4a_7c15_u64;
-        let mut number = self
-            .seed
-            .fetch_add(step, Ordering::Relaxed)
-            .wrapping_add(step);
-        number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        number ^ (number >> 31)
+        self.random.lock().u64(..)
     }
 }
 
