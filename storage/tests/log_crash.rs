@@ -5,10 +5,11 @@ use crate::common;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::disk::{Change, MemoryDisk, Random, Unsynced, dir, image};
+use common::disk::{Change, MemoryDisk, Unsynced, dir, image};
 use common::{STORE, append, entry, open, runtime, small, start_append};
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
+use tenure_dice::Dice;
 use tenure_storage::LogStore;
 use tenure_storage::internals::segment;
 use tenure_storage::types::{Entry, LogId, Vote, log_id};
@@ -277,11 +278,11 @@ fn operations_queued_together_keep_their_order_through_a_cut() {
         segment::create(&disk, &dir(), STORE).expect("create");
         let created = disk.changes();
         let mut log = open(Arc::new(disk.clone()), &dir());
-        let mut random = Random(seed);
+        let mut dice = Dice::new(seed);
         runtime().block_on(async {
             let mut results = Vec::new();
             for index in 0..60 {
-                let size = random.below(900) as usize;
+                let size = dice.below(900) as usize;
                 results.push(start_append(&mut log, vec![entry(1, index, size)]).await);
             }
             for results in results {

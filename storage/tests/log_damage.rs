@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::disk::{MemoryDisk, Random, dir};
+use common::disk::{MemoryDisk, dir};
 use common::{STORE, append, entry, open, runtime, small};
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
+use tenure_dice::Dice;
 use tenure_storage::internals::frame::{BATCH_HEAD, BatchHead, SEGMENT_HEAD, seed};
 use tenure_storage::internals::segment;
 use tenure_storage::types::{Vote, log_id};
@@ -70,17 +71,17 @@ fn a_flip_before_the_last_batch_is_refused_wherever_it_is() {
             SECOND => starts[starts.len() - 2],
             _ => starts[starts.len() - 1],
         };
-        let mut random = Random(7);
+        let mut dice = Dice::new(7);
         for at in 0..end {
             // Every byte of the headers, and a sample of what lies between.
             let in_head = starts
                 .iter()
                 .any(|start| (*start..start + BATCH_HEAD + 16).contains(&at));
-            if !in_head && at >= SEGMENT_HEAD && random.below(40) > 0 {
+            if !in_head && at >= SEGMENT_HEAD && dice.below(40) > 0 {
                 continue;
             }
             let mut damaged = files.clone();
-            damaged.get_mut(name).expect("there")[at] ^= 1 << random.below(8);
+            damaged.get_mut(name).expect("there")[at] ^= 1 << dice.below(8);
             let says = refusal(&damaged);
             assert!(
                 says.contains(name) && says.contains("byte"),
@@ -207,10 +208,10 @@ fn random_bytes_never_panic_and_are_never_taken_for_a_log() {
     let files = closed_log(5);
     let good = &files[FIRST];
     for seed in 0..2_000 {
-        let mut random = Random(seed);
-        let keep = random.below(good.len() as u64) as usize;
+        let mut dice = Dice::new(seed);
+        let keep = dice.below(good.len() as u64) as usize;
         let mut bytes = good[..keep].to_vec();
-        bytes.extend((0..random.below(2_000)).map(|_| random.next() as u8));
+        bytes.extend((0..dice.below(2_000)).map(|_| dice.number() as u8));
         let garbage = Files::from([(FIRST.to_owned(), bytes)]);
         let (opened, _) = try_open(garbage);
         if let Ok(mut log) = opened {
@@ -225,11 +226,11 @@ fn random_bytes_never_panic_and_are_never_taken_for_a_log() {
 fn flips_anywhere_never_panic_and_never_alter_an_entry() {
     let files = closed_log(12);
     for seed in 0..1_500 {
-        let mut random = Random(seed);
+        let mut dice = Dice::new(seed);
         let mut bytes = files[FIRST].clone();
-        for _ in 0..=random.below(3) {
-            let at = random.below(bytes.len() as u64) as usize;
-            bytes[at] ^= 1 << random.below(8);
+        for _ in 0..=dice.below(3) {
+            let at = dice.below(bytes.len() as u64) as usize;
+            bytes[at] ^= 1 << dice.below(8);
         }
         let (opened, _) = try_open(Files::from([(FIRST.to_owned(), bytes)]));
         let Ok(log) = opened else { continue };

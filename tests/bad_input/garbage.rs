@@ -91,9 +91,7 @@ async fn garbage_on_a_port_harms_nobody_else() {
     let listed = cluster.forming()[0].clone();
     let mut preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     preface.extend_from_slice(&[0xff; 4_096]);
-    let noise: Vec<u8> = (0..200_000_u32)
-        .map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8)
-        .collect();
+    let noise = tenure_dice::Dice::new(1).bytes(200_000);
     let garbage: [&[u8]; 5] = [
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
         b"\x16\x03\x01\x02\x00",

@@ -38,9 +38,7 @@ async fn end(cluster: &mut Cluster) {
 fn ruin(data: &Path) {
     let path = data.join("image").join("db");
     let length = fs::metadata(&path).expect("the image").len();
-    let garbage: Vec<u8> = (0..length)
-        .map(|at| (at.wrapping_mul(2_654_435_761) >> 11) as u8)
-        .collect();
+    let garbage = tenure_dice::Dice::new(1).bytes(usize::try_from(length).expect("a small image"));
     fs::write(&path, garbage).expect("garbage in its place");
 }
 

@@ -49,14 +49,8 @@ pub struct Traffic {
 /// Unique data for one write of an item, with a varying length.
 fn data(item: &str, number: u64) -> Vec<u8> {
     let mut data = format!("{item} {number}\n").into_bytes();
-    let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let length = 200 + usize::try_from(number * 37 % 3_000).expect("small");
-    while data.len() < length {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        data.extend(state.to_le_bytes());
-    }
+    data.extend(tenure_dice::Dice::new(number).bytes(length));
     data
 }
 

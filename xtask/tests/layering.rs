@@ -16,7 +16,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("proto/identity", &["core", "proto/host", GARBLE]),
     ("proto", &["core", "proto/identity", GARBLE]),
     ("proto/generate", &[]),
-    ("storage", &["core", GARBLE]),
+    ("storage", &["core", DICE, GARBLE]),
     (
         "server",
         &[
@@ -87,13 +87,16 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("tests", EVERYTHING),
     ("tests/recorder", &[]),
     ("tests/system", EVERYTHING),
-    (WORLD, &["core"]),
+    (WORLD, &["core", DICE]),
+    (DICE, &[]),
     (GARBLE, &[]),
     (PORTS, &[]),
     ("benches", EVERYTHING),
     ("xtask", &[]),
 ];
 
+/// Random choices that a seed repeats.
+const DICE: &str = "tests/dice";
 /// Garbled bytes for the tests of decoders.
 const GARBLE: &str = "tests/garble";
 /// The model world, for the simulations of the core and of the stores.
@@ -121,6 +124,7 @@ const EVERYTHING: &[&str] = &[
     "tests/recorder",
     "tests/system",
     WORLD,
+    DICE,
     GARBLE,
     PORTS,
     "benches",
@@ -151,6 +155,7 @@ const OWNED: &[(&str, &[&str])] = &[
     ("rustls-webpki", &["proto/identity", "agent"]),
     ("mysql_async", &["agent/drivers/mysql", "tests", "benches"]),
     ("bincode", &["storage"]),
+    ("rand_xoshiro", &[DICE]),
     (
         "tonic",
         &[

@@ -172,24 +172,22 @@ mod tests {
     use super::super::row::Row;
     use super::*;
     use std::collections::BTreeMap;
+    use tenure_world::Dice;
 
     #[test]
     fn names_behave_like_an_ordered_map() {
         let (mut slab, mut names) = (Slab::default(), Names::default());
         let mut model: BTreeMap<String, u32> = BTreeMap::new();
-        let mut seed = 1_u64;
+        let mut dice = Dice::new(1);
         for step in 0..12_000_u64 {
-            seed = seed
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
             // The test adds names in order, then in random order, and then mostly removes names.
             let of = if step < 3_000 {
                 10_000 + step
             } else {
-                (seed >> 33) % 16_000
+                dice.below(16_000)
             };
             let name = format!("item-{of:05}");
-            let removes = (seed >> 20) % 100 < if step < 8_000 { 10 } else { 80 };
+            let removes = dice.percent(if step < 8_000 { 10 } else { 80 });
             let known = model.get(&name).copied();
             assert_eq!(names.find(&slab, name.as_bytes()), known);
             match known {

@@ -155,17 +155,15 @@ impl SlotSet {
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
+    use tenure_world::Dice;
 
     #[test]
     fn slots_behave_like_an_ordered_set() {
         let (mut set, mut model) = (SlotSet::default(), BTreeSet::new());
-        let mut seed = 1_u64;
+        let mut dice = Dice::new(1);
         for step in 0..40_000_u32 {
-            seed = seed
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
-            let slot = u32::try_from((seed >> 33) % 10_000).unwrap();
-            if (seed >> 20) % 100 < if step < 20_000 { 70 } else { 20 } {
+            let slot = u32::try_from(dice.below(10_000)).unwrap();
+            if dice.percent(if step < 20_000 { 70 } else { 20 }) {
                 set.insert(slot);
                 model.insert(slot);
             } else {

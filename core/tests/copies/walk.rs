@@ -8,7 +8,7 @@ use tenure_core::copies::{
     Attempts, Catalog, CopyState, ItemName, Stage, check, check_step, rebalance,
 };
 use tenure_core::{Millis, Moment, NodeId};
-use tenure_world::dice::Dice;
+use tenure_world::Dice;
 
 const ITEMS: u64 = 24;
 pub const NODES_MIN: usize = 5;

@@ -8,7 +8,7 @@ use tenure_core::copies::{
     Reported, Stage,
 };
 use tenure_core::{Command, NodeId, ServiceName};
-use tenure_world::dice::Dice;
+use tenure_world::Dice;
 
 const ITEMS: u64 = 6;
 

@@ -7,7 +7,7 @@ use tenure_core::{
     Lifecycle, LossPolicy, NodeId, NodeRef, PeersPolicy, PinKind, Policy, PrimaryPolicy, Record,
     Report, Revision, ServerId, ServiceKind, ServiceName, State, Timestamp, limits,
 };
-use tenure_world::dice::Dice;
+use tenure_world::Dice;
 
 const NODES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const SERVICES: [&str; 4] = ["p", "q", "r", "w"];

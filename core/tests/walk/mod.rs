@@ -18,7 +18,7 @@ use tenure_core::{
     Applied, ClientId, Command, Key, Outcome, Record, RejectCode, RequestId, State, invariants,
     limits::CLIENT_WINDOW_MAX, topology,
 };
-use tenure_world::dice::Dice;
+use tenure_world::Dice;
 
 /// The number of entries per seed. The state remembers removed nodes, so a longer walk would only
 /// get slower.

@@ -5,7 +5,7 @@ use tenure_core::{
     Attributes, NodeName, Policy, ServiceKind, ServiceName, Topology, TopologyInstance,
     TopologyNode, TopologyService,
 };
-use tenure_world::dice::Dice;
+use tenure_world::Dice;
 
 pub fn topology(dice: &mut Dice) -> Topology {
     let mut wanted = Topology::default();

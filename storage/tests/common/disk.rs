@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use tenure_dice::Dice;
 use tenure_storage::internals::disk::{Disk, DiskFile};
 
 pub const PAGE: usize = 4096;
@@ -242,27 +243,6 @@ fn write(file: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
     file[offset as usize..end].copy_from_slice(bytes);
 }
 
-/// A small generator, so that a failing image is found again by its seed.
-pub struct Random(pub u64);
-
-impl Random {
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    pub fn below(&mut self, end: u64) -> u64 {
-        self.next() % end
-    }
-
-    pub fn coin(&mut self) -> bool {
-        self.next() & 1 == 1
-    }
-}
-
 /// The files after a power cut that follows the last of `changes`, on a disk that began with
 /// `files`.
 pub fn image(
@@ -271,16 +251,16 @@ pub fn image(
     unsynced: Unsynced,
 ) -> BTreeMap<String, Vec<u8>> {
     let synced_to = synced(changes);
-    let mut random = Random(match unsynced {
+    let mut dice = Dice::new(match unsynced {
         Unsynced::InPart(seed) => seed,
         Unsynced::Dropped | Unsynced::Kept => 0,
     });
-    let keeps = |durable: bool, random: &mut Random| {
+    let keeps = |durable: bool, dice: &mut Dice| {
         durable
             || match unsynced {
                 Unsynced::Dropped => false,
                 Unsynced::Kept => true,
-                Unsynced::InPart(_) => random.coin(),
+                Unsynced::InPart(_) => dice.below(2) == 1,
             }
     };
     let mut names: BTreeMap<String, usize> = BTreeMap::new();
@@ -298,9 +278,9 @@ pub fn image(
                 bytes,
             } => {
                 for (from, page) in pages(*offset, bytes) {
-                    if keeps(durable, &mut random) {
+                    if keeps(durable, &mut dice) {
                         write(contents.entry(*file).or_default(), from, page);
-                    } else if keeps(false, &mut random) {
+                    } else if keeps(false, &mut dice) {
                         // The new size reached the disk, but the page did not.
                         let content = contents.entry(*file).or_default();
                         let end = from as usize + page.len();
@@ -309,13 +289,13 @@ pub fn image(
                 }
             }
             Change::SetSize { file, size } => {
-                if keeps(durable, &mut random) {
+                if keeps(durable, &mut dice) {
                     contents.entry(*file).or_default().resize(*size as usize, 0);
                 }
             }
             Change::Create { .. } | Change::Rename { .. } | Change::Remove { .. } => {
                 // A journal keeps name changes in order, so only a suffix can be lost.
-                names_go_on = names_go_on && keeps(durable, &mut random);
+                names_go_on = names_go_on && keeps(durable, &mut dice);
                 if names_go_on {
                     rename(&mut names, change);
                 }

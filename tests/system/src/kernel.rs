@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use libc::{clockid_t, size_t, ssize_t, timespec};
+use tenure_dice::Dice;
 use tokio::runtime::{self, Handle};
 
 use crate::hosts::NODES;
@@ -43,7 +44,7 @@ thread_local! {
     static ELAPSED: Cell<Option<Duration>> = const { Cell::new(None) };
     static ORIGIN: Cell<Option<Instant>> = const { Cell::new(None) };
     static LOOKING: Cell<bool> = const { Cell::new(false) };
-    static CHANCE: Cell<u64> = const { Cell::new(0) };
+    static DICE: Cell<Option<Dice>> = const { Cell::new(None) };
 }
 
 /// The random state for other threads. 0 while no simulation runs.
@@ -52,7 +53,7 @@ static BESIDE: AtomicU64 = AtomicU64::new(0);
 /// Switches this thread to simulated clocks, and to random numbers from `seed`.
 pub fn begin(seed: u64) {
     let chance = seed ^ 0x7e17_0e51_0a11_0c8d;
-    CHANCE.set(chance);
+    DICE.set(Some(Dice::new(chance)));
     BESIDE.store(chance | 1, Ordering::Relaxed);
     ELAPSED.set(Some(Duration::ZERO));
     ORIGIN.set(Some(Instant::now()));
@@ -157,16 +158,11 @@ extern "C" fn getpid() -> libc::pid_t {
     4_711
 }
 
-/// The next number of a splitmix64 sequence, of which each thread has its own.
+/// The next random number. Each thread has its own sequence.
 fn number() -> u64 {
-    let state = match CHANCE.get() {
-        0 => BESIDE.fetch_add(0x5851_f42d_4c95_7f2e, Ordering::Relaxed),
-        state => state,
-    };
-    let state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    CHANCE.set(state);
-    let mut mixed = state;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
+    let seed = || BESIDE.fetch_add(0x5851_f42d_4c95_7f2e, Ordering::Relaxed);
+    let mut dice = DICE.take().unwrap_or_else(|| Dice::new(seed()));
+    let number = dice.number();
+    DICE.set(Some(dice));
+    number
 }

@@ -9,9 +9,10 @@
     reason = "this is test code, whose fields the tests set directly, and it prints what a run has seen"
 )]
 
-pub mod dice;
 pub mod faults;
 pub mod key;
 pub mod model;
 pub mod store;
 pub mod world;
+
+pub use tenure_dice::Dice;

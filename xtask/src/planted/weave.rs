@@ -12,6 +12,8 @@ pub const VARIABLE: &str = "TENURE_PLANTED";
 /// The model world, relative to the core's directory. The core's tests need it, and some bugs are
 /// planted in it.
 const WORLD: &str = "../tests/world";
+/// The random generator, without which the model world does not build.
+const DICE: &str = "../tests/dice";
 
 /// The crate roots that the switch is written into.
 const ROOTS: &[&str] = &["src/lib.rs", "../tests/world/src/lib.rs"];
@@ -105,16 +107,18 @@ pub fn copy_with(
     write(&directory.join("Cargo.lock"), &lock)
 }
 
-/// The files of the core and of the model world, with paths relative to the core's directory.
+/// The files of the core and of what its tests need, with paths relative to the core's directory.
 fn files(root: &Path) -> Result<Vec<source::SourceFile>, String> {
     let read = |directory: &Path| {
         source::files(directory).map_err(|error| format!("{}: {error}", directory.display()))
     };
     let core = root.join("core");
     let mut files = read(&core)?;
-    for mut file in read(&core.join(WORLD))? {
-        file.path = format!("{WORLD}/{}", file.path);
-        files.push(file);
+    for directory in [WORLD, DICE] {
+        for mut file in read(&core.join(directory))? {
+            file.path = format!("{directory}/{}", file.path);
+            files.push(file);
+        }
     }
     Ok(files)
 }

@@ -1,7 +1,7 @@
 //! The faults of a run. They are drawn from the seed in advance, so that a replay can skip some.
 
 use super::kinds::{FAULTS, FaultKind};
-use crate::dice::Dice;
+use crate::Dice;
 use tenure_core::Millis;
 
 /// One fault, and the pause after it.

@@ -1,7 +1,7 @@
 //! The world of a seed: policy, intervals, size and clock drift.
 
 use crate::{
-    dice::Dice,
+    Dice,
     store::Flavor,
     world::{Setup, World, policy},
 };

@@ -27,7 +27,7 @@ pub use network::{Place, Weather};
 pub use setup::{Setup, policy, service};
 pub use stores::node_of;
 
-use crate::dice::Dice;
+use crate::Dice;
 use checks::Checks;
 use items::Items;
 use log::Log;

@@ -2,7 +2,7 @@
 //! a gap.
 
 use super::World;
-use crate::dice::Dice;
+use crate::Dice;
 use std::collections::BTreeMap;
 use tenure_core::{Event, Key, Record, Revision, Ring, State};
 

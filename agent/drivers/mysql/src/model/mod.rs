@@ -40,7 +40,7 @@ use tenure_core::store::{
     Upkeep,
 };
 use tenure_core::{Endpoint, Epoch, Millis, Moment, Policy, Position};
-use tenure_world::dice::Dice;
+use tenure_world::Dice;
 use tenure_world::model::{At, Model};
 use tenure_world::store::Store;
 use tenure_world::world::World;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_world::dice::Dice;
+use tenure_world::Dice;
 
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::Gtids;
