@@ -163,13 +163,8 @@ pub async fn a_replica_that_applies_too_late_gets_no_reads(dialect: Dialect) {
 }
 
 async fn passes_check(agent: std::net::SocketAddr) -> std::io::Result<bool> {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    let (mut stream, mut answer) = (tokio::net::TcpStream::connect(agent).await?, String::new());
-    stream
-        .write_all(b"GET /replica/mysql-server HTTP/1.0\r\n\r\n")
-        .await?;
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer.contains(" 200 "))
+    let answer = testkit::http::get(agent, "/replica/mysql-server").await?;
+    Ok(answer.status() == 200)
 }
 
 /// Runs a statement that locks a table on a replica, outside the binary log.

@@ -1,6 +1,5 @@
 //! Unmodified clients follow a real Redis through a switchover and a failover.
 
-use std::io::Read as _;
 use std::net::SocketAddr;
 
 use testkit::cluster::Options;
@@ -10,7 +9,7 @@ use testkit::process::Process;
 use testkit::redis::apps::{App, MORE, USUAL};
 use testkit::redis::link;
 use testkit::store::Store as _;
-use testkit::tools;
+use testkit::{http, tools};
 
 use super::rig::{ADDRESS, Raw, Rig, WAIT, dig, free, plain, shows};
 
@@ -109,13 +108,12 @@ impl Programs {
         let status = format!(
             "master_status{{master_address=\"{primary}\",master_name=\"mymaster\",master_status=\"ok\"}} 1"
         );
-        shows(&status, || {
-            let (mut http, mut page) = (Raw::open(self.exporter.1), String::new());
-            http.send(b"GET /metrics HTTP/1.0\r\n\r\n");
-            http.0.read_to_string(&mut page).expect("a page");
-            page
-        })
-        .await;
+        let exported = WAIT.until(&status, async || {
+            let answer = http::get(self.exporter.1, "/metrics").await;
+            let page = answer.expect("a page").into_body();
+            page.contains(&status).then_some(()).ok_or(page)
+        });
+        exported.await.expect("the exporter follows");
     }
 }
 

@@ -19,6 +19,7 @@ mod error;
 pub mod failover;
 pub mod faulty_proxy;
 pub mod flood;
+pub mod http;
 pub mod launcher;
 pub mod linearizability;
 pub mod mariadb;

@@ -6,13 +6,13 @@ use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::{Request, Version, header};
 use tenure_client::copies::CopiesStatus;
 use tenure_client::{Client, Consistency, Copies, Credentials};
 use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{CopiesPolicy, Health, Millis, Policy, ServiceName};
 use tenure_identity::Presented;
 use tenure_proto::net::{Security, Wire};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 
@@ -21,7 +21,7 @@ use super::operator;
 use crate::cluster::{Cluster, Options, Timing};
 use crate::failover::network::{Host, Network};
 use crate::process::{self, Process};
-use crate::{tools, wait::Wait};
+use crate::{http, tools, wait::Wait};
 
 /// The service of files. It has the name of its driver.
 pub const FILES: &str = "files";
@@ -548,33 +548,20 @@ impl Application {
         item: &str,
         data: &[u8],
     ) -> Result<(u16, Vec<u8>), String> {
-        let exchange = async {
-            let (mut wire, mut answer) = (self.connect(at).await?, Vec::new());
-            let head = format!(
-                "{method} /{item} HTTP/1.0\r\ncontent-length: {}\r\n\r\n",
-                data.len()
-            );
-            wire.write_all(&[head.as_bytes(), data].concat()).await?;
-            wire.flush().await?;
-            wire.read_to_end(&mut answer).await.map(|_| answer)
-        };
+        // HTTP/1.0 needs no `Host` header.
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("/{item}"))
+            .version(Version::HTTP_10)
+            .header(header::CONTENT_LENGTH, data.len())
+            .body(data.to_vec().into())
+            .map_err(|why| why.to_string())?;
+        let exchange = async { http::exchange(self.connect(at).await?, request).await };
         let answer = tokio::time::timeout(Duration::from_secs(30), exchange).await;
-        let mut answer = answer
+        let answer = answer
             .map_err(|why| why.to_string())?
             .map_err(|why| why.to_string())?;
-        let end = answer
-            .windows(4)
-            .position(|window| window == b"\r\n\r\n")
-            .ok_or("the head is cut short")?;
-        let (body, head) = (answer.split_off(end + 4), String::from_utf8_lossy(&answer));
-        let length = head
-            .lines()
-            .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-        let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
-        status
-            .filter(|_| length.is_none_or(|length: usize| length == body.len()))
-            .map(|status| (status, body))
-            .ok_or_else(|| "the body is cut short".to_owned())
+        Ok((answer.status().as_u16(), answer.into_body().into()))
     }
 }
 
