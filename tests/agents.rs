@@ -137,7 +137,7 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
     );
     let (_, forecasts) = admin.what_if_lost(&node(1)).await.expect("a forecast");
     assert!(
-        matches!(&forecasts[..], [it] if it.decision.is_err()),
+        matches!(&forecasts[..], [forecast] if forecast.decision.is_err()),
         "{forecasts:?}"
     );
 

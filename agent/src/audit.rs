@@ -86,15 +86,19 @@ impl Audit {
             }
         }
         for record in records.values() {
-            let Record::Instance(it) = record else {
+            let Record::Instance(instance) = record else {
                 continue;
             };
-            let is_standby = it.preference > 0 && !it.report.facts.never_primary;
-            if it.node == self.node {
+            let is_standby = instance.preference > 0 && !instance.report.facts.never_primary;
+            if instance.node == self.node {
                 others.is_standby = is_standby;
-                others.is_serving = it.report.health.serves();
-            } else if it.report.health.serves() && (is_standby || others.primary == Some(it.node)) {
-                others.endpoints.insert(it.node, it.endpoint.clone());
+                others.is_serving = instance.report.health.serves();
+            } else if instance.report.health.serves()
+                && (is_standby || others.primary == Some(instance.node))
+            {
+                others
+                    .endpoints
+                    .insert(instance.node, instance.endpoint.clone());
             }
         }
         others

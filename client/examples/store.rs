@@ -55,7 +55,7 @@ impl State {
         self.acks = 0;
         for replica in &self.replicas {
             let answer = timeout(WITHIN, ask(replica, &line)).await;
-            self.acks += usize::from(matches!(answer, Ok(Ok(it)) if it == "OK\n"));
+            self.acks += usize::from(matches!(answer, Ok(Ok(reply)) if reply == "OK\n"));
         }
     }
 

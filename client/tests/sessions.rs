@@ -109,8 +109,8 @@ async fn next(sessions: &mut Sessions) -> Grant {
 /// The servers that a heartbeat has reached.
 fn heard(inner: &fake::Inner, sequence: u64) -> BTreeSet<usize> {
     let beats = inner.beats.iter();
-    let it = beats.filter(|(_, beat)| beat.sequence == sequence);
-    it.map(|(at, _)| *at).collect()
+    let matching = beats.filter(|(_, beat)| beat.sequence == sequence);
+    matching.map(|(at, _)| *at).collect()
 }
 
 #[tokio::test]

@@ -88,7 +88,9 @@ impl State {
         let (era, service) = (self.era(), self.services().get(&now.service));
         let next = era.epoch_after(now.epoch);
         match service.map(|service| service.policy) {
-            Some(crate::Policy::Primary(it)) if it.stateless => next.max(Epoch(era.floor())),
+            Some(crate::Policy::Primary(primary)) if primary.stateless => {
+                next.max(Epoch(era.floor()))
+            }
             _ => next,
         }
     }

@@ -63,15 +63,15 @@ impl World {
     /// When a record was last changed.
     pub fn at(&self, key: &Key) -> Revision {
         match self.state.get(key) {
-            Some(Record::Settings(it)) => it.modified,
-            Some(Record::Server(it)) => it.modified,
-            Some(Record::Node(it)) => it.modified,
-            Some(Record::Service(it)) => it.modified,
-            Some(Record::Assignment(it)) => it.modified,
-            Some(Record::Instance(it)) => it.modified,
-            Some(Record::Pin(it)) => it.modified,
-            Some(Record::Automation(it)) => it.modified,
-            Some(Record::Pause(it)) => it.modified,
+            Some(Record::Settings(settings)) => settings.modified,
+            Some(Record::Server(server)) => server.modified,
+            Some(Record::Node(node)) => node.modified,
+            Some(Record::Service(service)) => service.modified,
+            Some(Record::Assignment(assignment)) => assignment.modified,
+            Some(Record::Instance(instance)) => instance.modified,
+            Some(Record::Pin(pin)) => pin.modified,
+            Some(Record::Automation(automation)) => automation.modified,
+            Some(Record::Pause(pause)) => pause.modified,
             Some(
                 Record::History(_)
                 | Record::Client(_)

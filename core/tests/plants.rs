@@ -120,13 +120,13 @@ pub const THINGS: &[Plant] = &[
         state.delete(&Key::Instance(service("sql"), NodeId(1)));
     }),
     (&[5], "a service without assignment", |state| {
-        let it = Service {
+        let planted = Service {
             name: service("new"),
             policy: Policy::default_for(ServiceKind::Primary),
             created: Revision(1),
             modified: Revision(1),
         };
-        state.put(Record::Service(Arc::new(it)));
+        state.put(Record::Service(Arc::new(planted)));
     }),
     (&[5], "a primary of peers", |state| {
         let key = Key::Service(service("sql"));

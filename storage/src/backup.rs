@@ -329,10 +329,10 @@ impl<R: Read> Frames<R> {
         self.file.read_exact(&mut bytes)?;
         self.hasher.update(&length.to_le_bytes()).update(&bytes);
         match chunk::decode(&bytes) {
-            Ok(it) if it.number == number => Ok((it.kind, it.body.to_vec())),
-            Ok(it) => Err(damaged(format!(
+            Ok(chunk) if chunk.number == number => Ok((chunk.kind, chunk.body.to_vec())),
+            Ok(chunk) => Err(damaged(format!(
                 "chunk {} is in the place of chunk {number}",
-                it.number
+                chunk.number
             ))),
             Err(why) => Err(damaged(format!("in chunk {number}, {why}"))),
         }
@@ -365,10 +365,13 @@ impl<R: Read> Frames<R> {
                 let opened = part::open(key, value.unwrap_or_default()).map_err(damaged)?;
                 tally.add(opened.crc);
                 match joiner.take(key, &opened).map_err(newer)? {
-                    Some(Record::Settings(it))
-                        if it.feature_level > Settings::FEATURE_LEVEL_SUPPORTED =>
+                    Some(Record::Settings(settings))
+                        if settings.feature_level > Settings::FEATURE_LEVEL_SUPPORTED =>
                     {
-                        return Err(newer(format!("it has feature level {}", it.feature_level)));
+                        return Err(newer(format!(
+                            "it has feature level {}",
+                            settings.feature_level
+                        )));
                     }
                     record => record.into_iter().for_each(&mut take),
                 }

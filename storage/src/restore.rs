@@ -55,9 +55,10 @@ impl Backup {
             for entry in store.log.reader().try_get_log_entries(range).await? {
                 let index = LogIndex(entry.log_id.index);
                 match entry.payload {
-                    EntryPayload::Normal(it) => drop(
-                        state.apply(index, &decode_applicable(&it.0).map_err(io::Error::other)?),
-                    ),
+                    EntryPayload::Normal(command) => drop(state.apply(
+                        index,
+                        &decode_applicable(&command.0).map_err(io::Error::other)?,
+                    )),
                     EntryPayload::Blank | EntryPayload::Membership(_) => state.skip(index),
                 }
             }

@@ -328,7 +328,7 @@ fn checkpoints() -> impl Strategy<Value = Checkpoint> {
         // Everything up to there was purged.
         3 => at.prop_map(|last| Checkpoint { last, purged: last, ..Checkpoint::default() }),
         1 => states().prop_map(|state| {
-            if let WalRecord::Checkpoint(it) = state { it } else { Checkpoint::default() }
+            if let WalRecord::Checkpoint(checkpoint) = state { checkpoint } else { Checkpoint::default() }
         }),
     ]
 }

@@ -216,7 +216,7 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         .await;
     for record in listed.expect("records").records {
         assert!(
-            !matches!(record, Record::Server(it) if it.directory_id > Some(0)),
+            !matches!(record, Record::Server(server) if server.directory_id > Some(0)),
             "clients see the id of a data directory"
         );
     }

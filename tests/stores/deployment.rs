@@ -614,7 +614,7 @@ impl<S: Kind> Deployment<S> {
 
     /// Waits until the leader says this of a replica.
     pub async fn replica_is(&self, node: u64, state: tenure_core::decision::ReplicaState) {
-        let is_it = |fact: &Fact| matches!(fact, Fact::Replica(it) if it.node == node_name(node) && it.state == state);
+        let is_it = |fact: &Fact| matches!(fact, Fact::Replica(replica) if replica.node == node_name(node) && replica.state == state);
         let said = async || self.explained().await.facts.iter().any(is_it).then_some(());
         self.until(&format!("node {node} is {state:?}"), said).await;
     }

@@ -209,7 +209,7 @@ pub async fn run<S: Kind, A: Act<S>>(
         deployment.whole().await;
         let (primary, now) = deployment.primary().await;
         let may_move = matches!(act, Switchover | KillPrimary | KillWhilePaused)
-            || matches!(act, Own(it) if it.may_move());
+            || matches!(act, Own(own) if own.may_move());
         assert!(
             may_move || now == epoch,
             "{act:?} moved the primary: {:?}",

@@ -100,8 +100,12 @@ pub(super) async fn scrape(context: &CheckContext) -> Option<String> {
         .iter()
         .for_each(|report| page.put_proxy(report));
     if let Some(joined) = joined {
-        for it in joined.session_states.now() {
-            page.put(CONNECTED, &[("server", &it.api)], flag(it.server.is_some()));
+        for session in joined.session_states.now() {
+            page.put(
+                CONNECTED,
+                &[("server", &session.api)],
+                flag(session.server.is_some()),
+            );
         }
         let services: Vec<ServiceName> = joined.shared.lock().seen.keys().cloned().collect();
         for service in &services {

@@ -320,7 +320,7 @@ impl Show<'_> {
             .kill_on_drop(true)
             .output();
         match ran.await {
-            Ok(it) => String::from_utf8_lossy(&[it.stdout, it.stderr].concat())
+            Ok(output) => String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
                 .trim_end()
                 .to_owned(),
             Err(why) => format!("cannot run {}: {why}", self.deployment.tenure.display()),

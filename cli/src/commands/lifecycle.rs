@@ -367,35 +367,42 @@ fn primaries_on<'a>(
 }
 
 pub(super) async fn activate(args: LifecycleArgs, context: &Context) -> Result<Exit, CommandError> {
-    let mut it = Changing::read(args, context).await?;
-    let done = it.set(Lifecycle::Active, false).await?;
+    let mut changing = Changing::read(args, context).await?;
+    let done = changing.set(Lifecycle::Active, false).await?;
     context.done(&DoneView::new(
-        format!("Node {} is active, and can be given roles.", it.node.name),
+        format!(
+            "Node {} is active, and can be given roles.",
+            changing.node.name
+        ),
         done,
     ))
 }
 
 pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, CommandError> {
-    let mut it = Changing::read(args.change, context).await?;
-    let state = if it.node.lifecycle == Lifecycle::Draining {
+    let mut changing = Changing::read(args.change, context).await?;
+    let state = if changing.node.lifecycle == Lifecycle::Draining {
         "was draining already"
     } else {
         "is draining"
     };
-    let done = it.drain(args.accept_loss).await?;
+    let done = changing.drain(args.accept_loss).await?;
     let progress = match args.no_wait {
-        true => it.look().await?,
-        false => it.wait(|progress| progress.remaining().is_empty()).await?,
+        true => changing.look().await?,
+        false => {
+            changing
+                .wait(|progress| progress.remaining().is_empty())
+                .await?
+        }
     };
     let what = if progress.remaining().is_empty() {
         format!(
             "{state}, and has no primaries or copies left. To put it back into use, run `tenure node activate {}`.",
-            it.node.name
+            changing.node.name
         )
     } else {
         format!("{state}, but is not empty yet. The drain continues in the background.")
     };
-    it.tell(&what, done, &progress)?;
+    changing.tell(&what, done, &progress)?;
     Ok(Exit::ok_if(args.no_wait || progress.remaining().is_empty()))
 }
 
@@ -405,54 +412,54 @@ pub(super) async fn maintenance(
     args: LifecycleArgs,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let (mut it, mut progress) = (Changing::read(args, context).await?, Progress::default());
+    let (mut changing, mut progress) = (Changing::read(args, context).await?, Progress::default());
     // Copies stay on a node under maintenance.
-    it.holding.clear();
-    if !it.primaries.is_empty() {
-        let done = it.drain(false).await?;
-        progress = it.wait(|progress| progress.left.is_empty()).await?;
+    changing.holding.clear();
+    if !changing.primaries.is_empty() {
+        let done = changing.drain(false).await?;
+        progress = changing.wait(|progress| progress.left.is_empty()).await?;
         if !progress.left.is_empty() {
             let what = "is draining and not in maintenance yet, because it still has primaries. Run this command again \
                  to continue.";
-            return it.tell(what, done, &progress).map(|()| Exit::Warning);
+            return changing.tell(what, done, &progress).map(|()| Exit::Warning);
         }
     }
-    let done = it.set(Lifecycle::Maintenance, false).await?;
+    let done = changing.set(Lifecycle::Maintenance, false).await?;
     let what = format!(
         "is in maintenance. When the work is done, run `tenure node activate {}`.",
-        it.node.name
+        changing.node.name
     );
-    it.tell(&what, done, &progress).map(|()| Exit::Ok)
+    changing.tell(&what, done, &progress).map(|()| Exit::Ok)
 }
 
 pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, CommandError> {
-    let mut it = Changing::read(args.change, context).await?;
+    let mut changing = Changing::read(args.change, context).await?;
     // An active node would get new copies, and would register the instances again that are removed
     // below. Draining prevents both. A joining node cannot drain, and does neither: it never had an
     // agent.
-    if !it.holding.is_empty() && it.node.lifecycle != Lifecycle::Joining {
-        it.drain(args.accept_loss).await?;
+    if !changing.holding.is_empty() && changing.node.lifecycle != Lifecycle::Joining {
+        changing.drain(args.accept_loss).await?;
         let progress = match args.accept_loss {
-            true => it.look().await?,
-            false => it.wait(|progress| progress.copies.is_empty()).await?,
+            true => changing.look().await?,
+            false => changing.wait(|progress| progress.copies.is_empty()).await?,
         };
         if !args.accept_loss && !progress.copies.is_empty() {
-            let (name, left) = (&it.node.name, progress.remaining().join(" "));
+            let (name, left) = (&changing.node.name, progress.remaining().join(" "));
             let why = format!(
                 "node {name} is draining and not removed yet. {left} Run this command again to continue"
             );
             return Err(CommandError::new(OpsErrorKind::Blocked, why));
         }
     }
-    for service in &it.holding {
-        it.take_away(service, args.accept_loss).await?;
+    for service in &changing.holding {
+        changing.take_away(service, args.accept_loss).await?;
     }
     let command = Command::RemoveNode {
-        node: it.node.id.into(),
-        expected: it.args.expected.or(it.node.modified),
-        reason: it.args.why.reason,
+        node: changing.node.id.into(),
+        expected: changing.args.expected.or(changing.node.modified),
+        reason: changing.args.why.reason,
     };
     context
-        .execute(format!("Removed node {}.", it.node.name), command)
+        .execute(format!("Removed node {}.", changing.node.name), command)
         .await
 }

@@ -25,11 +25,11 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
     let now = &reply.answer;
     // The endpoint comes first, because scripts cut it out.
     context.out.show(&reply, || match &now.primary {
-        Some(it) => escape(&format!(
+        Some(primary) => escape(&format!(
             "{} epoch {} node {}",
-            dash(it.endpoint.as_ref()),
+            dash(primary.endpoint.as_ref()),
             now.epoch,
-            it.node
+            primary.node
         )),
         None => format!("{} has no primary (epoch {})", now.service, now.epoch),
     })?;
@@ -37,8 +37,11 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
         .findings
         .iter()
         .filter(|finding| finding.severity > Severity::Warning);
-    for it in outages.filter(|_| now.primary.is_some()) {
-        remark(&format!("{} [{}] {}", it.severity, it.runbook, it.what));
+    for outage in outages.filter(|_| now.primary.is_some()) {
+        remark(&format!(
+            "{} [{}] {}",
+            outage.severity, outage.runbook, outage.what
+        ));
     }
     Ok(match reply.status {
         Severity::Ok | Severity::Warning => Exit::Ok,

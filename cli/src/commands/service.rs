@@ -213,7 +213,7 @@ async fn add(
 /// The message for a new service, with the next step.
 fn added(name: &ServiceName, policy: Policy) -> String {
     let added = format!("Added service {name} (kind={}).", policy.kind());
-    if matches!(policy, Policy::Primary(it) if !it.stateless) {
+    if matches!(policy, Policy::Primary(primary) if !primary.stateless) {
         return format!(
             "{added} Next, choose its first primary with `tenure service start {name} --on NODE`."
         );

@@ -136,7 +136,7 @@ async fn of_cluster(context: &Context) -> Vec<Part> {
         Err(why) => return vec![("cluster.txt".to_owned(), why.to_string())],
     };
     let status = timeout(PART_WITHIN, ops.status()).await;
-    let leads = matches!(&status, Ok(Ok(it)) if it.leader.is_some());
+    let leads = matches!(&status, Ok(Ok(status)) if status.leader.is_some());
     let ops: &Ops = &if leads { ops } else { ops.stale() };
     let status = ("status.json".to_owned(), text(status));
     let (nodes, services, cluster, history, versions) = tokio::join!(

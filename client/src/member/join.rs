@@ -109,7 +109,7 @@ pub(crate) async fn join_alone(client: &Client, spec: &NodeSpec) -> Result<Joine
     let began = tokio::time::Instant::now();
     let is_alive = |reject: &Reject| matches!(reject.values.detail, Some(Detail::AgentHeard(silent)) if began.elapsed() > Duration::from_millis(silent.0) + OUTLIVES);
     join_unless(client, spec, |error| {
-        is_denied(error) || matches!(error, Error::Rejected(it) if is_alive(it))
+        is_denied(error) || matches!(error, Error::Rejected(rejection) if is_alive(rejection))
     })
     .await
 }

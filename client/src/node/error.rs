@@ -70,7 +70,9 @@ impl NodeError {
 
     pub(super) fn of_join(error: JoinError, node: &NodeName, services: &[ServiceName]) -> Self {
         match error {
-            JoinError::Refused(Error::Rejected(it)) if it.code == RejectCode::NodeIsHeard => {
+            JoinError::Refused(Error::Rejected(rejection))
+                if rejection.code == RejectCode::NodeIsHeard =>
+            {
                 Self::Taken(node.clone())
             }
             JoinError::Refused(error @ Error::Refused { .. }) => {
@@ -91,9 +93,9 @@ impl NodeError {
         has_joined: bool,
     ) -> Option<Self> {
         match problem {
-            RegistrationProblem::Removed(it) => Some(Self::Removed {
+            RegistrationProblem::Removed(removal) => Some(Self::Removed {
                 node: node.clone(),
-                reason: it.reason.clone(),
+                reason: removal.reason.clone(),
             }),
             // The removal also ends the node's right to watch, and that may come before the record
             // that says so.
@@ -123,8 +125,8 @@ impl NodeError {
                  `tenure access set node {node} allow={service}`"
             ))),
             // The node's first heartbeat changes the record too. The registrar then tries again.
-            RegistrationProblem::Command(_, Error::Rejected(it))
-                if it.code == RejectCode::Changed =>
+            RegistrationProblem::Command(_, Error::Rejected(rejection))
+                if rejection.code == RejectCode::Changed =>
             {
                 None
             }

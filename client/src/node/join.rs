@@ -373,11 +373,11 @@ fn check_name(client: &Client, config: &NodeConfig, records: &[Record]) -> Resul
     // The join would tell the leader that every earlier process of the node has stopped, such as an
     // agent's Redis.
     for record in records {
-        if let Record::Instance(it) = record
-            && Some(it.node) == own
-            && !config.instances.contains_key(&it.service)
+        if let Record::Instance(instance) = record
+            && Some(instance.node) == own
+            && !config.instances.contains_key(&instance.service)
         {
-            let service = &it.service;
+            let service = &instance.service;
             return Err(NodeError::Invalid(format!(
                 "node {name} also runs {service}, which this process does not. If another process, such as an agent, \
                  runs {service} there, give this process a node name of its own. If {service} is gone from that node \
@@ -390,10 +390,10 @@ fn check_name(client: &Client, config: &NodeConfig, records: &[Record]) -> Resul
 
 fn policy_of(service: &ServiceName, records: &[Record]) -> Option<Policy> {
     records.iter().find_map(|record| {
-        let Record::Service(it) = record else {
+        let Record::Service(found) = record else {
             return None;
         };
-        (it.name == *service).then_some(it.policy)
+        (found.name == *service).then_some(found.policy)
     })
 }
 
@@ -402,7 +402,7 @@ fn is_peer(service: &ServiceName, wanted: &Wanted, records: &[Record]) -> Result
     let policy = policy_of(service, records);
     let has_store = wanted.slot.is_none();
     let why = match policy.ok_or_else(|| NodeError::NoService(service.clone()))? {
-        Policy::Primary(it) if it.stateless != has_store => return Ok(false),
+        Policy::Primary(primary) if primary.stateless != has_store => return Ok(false),
         Policy::Peers(_) if !has_store && wanted.endpoint.is_some() => return Ok(true),
         Policy::Primary(_) if has_store => {
             "is stateless, so Tenure would not protect its data. Add the service without stateless=true"

@@ -78,12 +78,12 @@ impl Drop for Lease {
         let is_in_time = self.is_renewable();
         self.slot.send_modify(|slot| {
             self.validity.revoke();
-            if matches!(&slot.lease_state, LeaseState::Holds(it) if it.epoch() == self.epoch()) {
+            if matches!(&slot.lease_state, LeaseState::Holds(lease) if lease.epoch() == self.epoch()) {
                 if is_in_time && !slot.was_cut_short {
                     slot.resign();
                 }
                 slot.lease_state = next;
-                if matches!(&slot.offer, Offer::Primary(it) if it.epoch() == self.epoch()) {
+                if matches!(&slot.offer, Offer::Primary(offered) if offered.epoch() == self.epoch()) {
                     slot.set_offer(Offer::Idle);
                 }
             }

@@ -105,7 +105,8 @@ impl Ops {
                 expected: found.modified,
             };
             match self.client.admin().execute(command).await {
-                Err(Error::Rejected(it)) if it.code == tenure_core::RejectCode::NotFound => {}
+                Err(Error::Rejected(rejection))
+                    if rejection.code == tenure_core::RejectCode::NotFound => {}
                 removed => drop(removed?),
             }
         }

@@ -460,15 +460,17 @@ impl NamedRecord {
 impl RecordView {
     fn of(state: &State, record: Record) -> Option<Self> {
         Some(match record {
-            Record::Settings(it) => Self::Settings(it),
-            Record::Server(it) => Self::Server(it),
-            Record::Node(it) => Self::Node(it),
-            Record::Service(it) => Self::Service(ServiceView::new(state, &it)),
-            Record::Assignment(it) => Self::Assignment(AssignmentView::new(state, &it)),
-            Record::Instance(it) => Self::Instance(InstanceView::new(state, &it)),
-            Record::Pin(it) => Self::Pin(PinView::new(state, &it)),
-            Record::Automation(it) => Self::Automation(it),
-            Record::Pause(it) => Self::Pause(PauseView::new(state, &it)),
+            Record::Settings(settings) => Self::Settings(settings),
+            Record::Server(server) => Self::Server(server),
+            Record::Node(node) => Self::Node(node),
+            Record::Service(service) => Self::Service(ServiceView::new(state, &service)),
+            Record::Assignment(assignment) => {
+                Self::Assignment(AssignmentView::new(state, &assignment))
+            }
+            Record::Instance(instance) => Self::Instance(InstanceView::new(state, &instance)),
+            Record::Pin(pin) => Self::Pin(PinView::new(state, &pin)),
+            Record::Automation(automation) => Self::Automation(automation),
+            Record::Pause(pause) => Self::Pause(PauseView::new(state, &pause)),
             Record::History(_)
             | Record::Client(_)
             | Record::Receipt(_)

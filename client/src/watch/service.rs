@@ -25,7 +25,7 @@ pub(crate) async fn watch_service(
     let seen = view.get(&Key::Service(name.clone()));
     // The watched server may lag, so only a linearizable read can prove a mistake. That read needs
     // a leader, and a program with the right name must be able to start without one.
-    if !matches!(seen, Some(Record::Service(it)) if it.kind() == kind) {
+    if !matches!(seen, Some(Record::Service(record)) if record.kind() == kind) {
         let state = client.ops().service_state(&name).await?;
         let service = find_service(&state, &name)?;
         if service.kind() != kind {

@@ -44,8 +44,10 @@ impl Registry {
     pub(crate) fn put(&mut self, record: AccessRecord) {
         match record {
             AccessRecord::Cas(all) => self.cas = all,
-            AccessRecord::Identity(it) => drop(self.identities.insert(it.principal.clone(), it)),
-            AccessRecord::Invite(it) => drop(self.invites.insert(it.id, it)),
+            AccessRecord::Identity(identity) => {
+                drop(self.identities.insert(identity.principal.clone(), identity))
+            }
+            AccessRecord::Invite(invite) => drop(self.invites.insert(invite.id, invite)),
         }
     }
 

@@ -95,8 +95,8 @@ impl EarlierRuns {
     /// an instance that is at `position` now.
     pub fn covered_by(&self, position: &Position) -> Position {
         match &self.present {
-            Some(it) if position.covers(&it.began_at) => it.began_at.clone(),
-            Some(it) if it.is_released => Position::Empty,
+            Some(present) if position.covers(&present.began_at) => present.began_at.clone(),
+            Some(present) if present.is_released => Position::Empty,
             Some(_) | None => Position::Unknown,
         }
     }

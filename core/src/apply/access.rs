@@ -221,10 +221,10 @@ fn changeable(change: &Change<'_>, of: &Principal) -> Result<(Subject, Identity)
     let subject = change.state.subject(of);
     match change.state.access.identities.get(of) {
         None => Err(Reject::new(RejectCode::NotFound, subject)),
-        Some(it) if it.rights.role == AccessRole::Server => {
+        Some(identity) if identity.rights.role == AccessRole::Server => {
             Err(Reject::new(RejectCode::Invalid, subject))
         }
-        Some(it) => Ok((subject, (**it).clone())),
+        Some(identity) => Ok((subject, (**identity).clone())),
     }
 }
 

@@ -117,10 +117,10 @@ fn access_event(state: &State, what: &AccessCommand) -> Option<Event> {
         AccessCommand::AddCa { .. } => Event::Changed(Subject::Ca),
         AccessCommand::RetireCas { .. } => Event::RotationFinished,
         AccessCommand::BindServer { id, .. } => Event::Enrolled(Subject::Server(*id)),
-        AccessCommand::Invite(it) => Event::Invited {
-            role: it.rights.role,
-            name: it.name.clone(),
-            uses: it.uses,
+        AccessCommand::Invite(invite) => Event::Invited {
+            role: invite.rights.role,
+            name: invite.name.clone(),
+            uses: invite.uses,
         },
         AccessCommand::Withdraw(_) => Event::Revoked(Subject::Invite),
         AccessCommand::Redeem { invite, key, .. } => {

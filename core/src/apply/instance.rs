@@ -120,7 +120,7 @@ fn check_endpoint(
     let kind = |service: &ServiceName| state.services().get(service).map(|service| service.kind());
     let has_data = |service: &ServiceName| {
         let policy = state.services().get(service).map(|service| service.policy);
-        matches!(policy, Some(crate::Policy::Primary(it)) if !it.stateless)
+        matches!(policy, Some(crate::Policy::Primary(primary)) if !primary.stateless)
     };
     let clashes = |(service, _): &&(ServiceName, NodeId)| match kind(name) {
         Some(ServiceKind::Primary) => has_data(name) && has_data(service),

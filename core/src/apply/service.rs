@@ -204,7 +204,7 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ap
 /// Promise 1: a later stateless service of this name begins by itself, and knows of no primary to
 /// fence.
 fn check_stopped(state: &State, service: &Service) -> Result<(), Reject> {
-    let is_stateless = matches!(service.policy, Policy::Primary(it) if it.stateless);
+    let is_stateless = matches!(service.policy, Policy::Primary(policy) if policy.stateless);
     let primary = state
         .assignment(&service.name)
         .and_then(|assignment| assignment.primary);

@@ -226,9 +226,9 @@ fn no_candidate(input: &FailoverInput<'_>) -> Blocker {
         return Blocker::NoCandidate { excluded };
     };
     match candidates.find(|candidate| candidate.node == node) {
-        Some(it) => Blocker::Unfit {
-            node: it.name.clone(),
-            why: why(it),
+        Some(candidate) => Blocker::Unfit {
+            node: candidate.name.clone(),
+            why: why(candidate),
         },
         None => Blocker::NoInstance {
             service: input.assignment.service.clone(),

@@ -496,14 +496,14 @@ fn after_gap(service: &ServiceName, gap: &ProofGap) -> String {
             .to_owned();
     }
     if let ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing } = gap
-        && let Some(it) = missing
+        && let Some(replica) = missing
             .iter()
             .find(|missing| missing.why == Unusable::NoPosition)
     {
         return format!(
             "Check the database and its agent on {}, because its position may complete the proof. If it cannot be \
              repaired, follow the runbook.",
-            it.node
+            replica.node
         );
     }
     let first = if code == RunbookCode::CopiesRestarted {
@@ -612,9 +612,9 @@ fn foreseen(gap: &ProofGap) -> String {
 /// Says why these replicas do not count. Those with the same cause share a clause.
 fn unusable(missing: &[Missing]) -> String {
     let mut causes: Vec<Unusable> = Vec::new();
-    for it in missing {
-        if !causes.contains(&it.why) {
-            causes.push(it.why);
+    for replica in missing {
+        if !causes.contains(&replica.why) {
+            causes.push(replica.why);
         }
     }
     let clause = |why: &Unusable| {

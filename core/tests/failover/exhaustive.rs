@@ -128,20 +128,20 @@ const HEALS_WITHIN: Millis = Millis(40_000);
 fn shape(world: &World) -> u64 {
     let now = world.assignment();
     let nodes = world.node_ids().map(|node| {
-        let (it, store) = (world.node(node), world.store(node));
-        let runs = it.agent.is_some() && it.stalled_until <= world.now;
+        let (machine, store) = (world.node(node), world.store(node));
+        let runs = machine.agent.is_some() && machine.stalled_until <= world.now;
         // Use the distance from the current epoch, not the absolute epoch.
         let behind = now.epoch.0.saturating_sub(store.epoch.0);
         let believes = world.believes(node, 0);
         let believes = believes.map(|epoch| now.epoch.0.saturating_sub(epoch.0));
-        let agent = (runs, it.kept.is_some(), it.leaving, believes);
+        let agent = (runs, machine.kept.is_some(), machine.leaving, believes);
         let link = (store.follows, store.linked, behind, store.permits.clone());
         (agent, store.process, store.writable, link)
     });
     let servers = (1..=3).map(|server| {
-        let it = world.server(server);
-        let leads = it.leads == Some(world.term);
-        (it.up, world.is_awake(server), leads)
+        let machine = world.server(server);
+        let leads = machine.leads == Some(world.term);
+        (machine.up, world.is_awake(server), leads)
     });
     let (nodes, servers): (Vec<_>, Vec<_>) = (nodes.collect(), servers.collect());
     let mut hasher = DefaultHasher::new();

@@ -372,15 +372,15 @@ impl Generator<'_> {
 
 fn modified(record: &Record) -> Option<Revision> {
     Some(match record {
-        Record::Settings(it) => it.modified,
-        Record::Server(it) => it.modified,
-        Record::Node(it) => it.modified,
-        Record::Service(it) => it.modified,
-        Record::Assignment(it) => it.modified,
-        Record::Instance(it) => it.modified,
-        Record::Pin(it) => it.modified,
-        Record::Automation(it) => it.modified,
-        Record::Pause(it) => it.modified,
+        Record::Settings(settings) => settings.modified,
+        Record::Server(server) => server.modified,
+        Record::Node(node) => node.modified,
+        Record::Service(service) => service.modified,
+        Record::Assignment(assignment) => assignment.modified,
+        Record::Instance(instance) => instance.modified,
+        Record::Pin(pin) => pin.modified,
+        Record::Automation(automation) => automation.modified,
+        Record::Pause(pause) => pause.modified,
         Record::History(_)
         | Record::Client(_)
         | Record::Receipt(_)

@@ -16,13 +16,13 @@ impl TryFrom<v1::Fault> for Fault {
             Some(Kind::Instance(name)) => {
                 FaultKind::Instance(field::service_name("instance", &name)?)
             }
-            Some(Kind::Unreachable(it)) => FaultKind::Unreachable {
-                service: field::service_name("unreachable.service", &it.service)?,
-                other: node_id("unreachable.node", it.node)?,
+            Some(Kind::Unreachable(unreachable)) => FaultKind::Unreachable {
+                service: field::service_name("unreachable.service", &unreachable.service)?,
+                other: node_id("unreachable.node", unreachable.node)?,
             },
-            Some(Kind::Mismatch(it)) => FaultKind::Mismatch {
-                service: field::service_name("mismatch.service", &it.service)?,
-                other: node_id("mismatch.node", it.node)?,
+            Some(Kind::Mismatch(mismatch)) => FaultKind::Mismatch {
+                service: field::service_name("mismatch.service", &mismatch.service)?,
+                other: node_id("mismatch.node", mismatch.node)?,
             },
         };
         let why = field::note("why", &wire.why)?;

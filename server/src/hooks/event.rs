@@ -105,7 +105,9 @@ impl<'a> Event<'a> {
     pub(super) fn message(&self, state: &State, hook: &HookName) -> Value {
         let (cluster, entry, receipt) = (self.cluster, self.entry, self.receipt(state));
         let loss = match receipt.filter(|receipt| receipt.from.is_some()) {
-            Some(it) if it.account.completeness.is_lossless() => "; no acknowledged write was lost",
+            Some(receipt) if receipt.account.completeness.is_lossless() => {
+                "; no acknowledged write was lost"
+            }
             Some(_) => "; acknowledged writes may be lost",
             None => "",
         };

@@ -70,35 +70,39 @@ mod tests {
 
     #[test]
     fn the_voter_that_heard_a_leader_last_decides() {
-        let (mut it, start) = (Leaderless::default(), Instant::now());
-        it.heard(1, start);
-        it.got_vote(2, Some(150 * MS), start + 200 * MS);
-        it.got_vote(2, Some(900 * MS), start + 201 * MS);
-        assert_eq!(it.leads(2), Some(start + 50 * MS));
-        assert_eq!(it.leads(3), None, "these votes were for another term");
+        let (mut leaderless, start) = (Leaderless::default(), Instant::now());
+        leaderless.heard(1, start);
+        leaderless.got_vote(2, Some(150 * MS), start + 200 * MS);
+        leaderless.got_vote(2, Some(900 * MS), start + 201 * MS);
+        assert_eq!(leaderless.leads(2), Some(start + 50 * MS));
+        assert_eq!(
+            leaderless.leads(3),
+            None,
+            "these votes were for another term"
+        );
     }
 
     #[test]
     fn one_voter_that_cannot_tell_leaves_it_unknown() {
-        let (mut it, start) = (Leaderless::default(), Instant::now());
-        it.heard(1, start);
-        it.got_vote(2, None, start + 200 * MS);
-        it.got_vote(2, Some(150 * MS), start + 200 * MS);
-        assert_eq!(it.leads(2), None);
+        let (mut leaderless, start) = (Leaderless::default(), Instant::now());
+        leaderless.heard(1, start);
+        leaderless.got_vote(2, None, start + 200 * MS);
+        leaderless.got_vote(2, Some(150 * MS), start + 200 * MS);
+        assert_eq!(leaderless.leads(2), None);
     }
 
     #[test]
     fn a_former_leader_cannot_tell_until_it_has_heard_a_later_one() {
-        let (mut it, start) = (Leaderless::default(), Instant::now());
+        let (mut leaderless, start) = (Leaderless::default(), Instant::now());
         assert_eq!(
-            it.own(),
+            leaderless.own(),
             None,
             "it may have acknowledged a leader before it started"
         );
-        it.leads(2);
-        it.heard(1, start);
-        assert_eq!(it.own(), None);
-        it.heard(3, start + MS);
-        assert_eq!(it.own(), Some(start + MS));
+        leaderless.leads(2);
+        leaderless.heard(1, start);
+        assert_eq!(leaderless.own(), None);
+        leaderless.heard(3, start + MS);
+        assert_eq!(leaderless.own(), Some(start + MS));
     }
 }

@@ -212,7 +212,7 @@ async fn next(rows: &mut watch::Receiver<Rows>, reader: &mut Reader) -> Option<S
 fn apply(state: &mut State, events: Vec<Event>) -> BTreeSet<Key> {
     let (mut keys, mut others) = (BTreeSet::new(), BTreeSet::new());
     let endpoint = |state: &State, key: &Key| match state.get(key) {
-        Some(Record::Instance(it)) => Some(it.endpoint.clone()),
+        Some(Record::Instance(instance)) => Some(instance.endpoint.clone()),
         Some(_) | None => None,
     };
     for Event { key, after } in events {

@@ -170,8 +170,8 @@ fn operations(api: &mut Api) {
     api.add(Change, "resume", "End a pause", |ops, request: Resume| async move { ops.resume(&scope(request.service, request.node, request.cluster)?, request.expected).await });
 }
 
-async fn nodes(ops: Ops, it: Nodes) -> Result<Vec<NodeView>, Error> {
-    let which = if it.removed {
+async fn nodes(ops: Ops, request: Nodes) -> Result<Vec<NodeView>, Error> {
+    let which = if request.removed {
         WhichNodes::PresentAndRemoved
     } else {
         WhichNodes::Present
@@ -179,18 +179,18 @@ async fn nodes(ops: Ops, it: Nodes) -> Result<Vec<NodeView>, Error> {
     ops.nodes(which).await
 }
 
-async fn rehearse(ops: Ops, it: Rehearse) -> Result<RehearsalView, Error> {
-    let kind = if it.failover {
+async fn rehearse(ops: Ops, request: Rehearse) -> Result<RehearsalView, Error> {
+    let kind = if request.failover {
         RehearsalKind::Failover
     } else {
         RehearsalKind::Switchover
     };
-    ops.rehearse(&it.service, kind).await
+    ops.rehearse(&request.service, kind).await
 }
 
-async fn items(ops: Ops, it: Items) -> Result<tenure_client::ops::ItemsView, Error> {
-    let limit = limit(it.limit, 100);
-    let which = match (it.item, it.under_replicated, it.after) {
+async fn items(ops: Ops, request: Items) -> Result<tenure_client::ops::ItemsView, Error> {
+    let limit = limit(request.limit, 100);
+    let which = match (request.item, request.under_replicated, request.after) {
         (Some(item), false, None) => Selection::Named(vec![item.0]),
         (None, true, None) => Selection::UnderReplicated { limit },
         (None, false, after) => Selection::All {
@@ -203,16 +203,17 @@ async fn items(ops: Ops, it: Items) -> Result<tenure_client::ops::ItemsView, Err
             ));
         }
     };
-    ops.items(it.service.as_deref(), which).await
+    ops.items(request.service.as_deref(), which).await
 }
 
-async fn plan(ops: Ops, it: Plan) -> Result<tenure_client::ops::PlanView, Error> {
+async fn plan(ops: Ops, request: Plan) -> Result<tenure_client::ops::PlanView, Error> {
     // Parsing a large text here would stall the thread that feeds all pages.
-    let parsed = tokio::task::spawn_blocking(move || topology::parse("topology", &it.topology));
+    let parsed =
+        tokio::task::spawn_blocking(move || topology::parse("topology", &request.topology));
     let parsed = parsed
         .await
         .map_err(|why| Error::Invalid(why.to_string()))?;
-    let unlisted = if it.remove {
+    let unlisted = if request.remove {
         Unlisted::Remove
     } else {
         Unlisted::Keep
@@ -220,16 +221,16 @@ async fn plan(ops: Ops, it: Plan) -> Result<tenure_client::ops::PlanView, Error>
     ops.plan(&parsed?, unlisted).await
 }
 
-async fn pause(ops: Ops, it: Pause) -> Result<tenure_client::ops::DoneView, Error> {
+async fn pause(ops: Ops, request: Pause) -> Result<tenure_client::ops::DoneView, Error> {
     let end = End::of(
-        it.r#for.map(|duration| duration.0),
-        it.until.map(|until| until.0),
+        request.r#for.map(|duration| duration.0),
+        request.until.map(|until| until.0),
     )?;
     ops.pause(
-        &scope(it.service, it.node, it.cluster)?,
+        &scope(request.service, request.node, request.cluster)?,
         end,
-        it.reason,
-        it.expected,
+        request.reason,
+        request.expected,
     )
     .await
 }

@@ -223,7 +223,7 @@ fn tell_applications(
     let (service, file) = (&store.service, AgentFile::read(&setup.home.agent())?);
     let next = &mut setup.report.next;
     let policy = state.services().get(service).map(|service| service.policy);
-    if matches!(policy, Some(Policy::Primary(it)) if it.loss != LossPolicy::Never || it.write_acks == 0)
+    if matches!(policy, Some(Policy::Primary(primary)) if primary.loss != LossPolicy::Never || primary.write_acks == 0)
     {
         next.push(format!("A failover of {service} can lose writes. To prevent that, it needs two replicas, write_acks=1 and loss=never."));
     }

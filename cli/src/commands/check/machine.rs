@@ -135,13 +135,13 @@ pub(super) fn process(
     let identity = credentials
         .exists()
         .then(|| match Credentials::load(credentials) {
-            Ok(it) => Checked::new(
+            Ok(loaded) => Checked::new(
                 Severity::Ok,
                 credentials.display(),
                 format!(
                     "valid credentials for {} of {}",
-                    it.principal(),
-                    it.cluster()
+                    loaded.principal(),
+                    loaded.cluster()
                 ),
             ),
             Err(why) => Checked::new(Critical, "credentials", why),
@@ -168,15 +168,15 @@ fn port(key: &str, address: SocketAddr, listeners: &[pid::Listening]) -> Checked
         .iter()
         .find(|listener| listener.addresses.iter().any(covers));
     let (severity, what) = match (TcpListener::bind(address), listener) {
-        (_, Some(it)) if it.program.starts_with("tenure") => {
+        (_, Some(listener)) if listener.program.starts_with("tenure") => {
             (Severity::Ok, "Tenure listens there".to_owned())
         }
         (Ok(_), _) => (Severity::Ok, "the port is free".to_owned()),
-        (Err(_), Some(it)) => (
+        (Err(_), Some(listener)) => (
             Critical,
             format!(
                 "the port is in use by {}. Stop that program, or choose another port",
-                it.program
+                listener.program
             ),
         ),
         (Err(why), None) if why.kind() == ErrorKind::AddrInUse => (

@@ -184,19 +184,27 @@ pub(super) fn for_switchover(
     let wanted = view
         .others()
         .filter(|node| named.is_none_or(|to| to == *node));
-    for it in wanted.filter_map(|node| candidate(view, node, None, initiator)) {
-        let in_sync = view.assignment.in_sync.contains(&it.node);
+    for candidate in wanted.filter_map(|node| candidate(view, node, None, initiator)) {
+        let in_sync = view.assignment.in_sync.contains(&candidate.node);
         // A node that leaves must hand the role on at once. Two such nodes would pass it back and
         // forth.
-        let unfit = it
+        let unfit = candidate
             .unfit
             .clone()
-            .or(it.leaves.then_some(PassedOver::Leaving))
+            .or(candidate.leaves.then_some(PassedOver::Leaving))
             .or((!in_sync).then_some(PassedOver::NotInSync));
-        match unfit.or((!view.is_linked(it.node)).then_some(PassedOver::NotLinked)) {
-            Some(why) if named.is_some() => return Err(Blocker::Unfit { node: it.name, why }),
-            Some(why) => excluded.push(Excluded { node: it.name, why }),
-            None => fit.push((it.rank(), it.name, it.node)),
+        match unfit.or((!view.is_linked(candidate.node)).then_some(PassedOver::NotLinked)) {
+            Some(why) if named.is_some() => {
+                return Err(Blocker::Unfit {
+                    node: candidate.name,
+                    why,
+                });
+            }
+            Some(why) => excluded.push(Excluded {
+                node: candidate.name,
+                why,
+            }),
+            None => fit.push((candidate.rank(), candidate.name, candidate.node)),
         }
     }
     let best = fit.iter().min().and_then(|(.., node)| view.heard(*node));
@@ -264,18 +272,19 @@ pub(super) fn with_interim<'a>(view: &View<'_>, mut input: FailoverInput<'a>) ->
         .map(|successor| memory(successor.node))
         .max()
         .unwrap_or(u64::MAX);
-    for it in input
+    for candidate in input
         .candidates
         .iter_mut()
         .filter(|candidate| memory(candidate.node) >= needed)
     {
         let has_opted_out = matches!(
-            it.unfit,
+            candidate.unfit,
             Some(PassedOver::PreferenceZero | PassedOver::PriorityZero)
         );
-        if has_opted_out && replicas::ack_control(view, it.node) == Some(AckControl::RefusesWrites)
+        if has_opted_out
+            && replicas::ack_control(view, candidate.node) == Some(AckControl::RefusesWrites)
         {
-            it.unfit = unable(view.status(it.node), !it.answered);
+            candidate.unfit = unable(view.status(candidate.node), !candidate.answered);
         }
     }
     FailoverInput {

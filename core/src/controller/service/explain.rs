@@ -141,7 +141,7 @@ impl ServiceState {
     }
 
     fn is_winding_down(&self) -> bool {
-        matches!(&self.stage, Stage::Switchover(it) if it.step() == SwitchoverStep::WindDown)
+        matches!(&self.stage, Stage::Switchover(switchover) if switchover.step() == SwitchoverStep::WindDown)
     }
 
     /// Whether a planned switchover holds the writes back. Once its budget is spent, that is an
@@ -415,9 +415,9 @@ fn as_forecast(view: &View<'_>, mut blocker: Blocker) -> Blocker {
                 .is_some_and(|status| status.data_intact && !status.linked)
         };
         let unlinked = view.names(view.others().filter(is_unlinked));
-        for it in missing {
-            if it.why == Unusable::Restarted && unlinked.contains(&it.node) {
-                it.why = Unusable::NotLinked;
+        for replica in missing {
+            if replica.why == Unusable::Restarted && unlinked.contains(&replica.node) {
+                replica.why = Unusable::NotLinked;
             }
         }
     }

@@ -97,9 +97,14 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
     };
     let mut answers: Vec<Answer<'a>> = answered.iter().map(answer).collect();
     answers.sort_by_key(|answer| {
-        let it = answer.candidate;
-        let is_avoided = input.avoid.is_some() && it.zone == input.avoid;
-        let preference = (it.unfit.is_some(), is_avoided, it.rank(), &it.name);
+        let candidate = answer.candidate;
+        let is_avoided = input.avoid.is_some() && candidate.zone == input.avoid;
+        let preference = (
+            candidate.unfit.is_some(),
+            is_avoided,
+            candidate.rank(),
+            &candidate.name,
+        );
         (Reverse(answer.data), preference)
     });
     answers

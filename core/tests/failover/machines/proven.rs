@@ -54,7 +54,7 @@ fn a_repeated_promotion_cannot_have_paused_writes() {
     reporter.begin(bench.now, promotion);
     let proven = &reporter.report().proven;
     assert!(
-        matches!(proven, Proven::Primary(it) if it.pause == WritePause::No),
+        matches!(proven, Proven::Primary(primary) if primary.pause == WritePause::No),
         "{proven:?}"
     );
 }

@@ -493,7 +493,7 @@ fn one_wrong_value_stops_no_primary() {
     for (slip, code) in slips {
         let outcome = world.commit(slip);
         assert!(
-            matches!(&outcome, Outcome::Rejected(it) if it.code == code),
+            matches!(&outcome, Outcome::Rejected(rejection) if rejection.code == code),
             "{outcome:?}"
         );
     }

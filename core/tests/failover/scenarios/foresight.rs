@@ -130,7 +130,7 @@ fn an_explanation_lists_its_facts() {
     ] {
         assert!(facts.contains(&fact), "{fact}\n{facts:?}");
     }
-    let in_sync = |fact: &&Fact| matches!(fact, Fact::Replica(it) if it.state == tenure_core::decision::ReplicaState::InSync);
+    let in_sync = |fact: &&Fact| matches!(fact, Fact::Replica(replica) if replica.state == tenure_core::decision::ReplicaState::InSync);
     assert_eq!(facts.iter().filter(in_sync).count(), 2, "{facts:?}");
     let follows = |fact: &Fact| {
         matches!(

@@ -118,7 +118,7 @@ fn the_service_is_not_forgotten_while_its_primary_may_run() {
         world.run(SOON);
         let outcome = world.commit(remove.clone());
         assert!(
-            matches!(&outcome, Outcome::Rejected(it) if it.values.detail == Some(Detail::MayRun)),
+            matches!(&outcome, Outcome::Rejected(rejection) if rejection.values.detail == Some(Detail::MayRun)),
             "{outcome:?}"
         );
     }
@@ -170,7 +170,7 @@ fn what_a_primary_relies_on_cannot_change() {
             policy,
         });
         assert!(
-            matches!(&outcome, Outcome::Rejected(it) if matches!(it.values.detail, Some(Detail::Fixed(_)))),
+            matches!(&outcome, Outcome::Rejected(rejection) if matches!(rejection.values.detail, Some(Detail::Fixed(_)))),
             "{outcome:?}"
         );
     }

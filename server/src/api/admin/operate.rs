@@ -119,8 +119,8 @@ impl Service {
             let lease = lease.plus(lease);
             let usual = lease.plus(automation.survey).plus(automation.switchover);
             match state.services().get(&service).map(|service| service.policy) {
-                Some(tenure_core::Policy::Primary(it)) if it.stateless => {
-                    usual.plus(it.stop_timeout())
+                Some(tenure_core::Policy::Primary(primary)) if primary.stateless => {
+                    usual.plus(primary.stop_timeout())
                 }
                 Some(_) | None => usual,
             }

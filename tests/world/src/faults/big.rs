@@ -67,11 +67,11 @@ pub fn clock_jumps(world: &mut World, node: u64, server: u64) {
     world.count("clock jumped");
     let by = Millis(world.dice.below(20_000));
     if world.dice.percent(50) {
-        let it = world.node_mut(node);
-        it.ahead = it.ahead.plus(by);
+        let machine = world.node_mut(node);
+        machine.ahead = machine.ahead.plus(by);
     } else {
-        let it = world.server_mut(server);
-        it.ahead = it.ahead.plus(by);
+        let machine = world.server_mut(server);
+        machine.ahead = machine.ahead.plus(by);
     }
 }
 

@@ -124,10 +124,10 @@ impl World {
 
     /// Whether a store works, and its agent can carry out what the leader decides.
     fn is_usable(&self, node: u64, leader: u64) -> bool {
-        let (it, store) = (self.node(node), self.store(node));
+        let (machine, store) = (self.node(node), self.store(node));
         let has_fault = store.is_mute || store.is_broken || store.jammed || store.barred;
-        it.agent.is_some()
-            && !it.leaving
+        machine.agent.is_some()
+            && !machine.leaving
             && self.runs(node)
             && self.net.talk(Place::Node(node), Place::Server(leader))
             && store.process == Process::Running

@@ -172,9 +172,9 @@ impl World {
 
     /// The epoch in which a member believes that it may take writes now.
     pub fn believes(&self, node: u64, service: usize) -> Option<Epoch> {
-        let it = self.node(node);
-        it.stores[service].as_ref()?;
-        let agent = it.agent.as_ref()?;
+        let machine = self.node(node);
+        machine.stores[service].as_ref()?;
+        let agent = machine.agent.as_ref()?;
         agent.primary_of(&self.services[service], self.clock(node))
     }
 

@@ -532,12 +532,12 @@ impl World {
                 .insert((node, service), Fence::Running(id));
         }
         let run = self.store_of(node, service).map_or(0, |store| store.shown);
-        let it = self.node_mut(node);
-        it.latest[service] = id;
-        it.latest_by[service] = it.session;
+        let machine = self.node_mut(node);
+        machine.latest[service] = id;
+        machine.latest_by[service] = machine.session;
         let order = Order {
             at: At { node, service },
-            session: it.session,
+            session: machine.session,
             id,
             request,
             only_run,
@@ -558,9 +558,9 @@ impl World {
         }
         if !is_orphan {
             let now = self.clock(node);
-            let it = self.node_mut(node);
-            it.begun[service] = order.id;
-            it.reporter(service).begin(now, order.request.clone());
+            let machine = self.node_mut(node);
+            machine.begun[service] = order.id;
+            machine.reporter(service).begin(now, order.request.clone());
         } else if self.node(node).begun[service] != 0 && self.node(node).agent.is_some() {
             // The next agent has ended all that its predecessor had sent.
             return;
@@ -574,8 +574,8 @@ impl World {
 
     /// Whether the agent that gave the order still runs, and has begun no other request since.
     fn is_current(&self, order: &Order) -> bool {
-        let it = self.node(order.at.node);
-        it.session == order.session && it.begun[order.at.service] == order.id
+        let machine = self.node(order.at.node);
+        machine.session == order.session && machine.begun[order.at.service] == order.id
     }
 
     pub(super) fn go_on(&mut self, order: &Rc<Order>) {

@@ -90,8 +90,8 @@ impl World {
     }
 
     pub(super) fn quorum(&mut self, server: u64, term: u64, sent: Moment) {
-        let it = self.server(server);
-        if it.settled && it.leads == Some(term) {
+        let machine = self.server(server);
+        if machine.settled && machine.leads == Some(term) {
             self.tell_server(server, ControllerInput::Quorum(sent));
             self.tell_server(server, ControllerInput::RelayAlive(ServerId(server)));
         }
@@ -99,9 +99,9 @@ impl World {
 
     /// A server learns of a later term.
     pub(super) fn step_down(&mut self, server: u64) {
-        let it = self.server_mut(server);
-        let was_settled = it.settled;
-        (it.leads, it.settled, it.stale) = (None, false, None);
+        let machine = self.server_mut(server);
+        let was_settled = machine.settled;
+        (machine.leads, machine.settled, machine.stale) = (None, false, None);
         if was_settled {
             self.tell_server(server, ControllerInput::Follow);
         }
@@ -137,11 +137,13 @@ impl World {
 
     /// Whether the Raft lease has expired by the voter's own clock, which may be fast.
     fn may_vote(&self, voter: u64) -> bool {
-        let it = self.server(voter);
-        let since = |at: Moment| drifted(Moment(self.now.0 - at.0), it.drift);
+        let machine = self.server(voter);
+        let since = |at: Moment| drifted(Moment(self.now.0 - at.0), machine.drift);
         let lease = Moment(RAFT_LEASE.0 * 1_000);
-        let leads_now = it.leads == Some(self.term);
-        !leads_now && since(it.voter.heard_at) >= lease && since(it.voter.started_at) >= lease
+        let leads_now = machine.leads == Some(self.term);
+        !leads_now
+            && since(machine.voter.heard_at) >= lease
+            && since(machine.voter.started_at) >= lease
     }
 
     /// Makes `server` the leader. The old leader may not notice, and then keeps a stale state.
@@ -162,15 +164,15 @@ impl World {
             latest.filter(|latest| latest.0 > 0).unwrap_or(self.now);
         for voter in voters {
             if self.is_awake(voter) {
-                let it = &mut self.server_mut(voter).voter;
-                (it.term, it.leader) = (term, (voter == server).then_some(server));
+                let ballot = &mut self.server_mut(voter).voter;
+                (ballot.term, ballot.leader) = (term, (voter == server).then_some(server));
             }
         }
         if self.server(server).leads.is_some() {
             self.step_down(server);
         }
-        let it = self.server_mut(server);
-        (it.leads, it.settled) = (Some(term), false);
+        let machine = self.server_mut(server);
+        (machine.leads, machine.settled) = (Some(term), false);
         self.decide_leftovers();
         self.note(&format!("s{server} is elected in term {term}"));
         self.tell(&format!("s{server}"), &format!("is elected in term {term}"));
@@ -180,9 +182,9 @@ impl World {
 
     fn freeze_deposed(&mut self, elected: u64) {
         let state = self.state.clone();
-        for (id, it) in &mut self.servers {
-            if *id != elected && it.leads.is_some() && it.stale.is_none() {
-                it.stale = Some(state.clone());
+        for (id, machine) in &mut self.servers {
+            if *id != elected && machine.leads.is_some() && machine.stale.is_none() {
+                machine.stale = Some(state.clone());
             }
         }
     }

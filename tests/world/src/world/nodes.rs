@@ -134,13 +134,14 @@ impl World {
                 driver.agent_started(At { node, service })
             });
         }
-        let it = self.node_mut(node);
-        it.reporters = reporters;
-        it.begun.fill(0);
-        (it.agent, it.session, it.wakes_at) = (Some(agent), session, Moment(0));
-        it.leaving = false;
-        it.kept.get_or_insert_default();
-        it.stores
+        let machine = self.node_mut(node);
+        machine.reporters = reporters;
+        machine.begun.fill(0);
+        (machine.agent, machine.session, machine.wakes_at) = (Some(agent), session, Moment(0));
+        machine.leaving = false;
+        machine.kept.get_or_insert_default();
+        machine
+            .stores
             .iter_mut()
             .flatten()
             .for_each(Store::forget_observations);
@@ -157,12 +158,12 @@ impl World {
 
     pub fn kill_agent(&mut self, node: u64) {
         self.end_sessions(node);
-        let it = self.node_mut(node);
-        (it.agent, it.session) = (None, 0);
-        it.asks.clear();
-        it.inbox.clear();
+        let machine = self.node_mut(node);
+        (machine.agent, machine.session) = (None, 0);
+        machine.asks.clear();
+        machine.inbox.clear();
         // A request for an earlier process must not run on the current process.
-        for (store, latest) in it.stores.iter().zip(&mut it.latest) {
+        for (store, latest) in machine.stores.iter().zip(&mut machine.latest) {
             if store.as_ref().is_some_and(|store| store.shown != store.run) {
                 *latest = 0;
             }
@@ -172,9 +173,9 @@ impl World {
     /// Stalls a node and its stores. Afterwards the node receives all messages sent meanwhile.
     pub fn stall_node(&mut self, node: u64, span: Millis) {
         let until = self.now.after(span);
-        let it = self.node_mut(node);
-        it.stalled_until = it.stalled_until.max(until);
-        let until = it.stalled_until;
+        let machine = self.node_mut(node);
+        machine.stalled_until = machine.stalled_until.max(until);
+        let until = machine.stalled_until;
         self.at(until, Event::NodeWakes(node));
     }
 
@@ -194,12 +195,12 @@ impl World {
         for service in 0..self.services.len() {
             self.kill_store_of(node, service);
         }
-        let it = self.node_mut(node);
-        if let Some(kept) = it.kept.take().filter(|kept| !kept.services.is_empty()) {
-            it.before_boot = kept;
+        let machine = self.node_mut(node);
+        if let Some(kept) = machine.kept.take().filter(|kept| !kept.services.is_empty()) {
+            machine.before_boot = kept;
         }
         // Cancel the drivers' pending requests.
-        it.latest.fill(0);
+        machine.latest.fill(0);
     }
 
     /// Boots the machine as a new incarnation. Returns None if no leader can commit the join now.

@@ -180,14 +180,14 @@ impl World {
     /// How long ago the leader heard a node's running agent. None if the leader never heard that
     /// agent, or still mistakes an earlier process for it.
     fn own_silence(&self, leader: u64, node: u64) -> Option<Millis> {
-        let it = self.server(leader);
+        let machine = self.server(leader);
         let own = self.node(node).session;
-        let granted = it.granted.get(&self.member(node));
+        let granted = machine.granted.get(&self.member(node));
         if own == 0 || granted != Some(&own) {
             return None;
         }
         let (now, state) = (self.server_clock(leader), self.state_of(leader));
-        let heard = it.controller.hearing(now, self.wall(), state)?;
+        let heard = machine.controller.hearing(now, self.wall(), state)?;
         let heard = heard.iter().find(|hearing| hearing.node == NodeId(node))?;
         heard.known.then_some(heard.silent)
     }

@@ -66,8 +66,8 @@ impl World {
     }
 
     pub fn is_awake(&self, server: u64) -> bool {
-        let it = self.server(server);
-        it.up && it.stalled_until <= self.now
+        let machine = self.server(server);
+        machine.up && machine.stalled_until <= self.now
     }
 
     pub(super) fn server_clock(&self, server: u64) -> Moment {
@@ -83,9 +83,9 @@ impl World {
     /// Stalls a server. Afterwards the server receives all messages sent meanwhile.
     pub fn stall_server(&mut self, server: u64, span: Millis) {
         let until = self.now.after(span);
-        let it = self.server_mut(server);
-        it.stalled_until = it.stalled_until.max(until);
-        let until = it.stalled_until;
+        let machine = self.server_mut(server);
+        machine.stalled_until = machine.stalled_until.max(until);
+        let until = machine.stalled_until;
         self.at(until, Event::ServerWakes(server));
     }
 
@@ -214,10 +214,10 @@ impl World {
 
     /// Kills a server. If it led, the others elect a new leader once they notice.
     pub fn kill_server(&mut self, server: u64) {
-        let it = self.server_mut(server);
-        (it.up, it.leads, it.settled, it.stale) = (false, None, false, None);
-        it.inbox.clear();
-        it.seats.clear();
+        let machine = self.server_mut(server);
+        (machine.up, machine.leads, machine.settled, machine.stale) = (false, None, false, None);
+        machine.inbox.clear();
+        machine.seats.clear();
     }
 
     /// Restarts a server. The server remembers only what is in the log.

@@ -107,7 +107,7 @@ impl World {
                 policy: *policy,
             });
             self.place(setup, index);
-            let has_data = matches!(policy, Policy::Primary(it) if !it.stateless);
+            let has_data = matches!(policy, Policy::Primary(primary) if !primary.stateless);
             let make = if has_data { setup.driver } else { ONE_STEP };
             let driver = make(self, index);
             self.drivers.push(Some(driver));
@@ -130,7 +130,7 @@ impl World {
                 endpoint: Endpoint::new(&format!("n{node}:{}", index + 1)).expect("a valid value"),
                 preference: *preference,
             });
-            let is_stateless = matches!(policy, Policy::Primary(it) if it.stateless);
+            let is_stateless = matches!(policy, Policy::Primary(primary) if primary.stateless);
             let mut store = match (is_primary, is_stateless) {
                 (true, false) => Store::replica(setup.flavor),
                 (true, true) => Store::replica(Flavor::Plain),

@@ -90,9 +90,9 @@ impl World {
         };
         self.unlink_from(node, service);
         // An action of an earlier agent was meant for the old process.
-        let it = self.node_mut(node);
-        if it.latest_by[service] != it.session {
-            it.latest[service] = 0;
+        let machine = self.node_mut(node);
+        if machine.latest_by[service] != machine.session {
+            machine.latest[service] = 0;
         }
         let (now, history) = (self.now, self.next_history);
         self.next_history += 1;

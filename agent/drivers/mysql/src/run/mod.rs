@@ -51,8 +51,9 @@ impl Mysql {
             (step, &self.journal.notes().unverified_copy)
         {
             match &self.settings.helper {
-                Some(it) => {
-                    it.run(Task::UndoSwap(copy.aside), helper::ANSWER_WITHIN, access)
+                Some(helper) => {
+                    helper
+                        .run(Task::UndoSwap(copy.aside), helper::ANSWER_WITHIN, access)
                         .await?
                 }
                 None => swap::undo_half_a_swap(&copy.datadir, copy.aside, access)?,
@@ -67,8 +68,9 @@ impl Mysql {
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
         match &self.settings.helper {
-            Some(it) => {
-                it.run(Task::ForgetCopy, helper::ANSWER_WITHIN, access)
+            Some(helper) => {
+                helper
+                    .run(Task::ForgetCopy, helper::ANSWER_WITHIN, access)
                     .await?
             }
             None => swap::forget_copy(datadir, access),

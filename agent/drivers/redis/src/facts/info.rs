@@ -250,7 +250,9 @@ impl Replication {
         let has_forgotten_link =
             fields.is("slave_repl_offset", "1") && fields.is("repl_backlog_active", "1");
         let offset = match &upstream {
-            Some(it) if !it.linked && has_forgotten_link => fields.number("master_repl_offset")?,
+            Some(upstream) if !upstream.linked && has_forgotten_link => {
+                fields.number("master_repl_offset")?
+            }
             Some(_) => fields.number("slave_repl_offset")?,
             None => fields.number("master_repl_offset")?,
         };

@@ -96,56 +96,57 @@ impl Attachments {
             .attached
             .iter()
             .filter(|replica| !is_permitted(replica, &self.members));
-        let mut it = Admission {
+        let mut admission = Admission {
             non_members: foreign
                 .map(|replica| format!("{}:{}", replica.host, replica.port))
                 .collect(),
             ..Admission::default()
         };
         let Some(users) = &self.users else {
-            it.kill = whom_to_kill(&self.attached, &self.connections, &self.members);
+            admission.kill = whom_to_kill(&self.attached, &self.connections, &self.members);
             for connection in &self.connections {
                 let is_trusted =
                     shared_user == Some(&connection.user) || connection.id <= adopted_up_to;
-                if !is_trusted && !it.kill.contains(&connection.id) {
-                    it.kill.push(connection.id);
-                    it.non_members
+                if !is_trusted && !admission.kill.contains(&connection.id) {
+                    admission.kill.push(connection.id);
+                    admission
+                        .non_members
                         .insert(format!("a replica logged in as {}", connection.user));
                 }
             }
-            return it;
+            return admission;
         };
-        it.accounts = self
+        admission.accounts = self
             .members
             .iter()
             .map(|(host, port)| account_of(host, *port, run))
             .collect();
-        it.missing = it
+        admission.missing = admission
             .accounts
             .difference(users)
             .map(|account| replica_of(account).to_owned())
             .collect();
-        it.stale = users
-            .difference(&it.accounts)
+        admission.stale = users
+            .difference(&admission.accounts)
             .filter(|user| user.starts_with(PREFIX))
             .cloned()
             .collect();
         let addresses: Members = self.attached.iter().map(Attached::address).collect();
-        let has_members_alone = it.non_members.is_empty()
-            && it.stale.is_empty()
+        let has_members_alone = admission.non_members.is_empty()
+            && admission.stale.is_empty()
             && addresses.len() == self.connections.len();
         for connection in &self.connections {
             let is_adopted = has_members_alone && connection.id <= adopted_up_to;
-            if !is_adopted && !it.accounts.contains(&connection.user) {
-                it.kill.push(connection.id);
-                it.non_members.insert(if connection.is_by_hand() {
+            if !is_adopted && !admission.accounts.contains(&connection.user) {
+                admission.kill.push(connection.id);
+                admission.non_members.insert(if connection.is_by_hand() {
                     format!("a replica logged in as {}", connection.user)
                 } else {
                     replica_of(&connection.user).to_owned()
                 });
             }
         }
-        it
+        admission
     }
 }
 

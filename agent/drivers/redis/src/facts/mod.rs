@@ -267,8 +267,12 @@ impl Facts {
     /// fenced.
     pub(crate) fn role(&self) -> Observed {
         match &self.own.replication.upstream {
-            Some(it) if it.is_nowhere() && self.notes.as_primary().is_some() => Observed::Fenced,
-            Some(it) => Observed::Following { linked: it.linked },
+            Some(upstream) if upstream.is_nowhere() && self.notes.as_primary().is_some() => {
+                Observed::Fenced
+            }
+            Some(upstream) => Observed::Following {
+                linked: upstream.linked,
+            },
             None if self.own.is_fenced() => Observed::Fenced,
             None => Observed::Writable,
         }

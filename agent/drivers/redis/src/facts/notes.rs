@@ -179,7 +179,7 @@ impl Notes {
 
     /// Whether an operator has given up the instance's data in favour of this epoch's primary.
     pub(crate) fn is_given_up(&self, epoch: Epoch) -> bool {
-        matches!(self.rebuild, Some(Rebuild::Ordered(it) | Rebuild::Begun(it)) if it == epoch)
+        matches!(self.rebuild, Some(Rebuild::Ordered(noted) | Rebuild::Begun(noted)) if noted == epoch)
     }
 
     pub(crate) fn follows(&self, epoch: Epoch, primary: &Endpoint) -> bool {

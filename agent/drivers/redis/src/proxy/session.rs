@@ -332,14 +332,14 @@ impl Conversation {
             return None;
         }
         let (mut log, mut repeated, mut is_refused) = (self.log.as_slice(), Vec::new(), false);
-        for it in &self.unanswered {
+        for sent in &self.unanswered {
             let request = log
-                .split_off(..it.logged.length)
-                .filter(|_| !it.logged.is_cut_short)?;
+                .split_off(..sent.logged.length)
+                .filter(|_| !sent.logged.is_cut_short)?;
             let reply = take_frame(&mut replies)?;
-            it.had_no_effect(reply).then_some(())?;
+            sent.had_no_effect(reply).then_some(())?;
             is_refused |= is_refusal(reply);
-            match it.blocked_since {
+            match sent.blocked_since {
                 Some(since) => repeated.extend(request::after_waiting(request, since.elapsed())?),
                 None => repeated.extend_from_slice(request),
             }
