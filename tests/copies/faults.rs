@@ -376,7 +376,10 @@ async fn trial(run: &Seeded) {
         settle(&deployment, &journal, (step, fault, at)).await;
     }
     writers.shutdown().await;
-    let journal = journal.lock();
+    print_totals(run, &journal.lock());
+}
+
+fn print_totals(run: &Seeded, journal: &Journal) {
     let (files, pushes) = (
         journal
             .puts

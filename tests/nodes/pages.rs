@@ -142,10 +142,8 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
                 (acknowledged.borrow().len() > before + 5).then_some(())
             })
             .await;
-            let store = &mut stores[nodes
-                .iter()
-                .position(|node| node.0 == primary)
-                .expect("a node")];
+            let at = nodes.iter().position(|node| node.0 == primary);
+            let store = &mut stores[at.expect("a node")];
             if is_planned {
                 cluster
                     .client()
@@ -154,10 +152,8 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
                     .await
                     .expect("it moves");
             } else {
-                store
-                    .kill()
-                    .and_then(|()| store.start())
-                    .expect("a restart");
+                store.kill().expect("a kill");
+                store.start().expect("a restart");
             }
             WAIT.eventually("a successor", async || {
                 (cluster.settled("words", 3).await.1 > epoch).then_some(())

@@ -56,7 +56,8 @@ pub(super) async fn assemble(
     let (id, directory_id) = (config.server.0, directory.directory_id());
     let listener = adopt(listener)?;
     let known = Arc::new(RollbackGuard::new(directory_id, store.log.reader(), past));
-    let listed = config.servers.iter();
+    let servers = config.servers.iter();
+    let listed = servers.map(|server| (server.id.0, server.raft.clone()));
     let access = super::secure::access(&config, &own.api, &store.reader).await?;
     let acceptor = access.as_ref().map(|access| access.raft_acceptor());
     let peers = Peers::new(
@@ -66,9 +67,7 @@ pub(super) async fn assemble(
         store.reader.clone(),
         config.timing.election_max,
         known,
-        listed
-            .map(|server| (server.id.0, server.raft.clone()))
-            .collect(),
+        listed.collect(),
     );
     let links = Links::new(peers.secured(access, config.is_exposed()));
     let peers = links.peers.clone();

@@ -288,7 +288,7 @@ async fn watch(caller: Caller, uri: Uri, headers: HeaderMap) -> Result<Response,
         let wrong = |why: &dyn Display| invalid(format!("{name}={value}: {why}"));
         match name.as_str() {
             "service" => {
-                drop(services.insert(ServiceName::new(&value).map_err(|error| wrong(&error))?))
+                services.insert(ServiceName::new(&value).map_err(|error| wrong(&error))?);
             }
             "after" => {
                 after = Some(

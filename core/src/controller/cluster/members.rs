@@ -177,10 +177,8 @@ impl Members {
         // for each takes seconds.
         beat.statuses.sort_by(|a, b| a.service.cmp(&b.service));
         for proxy in &beat.self_tests.proxies {
-            self.proxying
-                .entry(proxy.service.clone())
-                .or_default()
-                .insert(member.node);
+            let nodes = self.proxying.entry(proxy.service.clone()).or_default();
+            nodes.insert(member.node);
         }
         let hears_at = known.as_ref().map_or(now, |known| known.hears_at);
         let track = |status: &InstanceStatus| {

@@ -1,20 +1,18 @@
 //! Answers the requests of gateways and of other storage nodes.
 
 use super::{Port, json};
-use crate::{
-    Error, ErrorKind, ItemKind, blocking,
-    disk::PastBadBlocks,
-    error::is_damage,
-    git::{self, Exchange, Push},
-    item::VersionId,
-    local_store::{ByteRange, VersionState},
-    peer::{
-        Effort, ID_HEADER, Inventory, InventoryEntry, ItemRequest, MESSAGE_BYTES_MAX, PeerRequest,
-        StoredVersion, WriteAttempt,
-    },
-    storage_node::{Access, Binding, DirectoryState, StorageServer},
-    stream::{self, Pipe, Reader},
+use crate::disk::PastBadBlocks;
+use crate::error::is_damage;
+use crate::git::{self, Exchange, Push};
+use crate::item::{StoredVersion, VersionId};
+use crate::local_store::{ByteRange, VersionState};
+use crate::peer::{
+    Effort, ID_HEADER, Inventory, InventoryEntry, ItemRequest, MESSAGE_BYTES_MAX, PeerRequest,
+    WriteAttempt,
 };
+use crate::storage_node::{Access, Binding, DirectoryState, StorageServer};
+use crate::stream::{self, Pipe, Reader};
+use crate::{Error, ErrorKind, ItemKind, blocking};
 use axum::body::Body;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -111,19 +109,15 @@ impl Port {
                 return json(&server.relabel(name, version, loss).await?);
             }
             ItemRequest::Restore { id, version } => {
-                return json(
-                    &server
-                        .with_item(name, move |item| item.restore(id, version))
-                        .await?,
-                );
+                let restored = server.with_item(name, move |item| item.restore(id, version));
+                return json(&restored.await?);
             }
             ItemRequest::Prune(version) => return json(&self.prune(name, version).await?),
             ItemRequest::Remains => return self.remains(name).await,
             ItemRequest::Upload(attempt) => {
                 server.catch_up(name, &attempt).await?;
-                self.upload(name.clone(), attempt, body)
-                    .await
-                    .and_then(done)
+                let uploaded = self.upload(name.clone(), attempt, body).await;
+                uploaded.and_then(done)
             }
             ItemRequest::Stage(attempt) => {
                 let staged = self.stage(name, attempt, body.into_body()).await;
@@ -135,11 +129,8 @@ impl Port {
             ItemRequest::Check(id) => self.check(name.clone(), id).await,
             ItemRequest::Read(id) => self.read(name.clone(), id, |_| None).await,
             ItemRequest::ReadRange { at, range, only_of } => {
-                let range_of = move |version| {
-                    only_of
-                        .is_none_or(|wanted| wanted == version)
-                        .then_some(range)
-                };
+                let is_wanted = move |version| only_of.is_none_or(|wanted| wanted == version);
+                let range_of = move |version| is_wanted(version).then_some(range);
                 self.read(name.clone(), at, range_of).await
             }
             ItemRequest::Pack(id) => self.pack(name, id, body).await,

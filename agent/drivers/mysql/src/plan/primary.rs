@@ -36,17 +36,8 @@ pub(super) fn as_primary(
             ))
         };
     }
-    if facts.notes.suspicion == Some(Suspicion::Shrunk) {
-        return Next::Blocked(
-            "this instance's GTID set was reset, so no replica could replicate from it. Fail over to another instance"
-                .to_owned(),
-        );
-    }
-    if facts.notes.suspicion == Some(Suspicion::LogClosed) {
-        return Next::Blocked(
-            "this instance may have transactions that are in no binary log, so its replicas would differ from it. \
-             Choose another instance".to_owned(),
-        );
+    if let Some(next) = blocked_by_suspicion(facts) {
+        return next;
     }
     if let Some(next) = applying_all(facts, attempt) {
         return next;
@@ -101,6 +92,23 @@ pub(super) fn as_primary(
         return take(Step::Assume(primary_role));
     }
     Next::Reached(Proof::at(Position::Unknown))
+}
+
+/// Refuses the role if the replicas could not get all of this instance's data.
+fn blocked_by_suspicion(facts: &Facts) -> Option<Next<Step>> {
+    if facts.notes.suspicion == Some(Suspicion::Shrunk) {
+        return Some(Next::Blocked(
+            "this instance's GTID set was reset, so no replica could replicate from it. Fail over to another instance"
+                .to_owned(),
+        ));
+    }
+    if facts.notes.suspicion == Some(Suspicion::LogClosed) {
+        return Some(Next::Blocked(
+            "this instance may have transactions that are in no binary log, so its replicas would differ from it. \
+             Choose another instance".to_owned(),
+        ));
+    }
+    None
 }
 
 /// What a replica must do until it has applied all that it has acknowledged. None once it has.

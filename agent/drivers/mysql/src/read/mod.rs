@@ -105,23 +105,8 @@ impl Mysql {
         }
         if self.supervisor.managed {
             self.check_gtids(&own);
-            // The next run of the server may have no filter.
-            if let Some(filter) = own
-                .replica()
-                .filter(|_| is_replica)
-                .and_then(|replica| replica.filter.clone())
-            {
-                self.journal
-                    .note(|notes| notes.suspicion = Some(Suspicion::Filtered(filter)));
-            }
-            if is_replica
-                && own
-                    .replica()
-                    .is_some_and(|replica| replica.lacks_position_table())
-            {
-                self.journal.note(|notes| {
-                    notes.suspicion.get_or_insert(Suspicion::NoPositionTable);
-                });
+            if is_replica {
+                self.check_replica(&own);
             }
         }
         // Every reading must notice an operator's `STOP REPLICA`, because the step after it may
@@ -174,6 +159,23 @@ impl Mysql {
             tail,
             upkeep: UpkeepFacts::default(),
             own,
+        }
+    }
+
+    /// Notes a filter or a missing table, either of which keeps transactions from a replica.
+    fn check_replica(&mut self, own: &Status) {
+        let Some(replica) = own.replica() else {
+            return;
+        };
+        // The next run of the server may have no filter.
+        if let Some(filter) = replica.filter.clone() {
+            self.journal
+                .note(|notes| notes.suspicion = Some(Suspicion::Filtered(filter)));
+        }
+        if replica.lacks_position_table() {
+            self.journal.note(|notes| {
+                notes.suspicion.get_or_insert(Suspicion::NoPositionTable);
+            });
         }
     }
 

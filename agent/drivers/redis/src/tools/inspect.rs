@@ -45,11 +45,7 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     let info = answers.text(RIGHTS_TRIED).unwrap_or_default();
     let process = Process::read(&info);
     let replication = answers.replication(RIGHTS_TRIED).ok();
-    let mut numbers = process
-        .version
-        .split('.')
-        .map(|part| part.parse().unwrap_or(0));
-    let release = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    let release = release_of(&process.version);
     let mut lacks = Vec::new();
     if let Some(refusal) = missing_right(&answers) {
         let grants = (refusal.code == "NOPERM").then(|| grants(user, release));
@@ -98,6 +94,12 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
             .collect(),
         lacks,
     }
+}
+
+/// The major and the minor number of a version.
+fn release_of(version: &str) -> (u32, u32) {
+    let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
+    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
 
 async fn of_replica(
