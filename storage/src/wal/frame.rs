@@ -3,8 +3,10 @@
 //! All numbers are little-endian.
 //!
 //! ```text
-//! segment   magic "TENUREWL" | version u16 | 0 u16 | crc u32 | store id u128 | number u64 | first seq u64
-//! batch     magic "TnBt" | body length u32 | seq u64 | synced u64 | body crc u32 | head crc u32 | body
+//! segment   magic "TENUREWL" | version u16 | 0 u16 | crc u32 | store id u128
+//!           | number u64 | first seq u64
+//! batch     magic "TnBt" | body length u32 | seq u64 | synced u64
+//!           | body crc u32 | head crc u32 | body
 //! ```
 //!
 //! The checksums (CRC-32C) of a batch start from the checksum of the store id. So a batch from

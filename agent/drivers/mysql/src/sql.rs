@@ -107,9 +107,9 @@ const STEPS_LOCK: &str = "tenure-steps";
 /// was abandoned.
 const PAUSE_LOCK: &str = "tenure-pause";
 
-// =====================================================================================================================
+// =================================================================================================
 // 1. READS
-// =====================================================================================================================
+// =================================================================================================
 
 // ----- The agent's own session -----
 
@@ -662,11 +662,11 @@ pub(crate) fn has_events(dialect: Dialect) -> Query {
     ))
 }
 
-// =====================================================================================================================
+// =================================================================================================
 // 2. WRITES
 //
 // In MySQL, each `SET GLOBAL` needs `SYSTEM_VARIABLES_ADMIN`. The entries do not repeat that.
-// =====================================================================================================================
+// =================================================================================================
 
 // ----- Around other writes -----
 
@@ -830,7 +830,8 @@ fn allow_writes(dialect: Dialect) -> Change {
     })
 }
 
-// ----- Semi-synchronous replication. MariaDB needs `REPLICATION MASTER ADMIN` and `REPLICATION SLAVE ADMIN`. -----
+// ----- Semi-synchronous replication -----
+// MariaDB needs `REPLICATION MASTER ADMIN` and `REPLICATION SLAVE ADMIN`.
 
 fn set_as_source(plugins: Plugins, assignment: impl fmt::Display) -> Change {
     let source = plugins.of_source().source();
@@ -908,7 +909,9 @@ pub(crate) fn restore_semi_sync(dialect: Dialect, plugins: Plugins, former: Form
     in_order(all)
 }
 
-// ----- Replication. These need `REPLICATION SLAVE ADMIN` / `REPLICATION_SLAVE_ADMIN`, and each `RESET` needs `RELOAD`. -----
+// ----- Replication -----
+// These need `REPLICATION SLAVE ADMIN` / `REPLICATION_SLAVE_ADMIN`, and each `RESET` needs
+// `RELOAD`.
 
 /// Names the primary, makes a member acknowledge, and starts replication under the replica's own
 /// account. `secret` is the one from which the agent derives passwords.
@@ -1409,9 +1412,9 @@ pub(crate) fn shutdown() -> Change {
     change("SHUTDOWN")
 }
 
-// =====================================================================================================================
+// =================================================================================================
 // 3. STATEMENTS FOR AN ADMINISTRATOR. The agent prints these, and never sends them.
-// =====================================================================================================================
+// =================================================================================================
 
 /// The clause by which an account may pass privileges on.
 pub(crate) const PASSES_ON: &str = " WITH GRANT OPTION";
