@@ -1,5 +1,6 @@
 //! Assignments: which instance is the primary of a service.
 
+use crate::recovery::Signature;
 use crate::{Epoch, Loss, Member, MembershipRecord, Millis, NodeId, Note, Revision, ServiceName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -90,5 +91,20 @@ impl Assignment {
             && heard
                 .intersection(&may_acknowledge)
                 .any(|node| self.in_sync.contains(node))
+    }
+}
+
+impl MembershipRecord {
+    pub(crate) fn of(assignment: &Assignment, write_acks: u32) -> Self {
+        Self {
+            primary: assignment.primary,
+            epoch: assignment.epoch,
+            loss: assignment.loss,
+            in_sync: assignment.in_sync.clone(),
+            syncing: assignment.syncing.clone(),
+            write_acks,
+            modified: assignment.modified,
+            signature: Signature::default(),
+        }
     }
 }

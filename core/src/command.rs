@@ -5,10 +5,12 @@ mod batch;
 
 use crate::access::{AccessCommand, Principal};
 use crate::copies::CopiesCommand;
+use crate::settings::Settings;
 use crate::{
     Account, Attributes, Automation, ClientId, Endpoint, Epoch, Era, Lifecycle, Member,
-    MembershipRecord, NodeId, NodeName, NodeRef, Note, PinKind, Policy, Report, RequestId,
-    Returned, Revision, Scope, ServerId, ServiceName, SharedTables, Timeline, Timestamp, Zone,
+    MembershipRecord, NodeId, NodeName, NodeRef, Note, PinKind, Policy, Reject, RejectCode, Report,
+    RequestId, Returned, Revision, Scope, ServerId, ServiceName, SharedTables, Subject, Timeline,
+    Timestamp, Zone,
 };
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
@@ -472,6 +474,61 @@ impl Command {
             return None;
         };
         Some(*to)
+    }
+
+    /// How many items the command names. The cost of applying the command grows with this number.
+    #[must_use]
+    pub fn items(&self) -> usize {
+        if let Self::Copies { what, .. } = self {
+            what.items()
+        } else {
+            0
+        }
+    }
+
+    /// Whether the command may leave items with fewer fresh copies. Such a command reports missed
+    /// or lost copies, or the operator accepted the loss. C7 holds for every other command.
+    #[must_use]
+    pub fn may_lose_copies(&self) -> bool {
+        if let Self::Batch(commands) = self {
+            return commands.iter().any(Self::may_lose_copies);
+        }
+        let Self::Copies { what, .. } = self else {
+            return false;
+        };
+        match what {
+            CopiesCommand::Report(_)
+            | CopiesCommand::Accept(_)
+            | CopiesCommand::Verify(_)
+            | CopiesCommand::Lose { .. }
+            | CopiesCommand::Renew { .. } => true,
+            CopiesCommand::Empty { accept_loss, .. } => *accept_loss,
+            CopiesCommand::Place(_)
+            | CopiesCommand::Assign(_)
+            | CopiesCommand::Drop(_)
+            | CopiesCommand::Dropped(_)
+            | CopiesCommand::Remove(_)
+            | CopiesCommand::Regain { .. }
+            | CopiesCommand::Rebalance(_) => false,
+        }
+    }
+}
+
+impl Settings {
+    /// Checks that the cluster's feature level allows a command. A leader must do this before it
+    /// proposes the command, because an older server stops at a log entry that it cannot read, even
+    /// at one that would be rejected.
+    ///
+    /// # Errors
+    /// [`RejectCode::FeatureLevelTooLow`]. A retry is safe, and succeeds once the upgrade is
+    /// finalized.
+    pub fn admit(&self, command: &Command) -> Result<(), Reject> {
+        let needed = command.feature_level();
+        if needed > self.feature_level {
+            let reject = Reject::new(RejectCode::FeatureLevelTooLow, Subject::Command);
+            return Err(reject.values(needed.into(), self.feature_level.into()));
+        }
+        Ok(())
     }
 }
 

@@ -23,6 +23,7 @@ mod apply;
 mod assignment;
 mod automation;
 pub mod buckets;
+mod cause;
 mod change;
 mod client;
 mod command;
@@ -39,6 +40,7 @@ mod id;
 mod instance;
 mod instance_facts;
 pub mod invariants;
+mod key;
 pub mod lease;
 pub mod limits;
 mod name;
@@ -77,12 +79,13 @@ pub mod wording;
 pub use apply::{Restore, RestoredIdentities};
 pub use assignment::Assignment;
 pub use automation::{Automation, ControlLoss};
+pub use cause::Cause;
 pub use client::{ClientRecord, RequestId};
 pub use command::{Command, Envelope};
 pub use delivery::Delivery;
 pub use digest::Digest;
-pub use era::{Ballot, Era, HighWaterMark, MembershipRecord};
-pub use event::Event;
+pub use era::Era;
+pub use event::{Applied, Event};
 pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};
 pub use instance::{Health, Instance, InstanceRole, Report};
@@ -90,12 +93,13 @@ pub use instance_facts::{
     AckControl, AgentFacts, BarrierKind, InstanceFacts, MemoryLimit, OptOut, ProgramLease,
     TestWrite, Unfit, Unmanaged,
 };
+pub use key::Key;
 pub use name::{HookName, NameError, NodeName, ServiceName, UserName, Zone};
 pub use node::{Lifecycle, NodeRecord, NodeRef};
 pub use orders::{
     CopyOrder, OrderKind, OrderProgress, OrderReport, Source, StorageNodeStatus, StoredCopy,
 };
-pub use outcome::{Applied, Created, Done, Outcome};
+pub use outcome::{Created, Done, Outcome};
 pub use pause::{Pause, Scope};
 pub use pin::{Pin, PinKind};
 pub use planner::balance::{Move, balance};
@@ -106,8 +110,9 @@ pub use policy::{
     CopiesPolicy, LossPolicy, PeersPolicy, Policy, PolicyError, PrimaryPolicy, ServiceKind,
 };
 pub use position::{Ancestor, Comparison, HistoryId, Position};
-pub use receipt::{Account, Cause, Completeness, Considered, FenceProof, Phase, Receipt, Timeline};
-pub use record::{Key, Record};
+pub use receipt::{Account, Completeness, Considered, FenceProof, Phase, Receipt, Timeline};
+pub use record::Record;
+pub use recovery::memory::{Ballot, HighWaterMark, MembershipRecord};
 pub use reject::{Detail, Reject, RejectCode, RejectValues};
 pub use rules::Ask;
 pub use runbook::RunbookCode;

@@ -1,7 +1,7 @@
 //! The outcome of a command.
 
 use crate::copies::{Accepted, CopiesRefusal};
-use crate::{ClientId, Epoch, Event, Key, NodeId, Reject, Revision};
+use crate::{ClientId, Epoch, NodeId, Reject, Revision};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -70,17 +70,4 @@ impl Outcome {
             Self::Rejected(reject) => Err(reject),
         }
     }
-}
-
-/// The result of applying one entry.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[must_use]
-pub struct Applied {
-    /// The answer for the caller.
-    pub outcome: Outcome,
-    /// How the visible state differs from before, in key order. Empty when it does not.
-    pub events: Vec<Event>,
-    /// Keys of records that changed without being visible to watchers; they too must reach the
-    /// disk.
-    pub hidden: Vec<Key>,
 }

@@ -4,7 +4,8 @@ mod detail;
 
 pub use detail::Detail;
 
-use crate::{NodeRef, Scope, State, Subject, access::Denied};
+use crate::Subject;
+use crate::access::Denied;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -173,36 +174,6 @@ impl Reject {
     /// Adds the place of the command in its batch.
     pub fn step(mut self, step: u64) -> Self {
         self.values.step = Some(step);
-        self
-    }
-
-    /// Replaces the id of each node that `state` knows by its name, because an operator knows only
-    /// the names.
-    pub(crate) fn with_names(mut self, state: &State) -> Self {
-        let name = |node: &mut NodeRef| {
-            if let NodeRef::Id(id) = *node {
-                *node = state.named(id);
-            }
-        };
-        let RejectValues {
-            subject, detail, ..
-        } = &mut *self.values;
-        if let Subject::Pause(Scope::Node(id)) = *subject {
-            *subject = Subject::NodePause(NodeRef::Id(id));
-        }
-        if let Subject::Node(node)
-        | Subject::Pin(node)
-        | Subject::NodePause(node)
-        | Subject::Instance { node, .. } = subject
-        {
-            name(node);
-        }
-        if let Some(
-            Detail::PrimaryLeftOut(node) | Detail::NoInstance(node) | Detail::InBothSets(node),
-        ) = detail
-        {
-            name(node);
-        }
         self
     }
 

@@ -1,10 +1,8 @@
 //! Settings of the whole cluster, replicated so that all servers agree.
 
+use crate::policy::within;
 use crate::recovery::Recovery;
-use crate::{
-    AgentFacts, Command, NodeId, PolicyError, Reject, RejectCode, Revision, ServerId, State,
-    Subject, Timestamp, policy::within,
-};
+use crate::{PolicyError, Revision, ServerId, Timestamp};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -59,22 +57,6 @@ impl Settings {
     /// The level up to which this build understands commands.
     pub const FEATURE_LEVEL_SUPPORTED: u32 = 1;
 
-    /// Checks that the cluster's feature level allows a command. A leader must do this before it
-    /// proposes the command, because an older server stops at a log entry that it cannot read, even
-    /// at one that would be rejected.
-    ///
-    /// # Errors
-    /// [`RejectCode::FeatureLevelTooLow`]. A retry is safe, and succeeds once the upgrade is
-    /// finalized.
-    pub fn admit(&self, command: &Command) -> Result<(), Reject> {
-        let needed = command.feature_level();
-        if needed > self.feature_level {
-            let reject = Reject::new(RejectCode::FeatureLevelTooLow, Subject::Command);
-            return Err(reject.values(needed.into(), self.feature_level.into()));
-        }
-        Ok(())
-    }
-
     /// Checks the ranges.
     ///
     /// # Errors
@@ -96,25 +78,5 @@ impl Default for Settings {
             backed_up: None,
             shared: None,
         }
-    }
-}
-
-impl State {
-    /// What a node's agent last said about itself. One of its instances carries that.
-    #[must_use]
-    pub fn of_agent(&self, node: NodeId) -> Option<&AgentFacts> {
-        let mut own = self
-            .services_on(node)
-            .filter_map(|service| self.instance(service, node));
-        own.find_map(|instance| instance.report.facts.agent.as_ref())
-    }
-
-    /// The highest feature level that all these servers and all agents support. None if a server's
-    /// level is unknown. A program that has joined through the library names no level, and does not
-    /// count.
-    pub fn common_level(&self, of_servers: impl IntoIterator<Item = Option<u32>>) -> Option<u32> {
-        let level = |node: &NodeId| Some(self.of_agent(*node)?.feature_level);
-        let of_agents = self.nodes().keys().filter_map(level).map(Some);
-        of_servers.into_iter().chain(of_agents).min()?
     }
 }

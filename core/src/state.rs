@@ -1,16 +1,15 @@
 //! The replicated state: all records, and what is derived from them.
 
-use crate::access::{
-    DAY, Denied, Fingerprint, Identity, JOIN_TOKEN_LASTS_MAX, JoinTokenRecord, Principal, Registry,
-};
+mod eras;
+mod levels;
+mod subjects;
+
+use crate::access::Registry;
 use crate::copies::{Catalog, ItemName, ItemRecord, Rebalance, StorageNodeRecord, TooFew};
-use crate::rules::{Ask, require};
-use crate::subject::Subject;
 use crate::{
     Assignment, Automation, ClientId, ClientRecord, Delivery, Epoch, HistoryEntry, HookName,
     Instance, Key, Lifecycle, LogIndex, NodeId, NodeName, NodeRecord, NodeRef, Pause, Pin, Policy,
-    Receipt, Record, Revision, Scope, ServerId, ServerRecord, ServerStatus, Service, ServiceName,
-    Settings, Timestamp,
+    Receipt, Record, Revision, Scope, ServerId, ServerRecord, Service, ServiceName, Settings,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -664,106 +663,9 @@ impl State {
         self.deliveries.get(hook)
     }
 
-    /// The owner of a certificate, with the name of a node.
-    #[must_use]
-    pub fn subject(&self, of: &Principal) -> Subject {
-        match of {
-            Principal::Server(id) => Subject::Server(*id),
-            Principal::Node(id) => Subject::Node(self.named(*id)),
-            Principal::User(name) => Subject::User(name.clone()),
-        }
-    }
-
-    /// The node by its name, because people do not know the ids. By its id if the node is unknown.
-    #[must_use]
-    pub fn named(&self, node: NodeId) -> NodeRef {
-        let known = self.nodes().get(&node);
-        known.map_or(NodeRef::Id(node), |known| NodeRef::Name(known.name.clone()))
-    }
-
     /// CAs, identities and join tokens.
     #[must_use]
     pub fn access(&self) -> &Registry {
         &self.access
-    }
-
-    /// The identity of this name, if it is valid at the time `now`.
-    ///
-    /// # Errors
-    /// The identity is unknown, removed, revoked or expired.
-    pub fn identity(&self, who: &Principal, now: Timestamp) -> Result<&Identity, Denied> {
-        let identity = self
-            .access
-            .identities
-            .get(who)
-            .ok_or(Denied::UnknownIdentity)?;
-        let is_present = match who {
-            Principal::Server(id) => self
-                .servers
-                .get(id)
-                .is_some_and(|server| server.status == ServerStatus::Admitted),
-            Principal::Node(id) => self.nodes.get(id).is_some_and(|node| node.is_present()),
-            Principal::User(_) => true,
-        };
-        require(is_present, Denied::Removed)?;
-        require(!identity.revoked, Denied::Revoked)?;
-        identity.until.map_or(Ok(()), |until| {
-            require(now < until, Denied::Ended { until, now })
-        })?;
-        Ok(identity)
-    }
-
-    /// The identity of a caller that has proven to own `key`.
-    ///
-    /// # Errors
-    /// The identity or the key is not valid. Only the key's owner learns of a removal, revocation
-    /// or expiry.
-    pub fn identify(
-        &self,
-        who: &Principal,
-        key: &Fingerprint,
-        now: Timestamp,
-    ) -> Result<&Identity, Denied> {
-        let known = self.access.identities.get(who);
-        require(
-            known.is_none_or(|identity| identity.has_key(key)),
-            Denied::UnknownKey,
-        )?;
-        self.identity(who, now)
-    }
-
-    /// The join token of this id, if it has not expired and its author may still invite. It may be
-    /// used up.
-    ///
-    /// # Errors
-    /// The join token is unknown or expired, or its author may no longer invite.
-    pub fn invite(&self, id: &Fingerprint, now: Timestamp) -> Result<&JoinTokenRecord, Denied> {
-        let invite = self
-            .access
-            .invites
-            .get(id)
-            .ok_or(Denied::UnknownJoinToken)?;
-        let until = invite.until;
-        // A leader whose clock was far ahead could leave a join token that is valid for years. So
-        // refuse such a join token.
-        require(
-            until.0.saturating_sub(now.0) <= JOIN_TOKEN_LASTS_MAX.plus(DAY).0,
-            Denied::UnknownJoinToken,
-        )?;
-        require(now < until, Denied::Ended { until, now })?;
-        require(
-            self.may(&invite.by, Ask::Administer, now).is_ok(),
-            Denied::UnknownJoinToken,
-        )?;
-        Ok(invite)
-    }
-
-    /// Decides whether `who` may do something at the time `now`.
-    ///
-    /// # Errors
-    /// The identity is not valid, or lacks the right.
-    pub fn may(&self, who: &Principal, ask: Ask<'_>, now: Timestamp) -> Result<(), Denied> {
-        let caller = self.identity(who, now)?;
-        ask.decide(self, caller)
     }
 }

@@ -1,7 +1,7 @@
 //! Subjects: what a finding, a reject or an entry of the history is about.
 
 use crate::wording::Unknown;
-use crate::{ClientId, Epoch, NodeName, NodeRef, Scope, ServerId, ServiceName, State, UserName};
+use crate::{ClientId, Epoch, NodeName, NodeRef, Scope, ServerId, ServiceName, UserName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -86,16 +86,6 @@ impl Subject {
     pub fn instance(service: &ServiceName, node: impl Into<NodeRef>) -> Self {
         let (service, node) = (service.clone(), node.into());
         Self::Instance { service, node }
-    }
-
-    /// What a pause covers, with the name of a node.
-    #[must_use]
-    pub fn of_scope(state: &State, scope: &Scope) -> Self {
-        match scope {
-            Scope::Cluster => Self::Cluster,
-            Scope::Service(name) => name.into(),
-            Scope::Node(node) => Self::Node(state.named(*node)),
-        }
     }
 }
 

@@ -4,7 +4,7 @@
 //! Every command is conditional, so a retry is safe. None carries a request id.
 
 use super::{Checked, ItemName, Reported};
-use crate::{Command, Member, NodeId};
+use crate::{Member, NodeId};
 use minicbor::{Decode, Encode};
 
 /// An item to create.
@@ -106,7 +106,7 @@ pub enum CopiesCommand {
 
 impl CopiesCommand {
     /// Whether the command changes items. Such a command cannot be rolled back, so a
-    /// [`Command::Batch`] cannot contain it.
+    /// [`Command::Batch`](crate::Command::Batch) cannot contain it.
     #[must_use]
     pub fn changes_items(&self) -> bool {
         match self {
@@ -138,45 +138,6 @@ impl CopiesCommand {
             | Self::Regain { .. }
             | Self::Renew { .. }
             | Self::Rebalance(_) => 0,
-        }
-    }
-}
-
-impl Command {
-    /// How many items the command names. The cost of applying the command grows with this number.
-    #[must_use]
-    pub fn items(&self) -> usize {
-        if let Self::Copies { what, .. } = self {
-            what.items()
-        } else {
-            0
-        }
-    }
-
-    /// Whether the command may leave items with fewer fresh copies. Such a command reports missed
-    /// or lost copies, or the operator accepted the loss. C7 holds for every other command.
-    #[must_use]
-    pub fn may_lose_copies(&self) -> bool {
-        if let Self::Batch(commands) = self {
-            return commands.iter().any(Self::may_lose_copies);
-        }
-        let Self::Copies { what, .. } = self else {
-            return false;
-        };
-        match what {
-            CopiesCommand::Report(_)
-            | CopiesCommand::Accept(_)
-            | CopiesCommand::Verify(_)
-            | CopiesCommand::Lose { .. }
-            | CopiesCommand::Renew { .. } => true,
-            CopiesCommand::Empty { accept_loss, .. } => *accept_loss,
-            CopiesCommand::Place(_)
-            | CopiesCommand::Assign(_)
-            | CopiesCommand::Drop(_)
-            | CopiesCommand::Dropped(_)
-            | CopiesCommand::Remove(_)
-            | CopiesCommand::Regain { .. }
-            | CopiesCommand::Rebalance(_) => false,
         }
     }
 }

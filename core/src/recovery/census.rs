@@ -1,7 +1,8 @@
 //! Counts which log the agents follow, and decides from that whether a server may take over, go on,
 //! or must stop.
 
-use super::{LeaderContact, LeaderKey, Lineage, RecoveryStage};
+use super::signature::Signature;
+use super::{LeaderContact, Lineage, RecoveryStage};
 use crate::access::Principal;
 use crate::{
     Era, Health, Heartbeat, HighWaterMark, MembershipRecord, Millis, Moment, NodeId, ServiceName,
@@ -12,6 +13,19 @@ use std::collections::BTreeMap;
 /// An agent still reports its leader for a moment after that leader has died. A report that lasts
 /// this long proves life.
 const LED_FOR: Millis = Millis(1_500);
+
+/// The secret that the servers of a cluster share, and that a backup preserves. The core itself
+/// does no cryptography.
+///
+/// Both functions must be pure and fast. `state` says which certificate authorities the cluster
+/// trusts.
+pub trait LeaderKey: std::fmt::Debug + Send + Sync {
+    /// Signs a statement.
+    fn sign(&self, state: &State, statement: &[u8]) -> Signature;
+
+    /// Whether a leader of this cluster has signed the statement.
+    fn verify(&self, state: &State, statement: &[u8], signature: Signature) -> bool;
+}
 
 /// The latest word of each agent that a server hears.
 #[derive(Debug, Clone, Default)]

@@ -14,12 +14,13 @@
 //! Every server counts the agents in a [`Census`], and stops if they have chosen another lineage.
 
 mod census;
+pub(crate) mod memory;
 mod signature;
 
-pub use census::{AgentCounts, Census, Neighbour, Supersession};
-pub use signature::{LeaderKey, Signature};
+pub use census::{AgentCounts, Census, LeaderKey, Neighbour, Supersession};
+pub use signature::Signature;
 
-use crate::{Era, State};
+use crate::Era;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -75,20 +76,4 @@ pub enum LeaderContact {
     Present,
     /// No leader has done so for longer than an election takes.
     Lost,
-}
-
-impl State {
-    /// The latest recovery. A cluster that never needed one has the default.
-    #[must_use]
-    pub fn recovery(&self) -> Recovery {
-        self.settings.recovery.unwrap_or_default()
-    }
-
-    /// Whether this log was restored, and the agents have not accepted it yet. Until then it may be
-    /// a mere copy of a living cluster, so it grants no lease, and its servers tell no client where
-    /// to go.
-    #[must_use]
-    pub fn awaits_agents(&self) -> bool {
-        self.recovery().stage == RecoveryStage::AwaitsAgents
-    }
 }

@@ -1,6 +1,6 @@
 //! The journal's record of destructive acts. It keeps promise 11: nothing is destroyed on a guess.
 
-use super::{Admitted, Withheld};
+use super::Precondition;
 use crate::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,43 @@ impl Intent {
     fn is_same_act(&self, other: &Self) -> bool {
         self.what == other.what && self.why == other.why
     }
+}
+
+/// What the journal needs before an admitted step is taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Admitted {
+    /// Nothing: the step destroys nothing.
+    Harmless,
+    /// The step begins a destructive act. The journal must be on disk first.
+    Begins,
+    /// The step continues the open act. The journal must be on disk first.
+    Continues,
+}
+
+/// Why a step is not taken now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Withheld {
+    /// The node is in maintenance.
+    Maintenance {
+        /// The activity that waits, such as "replacing all its data".
+        what: String,
+    },
+    /// No leader has said yet whether the node is in maintenance.
+    MaintenanceUnknown {
+        /// The activity that waits.
+        what: String,
+    },
+    /// The step would fail, or do harm.
+    Unmet {
+        /// The activity that is not tried.
+        what: String,
+        /// What is missing.
+        precondition: Box<Precondition>,
+    },
+    /// An earlier journal could not be read, so the agent destroys nothing.
+    JournalLost(Intent),
+    /// The same destructive act has not helped before.
+    TriedTooOften(Intent),
 }
 
 /// The destructive acts on one instance.

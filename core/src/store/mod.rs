@@ -21,11 +21,10 @@ mod proven;
 mod report;
 
 pub use goal::{AckSettings, Aspect, FenceKind, Goal, PrimaryGoal, StoreRequest};
-pub use intents::{Intent, Intents, LOST_JOURNAL};
+pub use intents::{Admitted, Intent, Intents, LOST_JOURNAL, Withheld};
 pub use observation::{Observation, Observed, Shape};
 pub use plan::{
-    Admitted, Attempt, Maintenance, Next, Planned, Proof, Repair, Repairs, StepKind, Upkeep,
-    Withheld, in_one_step,
+    Attempt, Maintenance, Next, Planned, Proof, Repair, Repairs, StepKind, Upkeep, in_one_step,
 };
 pub use precondition::{Precondition, StoreVersion};
 pub use proven::{Attachable, Promotion, Proven, ProvenPrimary, WritePause};

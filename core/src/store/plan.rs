@@ -3,6 +3,7 @@
 //! A plan says what kind of step it wants and what the step needs. It postpones nothing for
 //! maintenance, and it cannot write to the journal. [`Planned::admit`] alone applies both.
 
+use super::intents::{Admitted, Withheld};
 use super::{Aspect, Goal, Intent, Intents, Observed, Precondition};
 use crate::{Note, Position, Rejoin, Timestamp};
 use std::{fmt, time::Duration};
@@ -49,43 +50,6 @@ pub enum Maintenance {
     /// No leader has said it since the machine booted. An operator may have rebooted it during a
     /// maintenance, so this allows no more than [`Self::On`].
     Unknown,
-}
-
-/// What the journal needs before an admitted step is taken.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Admitted {
-    /// Nothing: the step destroys nothing.
-    Harmless,
-    /// The step begins a destructive act. The journal must be on disk first.
-    Begins,
-    /// The step continues the open act. The journal must be on disk first.
-    Continues,
-}
-
-/// Why a step is not taken now.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Withheld {
-    /// The node is in maintenance.
-    Maintenance {
-        /// The activity that waits, such as "replacing all its data".
-        what: String,
-    },
-    /// No leader has said yet whether the node is in maintenance.
-    MaintenanceUnknown {
-        /// The activity that waits.
-        what: String,
-    },
-    /// The step would fail, or do harm.
-    Unmet {
-        /// The activity that is not tried.
-        what: String,
-        /// What is missing.
-        precondition: Box<Precondition>,
-    },
-    /// An earlier journal could not be read, so the agent destroys nothing.
-    JournalLost(Intent),
-    /// The same destructive act has not helped before.
-    TriedTooOften(Intent),
 }
 
 impl<Step> Planned<Step> {

@@ -1,5 +1,7 @@
 //! Judges a primary by the evidence. ARCHITECTURE.md has the table of evidence.
 
+use super::cut_off::CutOff;
+use super::failed::Failed;
 use super::{View, candidates, observed::Observed, restarted::Restarted};
 use crate::controller::cluster::MemberState;
 use crate::decision::{Blocker, Evidence};
@@ -21,18 +23,7 @@ pub(super) enum Assessment {
     Failed(Failed),
 }
 
-/// Complete evidence that a primary must be replaced.
-#[derive(Debug, Clone)]
-pub(super) struct Failed {
-    pub cause: Cause,
-    /// The primary's last sign of life.
-    pub base: Moment,
-    /// The fence proof, if the evidence itself is one.
-    pub fence: Option<FenceProof>,
-    pub evidence: Vec<Evidence>,
-}
-
-pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
+pub(super) fn judge(view: &View<'_>, observed: &Observed, cut_off: CutOff) -> Assessment {
     let Some(primary) = view.assignment.primary else {
         return Assessment::Fine;
     };
@@ -48,7 +39,7 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
     };
     exited(view, observed, known, status)
         .or_else(|| stuck(view, observed, primary, status))
-        .or_else(|| observed.cut_off.judge(view).map(Assessment::Failed))
+        .or_else(|| cut_off.judge(view).map(Assessment::Failed))
         .or_else(|| Some(idle(view, observed.idle_since?, known, status)))
         .unwrap_or(Assessment::Fine)
 }

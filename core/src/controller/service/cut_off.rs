@@ -4,7 +4,9 @@
 //! for a failover if the replicas are at fault. So the leader asks them whether they reach the
 //! instance that would take over.
 
-use super::{View, assessment::Failed, candidates, observed::Observed, serving};
+use super::failed::Failed;
+use super::observed::Observed;
+use super::{View, candidates, serving};
 use crate::decision::Evidence;
 use crate::planner::failover::choose;
 use crate::{Cause, Endpoint, Epoch, Health, Millis, Moment, NodeId, PrimaryState, Writes};

@@ -92,7 +92,7 @@ impl ServiceState {
         };
         let mut rebuilds = self.rebuilds.iter();
         let standby = Directive {
-            successor: self.observed.cut_off.successor(view),
+            successor: self.cut_off.successor(view),
             rebuild: rebuilds.find_map(|rebuild| rebuild.order_for(view, member.node)),
             ..standby
         };

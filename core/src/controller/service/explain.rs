@@ -1,13 +1,13 @@
 //! Answers `explain` and `what-if` with the same functions that make real decisions. Nothing here
 //! changes any state.
 
+use super::assessment::{self, Assessment};
+use super::choice::choose_automatically;
+use super::failover::Failover;
+use super::observed::Observed;
 use super::{
-    RETRY_AFTER, ServiceState, Stage, View,
-    assessment::{self, Assessment},
-    candidates,
-    failover::{Failover, choose_automatically},
-    observed::Observed,
-    paths, replicas, restraint, roll_call, serving, start,
+    RETRY_AFTER, ServiceState, Stage, View, candidates, failed, paths, replicas, restraint,
+    roll_call, serving, start,
 };
 use crate::controller::{
     Explanation, Forecast, ServiceForecast, ServiceHealth, cluster::TAKEOVER, findings,
@@ -216,8 +216,8 @@ impl ServiceState {
             return Err(Blocker::NoPrimary { service });
         };
         let blocked = self.blocked.as_ref().map(|(blocker, _)| blocker.clone());
-        match assessment::judge(view, &self.observed) {
-            Assessment::Failed(assessment::Failed { cause, .. }) => {
+        match assessment::judge(view, &self.observed, self.cut_off) {
+            Assessment::Failed(failed::Failed { cause, .. }) => {
                 restraint::limit_after(view, &self.observed, cause)?;
                 blocked.map_or(Ok(Activity::FailoverDue { cause }), Err)
             }

@@ -1,16 +1,14 @@
 //! Failover: replaces a primary that failed. The steps are a fence proof, a survey of the other
 //! instances, the choice, and the commit.
 
-use super::{
-    View, assessment,
-    candidates::{self, Initiator},
-    change::{Change, Promotion},
-    observed::Observed,
-    replicas, restraint,
-};
+use super::candidates::{self, Initiator};
+use super::change::{Change, Promotion};
+use super::choice::{choose_automatically, choose_or_interim};
+use super::observed::Observed;
+use super::{View, assessment, replicas};
 use crate::controller::{TICK, effects::Effects};
-use crate::decision::{Blocker, Evidence, ProofGap};
-use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
+use crate::decision::{Blocker, Evidence};
+use crate::planner::failover::FailoverDecision;
 use crate::{
     Cause, FenceProof, InstanceStatus, LossPolicy, Millis, Moment, NodeId, Phase, Presence,
 };
@@ -279,43 +277,6 @@ impl Failover {
         };
         self.change.propose(view, promotion, effects);
     }
-}
-
-/// Falls back on an [interim primary](replicas) if only that keeps the service from being blocked.
-fn choose_or_interim(
-    view: &View<'_>,
-    input: &FailoverInput<'_>,
-) -> Result<FailoverDecision, Blocker> {
-    let decision = choose(input);
-    let Err(Blocker::NotProven {
-        gap: ProofGap::AheadButUnfit { .. },
-        ..
-    }) = &decision
-    else {
-        return decision;
-    };
-    if input.only.is_some() {
-        return decision;
-    }
-    choose(&candidates::with_interim(view, input.clone())).or(decision)
-}
-
-/// Chooses without an operator. In a storm, only a candidate that is proven complete takes over.
-/// Within the anti-flap window, the candidate must have all that the old primary has reported.
-pub(super) fn choose_automatically(
-    view: &View<'_>,
-    mut input: FailoverInput<'_>,
-) -> Result<FailoverDecision, Blocker> {
-    input.lossless |= view.is_storm();
-    if input.policy.loss != LossPolicy::Never && restraint::anti_flap(view).is_err() {
-        input.policy.loss = LossPolicy::Bounded(0);
-    }
-    let mut decision = choose_or_interim(view, &input);
-    if let Err(Blocker::NotProven { loss, storm, .. }) = &mut decision {
-        *storm = input.lossless || *loss != view.policy.loss;
-        *loss = view.policy.loss;
-    }
-    decision
 }
 
 /// A survey: the leader asks every candidate for its position.

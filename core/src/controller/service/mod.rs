@@ -4,8 +4,8 @@
 //! ```text
 //!            primary failed, or operator asks
 //!          ┌──────────────────────────────────► Failover ────┐
-//!   Steady ┤                                                 ├─► Steady, after the commit or a blocker
-//!          └──────────────────────────────────► Switchover ──┘
+//!   Steady ┤                                                 ├─► Steady, after the commit
+//!          └──────────────────────────────────► Switchover ──┘   or a blocker
 //!            drain, stuck primary, or operator asks
 //! ```
 //!
@@ -16,10 +16,13 @@
 mod assessment;
 mod candidates;
 mod change;
+mod choice;
 mod cut_off;
 mod directive;
 mod explain;
+mod failed;
 mod failover;
+mod flapping;
 mod lag;
 mod lease_limit;
 mod leases;
@@ -46,6 +49,7 @@ use crate::{
 };
 use assessment::Assessment;
 use change::{Change, Unconfirmed};
+use cut_off::CutOff;
 use failover::Failover;
 use lease_limit::LeaseLimit;
 use membership::Membership;
@@ -67,6 +71,8 @@ pub(super) struct ServiceState {
     stage: Stage,
     /// The outstanding leases, and what earlier heartbeats have shown.
     observed: Observed,
+    /// Whether the primary lacks replicas that another instance would have.
+    cut_off: CutOff,
     /// Which instances are about to join or leave the in-sync set.
     membership: Membership,
     lease_limit: LeaseLimit,
@@ -127,7 +133,7 @@ impl ServiceState {
         self.observed.note_primarys_word(view);
         self.directives
             .retain(|node, _| view.instance(*node).is_some());
-        self.observed.cut_off = self.observed.cut_off.next(view, &self.observed);
+        self.cut_off = self.cut_off.next(view, &self.observed);
         if let Err(blocker) = self.advance(view, effects) {
             self.blocker(view.name, view.now, blocker, effects);
         }
@@ -240,7 +246,7 @@ impl ServiceState {
     fn watch_primary(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<Stage, Blocker> {
         self.observed.note_idle(view);
         let may_retry = view.now >= self.retry_at;
-        match assessment::judge(view, &self.observed) {
+        match assessment::judge(view, &self.observed, self.cut_off) {
             Assessment::Failed(failed) if may_retry => {
                 // After the pause of a crash loop, another machine gets its turn as usual.
                 let is_held = !matches!(self.blocked, None | Some((Blocker::CrashLoop { .. }, _)));

@@ -1,6 +1,8 @@
 //! What a service remembers of earlier grants and heartbeats.
 
-use super::{View, cut_off::CutOff, lag::Lags, leases::OutstandingLeases};
+use super::View;
+use super::lag::Lags;
+use super::leases::OutstandingLeases;
 use crate::{
     Cause, Epoch, HistoryId, InstanceRole, InstanceStatus, Member, Moment, NodeId, Phase, Position,
     Presence, PrimaryState,
@@ -19,8 +21,6 @@ pub(super) struct Observed {
     trail: VecDeque<(u64, Moment)>,
     /// Since when the primary has been heard but has taken no writes.
     pub idle_since: Option<Moment>,
-    /// Whether the primary lacks replicas that another instance would have.
-    pub cut_off: CutOff,
     pub lags: Lags,
     /// Since when the test writes of this primary have been confirmed without a break.
     pub confirmed_since: Option<Moment>,

@@ -1,30 +1,14 @@
-//! A primary whose process has restarted: whether it has kept its data, and how it goes on in a new
-//! epoch.
+//! A primary whose process has restarted: whether it has kept its data.
 
-use super::{
-    Stage, View,
-    change::{Change, Promotion},
-    failover::Failover,
-};
-use crate::controller::effects::Effects;
-use crate::decision::Evidence;
-use crate::{
-    Completeness, Considered, FenceProof, InstanceStatus, Member, NodeId, Phase, Position,
-};
+use super::View;
+use crate::{InstanceStatus, Member, NodeId};
 
 /// The primary's instance after a restart of its process or of its machine. It runs, and takes no
 /// writes.
 #[derive(Clone, Copy)]
 pub(super) struct Restarted<'a> {
-    member: Member,
+    pub member: Member,
     pub status: &'a InstanceStatus,
-}
-
-/// What the receipt of the new epoch says.
-pub(super) struct Claim {
-    pub completeness: Completeness,
-    pub evidence: Vec<Evidence>,
-    pub old_primary: Position,
 }
 
 impl<'a> Restarted<'a> {
@@ -84,40 +68,6 @@ impl<'a> Restarted<'a> {
             && has_earlier_data(self.status)
             && are_back.count() >= needed
             && !replicas().any(has_later_data)
-    }
-
-    /// Proposes the new epoch. The role stays where it is, so no pause, pin or anti-flap window
-    /// holds this back.
-    pub fn go_on(
-        self,
-        view: &View<'_>,
-        mut change: Change,
-        claim: Claim,
-        effects: &mut Effects,
-    ) -> Stage {
-        let node = self.member.node;
-        let interim = super::replicas::has_interim_primary(view).then_some(Evidence::Interim);
-        let promotion = Promotion {
-            to: self.member,
-            in_sync: [node].into(),
-            syncing: view
-                .nodes()
-                .filter(|other| *other != node && view.is_running(*other))
-                .collect(),
-            fence: FenceProof::Exited,
-            considered: vec![Considered {
-                node,
-                position: view.position(&self.status.report.position).clone(),
-                passed_over: None,
-                restarted: claim.completeness != Completeness::Kept,
-            }],
-            completeness: claim.completeness,
-            evidence: claim.evidence.into_iter().chain(interim).collect(),
-            old_primary: claim.old_primary,
-        };
-        change.mark(Phase::Detected, view.now);
-        change.propose(view, promotion, effects);
-        Stage::Failover(Failover::new(change, Vec::new(), view.now))
     }
 }
 

@@ -1,17 +1,12 @@
 //! The conditions that block an automatic failover although the evidence is complete.
 
-use super::{View, candidates, failover::choose_automatically, observed::Observed};
+use super::choice::choose_automatically;
+use super::flapping::{anti_flap, window_left};
+use super::observed::Observed;
+use super::{View, candidates};
 use crate::controller::cluster::AgentEvidence;
-use crate::{
-    Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, Subject, Timestamp,
-    decision::Blocker, status::count,
-};
-
-/// From this many crashes on, the starts of a program are a second apart. Each further crash
-/// doubles that.
-const CRASHES_IN_A_LOOP: u32 = 5;
-const CRASH_PAUSE_MAX: Millis = Millis(15_000);
-const CRASHES_COUNT_FOR: Millis = Millis(120_000);
+use crate::decision::Blocker;
+use crate::{Cause, LossPolicy, Millis, NodeId, PinKind, Scope, Subject};
 
 /// Whether an automatic failover may begin now.
 pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
@@ -151,79 +146,4 @@ pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Blocker> {
             Err(Blocker::LaterEpoch { node, heard, own })
         }
     }
-}
-
-/// Holds a second automatic failover until the anti-flap window is over. An operator's
-/// acknowledgement of the first one ends the window.
-pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
-    let mut receipts = view.ctx.state.receipts(view.name).rev();
-    let last = receipts.find(|receipt| receipt.account.is_failover());
-    let Some(last) = last.filter(|receipt| {
-        !receipt.acknowledged && receipt.account.timeline.contains_key(&Phase::Confirmed)
-    }) else {
-        return Ok(());
-    };
-    match window_left(view, last.stamp, view.policy.anti_flap_ms) {
-        Millis(0) => Ok(()),
-        left => Err(Blocker::AntiFlap {
-            service: view.name.clone(),
-            epoch: last.epoch,
-            left,
-        }),
-    }
-}
-
-/// Spaces the starts of a program that keeps failing. The pause counts from the latest start, so a
-/// program that has worked for a while is replaced at once. A handover or an operator's
-/// acknowledgement ends the series.
-pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
-    let is_program = view
-        .primary_node()
-        .and_then(|node| view.instance(node))
-        .is_some_and(|instance| instance.report.facts.program.is_some());
-    if !view.policy.stateless || !is_program {
-        return Ok(());
-    }
-    let series = view
-        .ctx
-        .state
-        .receipts(view.name)
-        .rev()
-        .take_while(|receipt| {
-            receipt.account.cause == Cause::Exited
-                && !receipt.acknowledged
-                && window_left(view, receipt.stamp, CRASHES_COUNT_FOR) > Millis(0)
-        });
-    let stamps = Vec::from_iter(series.map(|receipt| receipt.stamp));
-    let crashes = count(stamps.iter()).saturating_add(1);
-    let (Some(latest), Some(doublings)) = (stamps.first(), crashes.checked_sub(CRASHES_IN_A_LOOP))
-    else {
-        return Ok(());
-    };
-    let pause = Millis(2_u64.saturating_pow(doublings).saturating_mul(1_000)).min(CRASH_PAUSE_MAX);
-    match window_left(view, *latest, pause) {
-        Millis(0) => Ok(()),
-        _ => Err(Blocker::CrashLoop {
-            service: view.name.clone(),
-            crashes,
-            pause,
-        }),
-    }
-}
-
-/// The rest of a window that began at `stamp`.
-///
-/// Promise 12: a stamp that lies more than a window ahead comes from a wrong clock, and must not
-/// hold a failover back for as long as that clock was wrong.
-fn window_left(view: &View<'_>, stamp: Timestamp, window: Millis) -> Millis {
-    let (window, now) = (window.0, view.ctx.wall.0);
-    if stamp.0.abs_diff(now) >= window {
-        return Millis(0);
-    }
-    // Every receipt is at least as old as the present epoch, however far the wall clock has gone
-    // back since.
-    let seen = view.cluster.epochs_seen.get(view.name);
-    let seen = seen.filter(|(epoch, _)| *epoch == view.assignment.epoch);
-    let passed = seen.map_or(0, |(_, at)| view.now.since(*at).0);
-    Millis(window.saturating_sub(passed.max(now.saturating_sub(stamp.0))))
 }

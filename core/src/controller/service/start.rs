@@ -1,22 +1,23 @@
 //! Decides whether a change of primary begins: after a failure, for a drain, or at an operator's
 //! request.
 
-use super::{
-    Stage, View,
-    assessment::{self, Failed},
-    candidates::{self, Initiator},
-    change::{Change, OpenRequest, Promotion},
-    failover::{Failover, choose_automatically},
-    observed::Observed,
-    restarted::{Claim, Restarted},
-    restraint,
-    switchover::Switchover,
-};
+use super::assessment;
+use super::candidates::{self, Initiator};
+use super::change::{Change, OpenRequest, Promotion};
+use super::choice::choose_automatically;
+use super::failed::Failed;
+use super::failover::Failover;
+use super::observed::Observed;
+use super::restarted::Restarted;
+use super::switchover::Switchover;
+use super::{Stage, View, flapping, restraint};
 use crate::controller::{OperatorRequest, effects::Effects};
 use crate::decision::{Blocker, Evidence, Notice, ProofGap};
+use crate::planner::failover::choose;
+use crate::status::count;
 use crate::{
-    Cause, Completeness, FenceProof, InstanceStatus, Lifecycle, LossPolicy, Member, Millis, Moment,
-    NodeId, NodeRef, Position, Unmanaged, planner::failover::choose, status::count,
+    Cause, Completeness, Considered, FenceProof, InstanceStatus, Lifecycle, LossPolicy, Member,
+    Millis, Moment, NodeId, NodeRef, Phase, Position, Unmanaged,
 };
 
 /// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
@@ -36,7 +37,7 @@ pub(super) fn on_failure(
     };
     let cause = failed.cause;
     if cause == Cause::Exited && !matches!(failed.evidence[..], [Evidence::Resigned { .. }]) {
-        restraint::crash_loop(view)?;
+        flapping::crash_loop(view)?;
     }
     // A new epoch records a restart. It does not help a stuck primary, which would get one after
     // the other.
@@ -511,5 +512,48 @@ pub(super) fn find(view: &View<'_>, node: NodeRef) -> Result<NodeId, Blocker> {
     match view.ctx.state.find_node(&node) {
         Some(found) => Ok(found.id),
         None => Err(Blocker::NoSuchNode { node }),
+    }
+}
+
+/// What the receipt of the new epoch says.
+pub(super) struct Claim {
+    pub completeness: Completeness,
+    pub evidence: Vec<Evidence>,
+    pub old_primary: Position,
+}
+
+impl<'a> Restarted<'a> {
+    /// Proposes the new epoch. The role stays where it is, so no pause, pin or anti-flap window
+    /// holds this back.
+    pub fn go_on(
+        self,
+        view: &View<'_>,
+        mut change: Change,
+        claim: Claim,
+        effects: &mut Effects,
+    ) -> Stage {
+        let node = self.member.node;
+        let interim = super::replicas::has_interim_primary(view).then_some(Evidence::Interim);
+        let promotion = Promotion {
+            to: self.member,
+            in_sync: [node].into(),
+            syncing: view
+                .nodes()
+                .filter(|other| *other != node && view.is_running(*other))
+                .collect(),
+            fence: FenceProof::Exited,
+            considered: vec![Considered {
+                node,
+                position: view.position(&self.status.report.position).clone(),
+                passed_over: None,
+                restarted: claim.completeness != Completeness::Kept,
+            }],
+            completeness: claim.completeness,
+            evidence: claim.evidence.into_iter().chain(interim).collect(),
+            old_primary: claim.old_primary,
+        };
+        change.mark(Phase::Detected, view.now);
+        change.propose(view, promotion, effects);
+        Stage::Failover(Failover::new(change, Vec::new(), view.now))
     }
 }

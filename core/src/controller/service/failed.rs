@@ -1,0 +1,15 @@
+//! The conclusion that a primary has failed, from which a failover begins.
+
+use crate::decision::Evidence;
+use crate::{Cause, FenceProof, Moment};
+
+/// Complete evidence that a primary must be replaced.
+#[derive(Debug, Clone)]
+pub(super) struct Failed {
+    pub cause: Cause,
+    /// The primary's last sign of life.
+    pub base: Moment,
+    /// The fence proof, if the evidence itself is one.
+    pub fence: Option<FenceProof>,
+    pub evidence: Vec<Evidence>,
+}

@@ -1,0 +1,118 @@
+//! What agents remember for the day on which the log is lost.
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use super::{Lineage, Signature};
+use crate::era::Era;
+use crate::{Epoch, Loss, Member, NodeId, Revision, ServiceName};
+
+/// How far a leader's log went. Each grant carries it, and an agent reports the furthest one that
+/// it has heard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct HighWaterMark {
+    /// The lineage of the log.
+    #[serde(default)]
+    pub lineage: Lineage,
+    /// The leader's term.
+    pub term: u64,
+    /// The revision of the leader's state.
+    pub revision: Revision,
+    /// The number of the grant in its term.
+    #[serde(default)]
+    pub grant: u64,
+    /// The leader's signature of the other fields, for the node that got the grant.
+    #[serde(default)]
+    pub signature: Signature,
+}
+
+/// Identifies one log among those that may run side by side.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ballot {
+    era: Era,
+    lineage: Lineage,
+}
+
+impl Ballot {
+    /// Whether an agent that follows `other` may change to this log. Two logs of one era would give
+    /// out the same epochs, so neither supersedes the other.
+    #[must_use]
+    pub fn supersedes(self, other: Self) -> bool {
+        self.era > other.era
+    }
+}
+
+impl HighWaterMark {
+    /// The log to which this mark belongs.
+    #[must_use]
+    pub fn ballot(self) -> Ballot {
+        Ballot {
+            era: self.revision.era(),
+            lineage: self.lineage,
+        }
+    }
+
+    pub(crate) fn further(self, other: Self) -> Self {
+        std::cmp::max_by_key(self, other, |mark| {
+            (mark.revision.era(), mark.term, mark.revision, mark.grant)
+        })
+    }
+}
+
+/// The facts of an assignment that a roll call needs. Each directive carries them, and agents keep
+/// them across boots.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+#[allow(missing_docs, reason = "the fields mean what they mean in `Assignment`")]
+#[rustfmt::skip]
+pub struct MembershipRecord {
+    #[n(0)] pub primary: Option<Member>,
+    #[n(1)] pub epoch: Epoch,
+    #[n(2)] pub loss: Loss,
+    #[n(3)] pub in_sync: BTreeSet<NodeId>,
+    #[n(4)] pub syncing: BTreeSet<NodeId>,
+    /// The policy's value. The two sets prove nothing without it.
+    #[n(5)] pub write_acks: u32,
+    #[n(6)] pub modified: Revision,
+    /// The leader's signature of the other fields. The log does not store it.
+    #[serde(default)]
+    #[cbor(skip)] pub signature: Signature,
+}
+
+impl MembershipRecord {
+    /// The primary, and the instances that may acknowledge its writes.
+    pub fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.in_sync.union(&self.syncing).copied()
+    }
+}
+
+impl HighWaterMark {
+    /// The bytes that a leader signs. They name the node, so that one grant cannot make two
+    /// witnesses.
+    #[must_use]
+    pub fn statement(&self, node: NodeId) -> Vec<u8> {
+        let numbers = [
+            node.0,
+            self.lineage.0,
+            self.term,
+            self.revision.0,
+            self.grant,
+        ];
+        encoded(("high-water mark", numbers))
+    }
+}
+
+impl MembershipRecord {
+    /// The bytes that a leader signs.
+    #[must_use]
+    pub fn statement(&self, service: &ServiceName) -> Vec<u8> {
+        encoded(("membership record", service, self))
+    }
+}
+
+fn encoded(value: impl minicbor::Encode<()>) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(128);
+    minicbor::encode(value, &mut bytes).expect("a vector grows as needed");
+    bytes
+}
