@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::audit::Audit;
 use crate::checks::{self, CheckContext, Joined, Protocol};
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, client};
 use crate::copies::CopyWorker;
 use crate::driver::{CopyDriver, Driver, OperatorTools, health::ProbeTimes};
 use crate::error::Error;
@@ -138,10 +138,10 @@ impl Startup {
     fn client(&self) -> Result<Client, Error> {
         let credentials = match self.lasting.credentials.get() {
             Some(credentials) => credentials.clone(),
-            None => join::credentials(&self.config)?,
+            None => client::credentials(&self.config)?,
         };
         self.lasting.credentials.get_or_init(|| credentials.clone());
-        join::client(&self.config, credentials)
+        client::client(&self.config, credentials)
     }
 
     /// Joins the cluster. None if the agent is asked to stop first.

@@ -7,8 +7,8 @@ use std::ops::ControlFlow;
 use tenure_client::member::{
     self, InstanceSpec, JoinError, NodeSpec, Registrar, RegistrationProblem,
 };
-use tenure_client::{Client, Credentials, Error as ClientError, Options, SessionStates};
-use tenure_core::{Endpoint, Member, Millis, access::Principal};
+use tenure_client::{Client, SessionStates};
+use tenure_core::{Member, Millis};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -22,55 +22,6 @@ pub(crate) struct Membership {
     pub(crate) identity: Identity,
     /// Whether the node has joined just now, and not before an agent restart.
     pub(crate) joined_now: bool,
-}
-
-/// The node's credentials file. None in an open cluster: the configuration names no file, and the
-/// usual one does not exist.
-pub(crate) fn credentials(config: &AgentConfig) -> Result<Option<Credentials>, Error> {
-    let file = config.credentials_file();
-    if config.credentials.is_none() && !file.exists() {
-        return Ok(None);
-    }
-    let credentials = Credentials::load(&file).map_err(Error::Credentials)?;
-    let (who, cluster) = (credentials.principal(), credentials.cluster());
-    if !matches!(who, Principal::Node(_)) || cluster != config.cluster {
-        let why = format!(
-            "{} belongs to {who} of cluster {cluster}, but the agent needs the credentials file of a node of cluster \
-             {}",
-            file.display(),
-            config.cluster
-        );
-        return Err(Error::Credentials(ClientError::Invalid(why)));
-    }
-    Ok(Some(credentials))
-}
-
-pub(crate) fn client(
-    config: &AgentConfig,
-    credentials: Option<Credentials>,
-) -> Result<Client, Error> {
-    let mut options = Options::default()
-        .with_actor(format!("agent of {}", config.node))
-        .with_credentials(credentials);
-    if config
-        .services
-        .iter()
-        .all(|service| service.driver == "peer")
-    {
-        options.keepalive = Options::KEEPALIVE_SLOW;
-    }
-    // The configuration may list only the servers that existed when the node joined.
-    let learnt = options
-        .credentials
-        .as_ref()
-        .map(|credentials| credentials.servers())
-        .unwrap_or_default();
-    let servers = config
-        .servers
-        .iter()
-        .chain(&learnt)
-        .map(Endpoint::to_string);
-    Client::new(servers, options).map_err(Error::Refused)
 }
 
 fn node_spec(config: &AgentConfig, former: Option<Member>) -> NodeSpec {

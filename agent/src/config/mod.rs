@@ -2,6 +2,7 @@
 //! when it is read.
 
 mod check;
+pub(crate) mod client;
 mod file;
 mod reload;
 
@@ -284,29 +285,6 @@ impl AgentConfig {
     #[must_use]
     pub fn has_proxies(&self) -> bool {
         !self.proxies.is_empty()
-    }
-
-    /// A client with this node's credentials file. It connects to nothing yet.
-    ///
-    /// # Errors
-    /// The credentials file cannot be used. A retry is safe.
-    pub fn client(&self) -> Result<tenure_client::Client, crate::Error> {
-        crate::join::client(self, crate::join::credentials(self)?)
-    }
-
-    /// As [`Self::client`], but it trusts only these CAs and their successors, and not those in the
-    /// credentials file, which the agent's user can replace. None stands for an open cluster.
-    ///
-    /// # Errors
-    /// The credentials file cannot be used. A retry is safe.
-    pub fn client_trusting(
-        &self,
-        cas_pem: Option<&str>,
-    ) -> Result<tenure_client::Client, crate::Error> {
-        let trusting =
-            |cas_pem| tenure_client::Credentials::load(self.credentials_file())?.trusting(cas_pem);
-        let credentials = cas_pem.map(trusting).transpose();
-        crate::join::client(self, credentials.map_err(crate::Error::Credentials)?)
     }
 
     /// The directory in which the driver of a service keeps its state.

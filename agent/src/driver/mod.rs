@@ -16,6 +16,7 @@
 mod barrier;
 mod command;
 pub mod disk;
+mod finding;
 pub mod health;
 pub mod history;
 mod journal;
@@ -30,12 +31,13 @@ mod state_file;
 mod tools;
 
 pub use barrier::{Announcement, Barrier, Barriers, MakeBarriers, PortSet, Unconfirmed};
+pub use finding::InspectionFinding;
 pub use journal::{Journal, JournalIntents, Notes};
 pub use long_step::{LongStep, LongStepState, StepProgress};
 pub use profile::{ClockReading, Profile};
 pub use session::{Forward, Interruption, Opaque, Session, SessionActivity};
 pub use settings::SettingsError;
-pub use tools::{DESERTED, Inspection, InspectionFinding, OperatorTools, Prepared, StoreFile};
+pub use tools::{DESERTED, Inspection, OperatorTools, Prepared, StoreFile};
 
 use std::future::Future;
 use std::path::PathBuf;

@@ -157,3 +157,11 @@ impl From<VersionId> for String {
         id.to_string()
     }
 }
+
+/// A version on a disk.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct StoredVersion {
+    pub(crate) id: VersionId,
+    pub(crate) size: u64,
+    pub(crate) directory: u64,
+}

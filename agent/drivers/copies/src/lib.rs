@@ -30,7 +30,8 @@ pub use error::{Error, ErrorKind};
 pub use gateway::{Adopted, Adoption, Condition, Fetched, Gateway, Written};
 pub use git::{LoggedPush, ProtocolVersion, RefChange};
 pub use item::ItemKind;
-pub use repair::{LossConsent, Rebuilt};
+pub use peer::LossConsent;
+pub use repair::Rebuilt;
 pub use undo::{Trash, TrashedItem};
 
 use tenure_agent::driver::DriverKind;

@@ -24,15 +24,10 @@ pub(crate) use locked_item::{Disposal, LockedItem, Remains};
 pub(crate) use range::ByteRange;
 pub(crate) use reader::VersionReader;
 
-use crate::{
-    Error, ErrorKind, ItemKind,
-    disk::{absent_ok, delete, make_directory, names, sync, write_durably},
-    error::at,
-    git,
-    item::{OWN_DIRECTORY, Sum, VersionId, escape, sum, unescape},
-    peer::StoredVersion,
-    random,
-};
+use crate::disk::{absent_ok, delete, make_directory, names, sync, write_durably};
+use crate::error::at;
+use crate::item::{OWN_DIRECTORY, StoredVersion, Sum, VersionId, escape, sum, unescape};
+use crate::{Error, ErrorKind, ItemKind, git, random};
 use parking_lot::{Condvar, Mutex};
 use std::{
     collections::BTreeSet,

@@ -3,13 +3,10 @@
 //! A request is a `POST /` whose header has a [`PeerRequest`] as JSON. No web page can make a
 //! browser send that header.
 
-use crate::{
-    Error, ErrorKind, LossConsent,
-    git::{Exchange, ProtocolVersion},
-    item::VersionId,
-    local_store::ByteRange,
-    stream,
-};
+use crate::git::{Exchange, ProtocolVersion};
+use crate::item::VersionId;
+use crate::local_store::ByteRange;
+use crate::{Error, ErrorKind, stream};
 use axum::body::Body;
 use futures::future::BoxFuture;
 use hyper::{Request, Response, Uri, http::request::Builder};
@@ -96,11 +93,21 @@ pub(crate) enum Effort {
     LastResort,
 }
 
+/// Whether the operator has agreed that a repair may lose writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LossConsent {
+    /// The repair fails if it might lose a write.
+    Withheld,
+    /// The operator has given `--accept-loss`.
+    Given,
+}
+
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum ItemRequest {
     /// The body is a file or a pack.
     Upload(WriteAttempt),
-    /// The body is a push, for a repository. Answers with [`StoredVersion`].
+    /// The body is a push, for a repository. Answers with
+    /// [`StoredVersion`](crate::item::StoredVersion).
     Stage(WriteAttempt),
     /// Ends a write. It has taken effect if it has an id.
     Commit {
@@ -140,10 +147,11 @@ pub(crate) enum ItemRequest {
     },
     /// Answers with a tar archive of a repository's files, in whatever state they are.
     Remains,
-    /// Stages whatever the disk has under this version. Answers with [`StoredVersion`].
+    /// Stages whatever the disk has under this version. Answers with
+    /// [`StoredVersion`](crate::item::StoredVersion).
     Relabel { version: u64, loss: LossConsent },
     /// Takes a copy from the trash, and stages it under a new version. Answers with
-    /// [`StoredVersion`].
+    /// [`StoredVersion`](crate::item::StoredVersion).
     Restore { id: VersionId, version: u64 },
     /// Answers once the disk has none of the objects that this version has pruned.
     Prune(u64),
@@ -161,14 +169,6 @@ pub(crate) struct WriteAttempt {
     #[serde(default)]
     pub(crate) fresh: Vec<NodeId>,
     pub(crate) version: u64,
-}
-
-/// A version on a disk.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct StoredVersion {
-    pub(crate) id: VersionId,
-    pub(crate) size: u64,
-    pub(crate) directory: u64,
 }
 
 /// A copy in a storage node's trash.

@@ -1,14 +1,12 @@
 //! An operator's commands that put what the disks have into the catalog.
 
-use crate::{
-    Error, ErrorKind, Gateway, Written,
-    gateway::{Gathered, NEEDED_WITHIN, Reply, gather},
-    item::{Sum, VersionId},
-    peer::{Inventory, ItemRequest, Peer, PeerRequest, StoredVersion},
-};
+use crate::gateway::{Gathered, NEEDED_WITHIN, Reply, gather};
+use crate::item::{StoredVersion, Sum, VersionId};
+use crate::peer::{Inventory, ItemRequest, LossConsent, Peer, PeerRequest};
+use crate::{Error, ErrorKind, Gateway, Written};
 use axum::body::Body;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -28,15 +26,6 @@ const VERSION_WITHIN: Duration = Duration::from_secs(2);
 /// How long a storage node may take to read one item, and to salvage it.
 const STAGED_WITHIN: Duration = Duration::from_secs(86_400);
 const PAGE: usize = 1_024;
-
-/// Whether the operator has agreed that a repair may lose writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LossConsent {
-    /// The repair fails if it might lose a write.
-    Withheld,
-    /// The operator has given `--accept-loss`.
-    Given,
-}
 
 /// The result of a rebuild.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -185,6 +174,16 @@ fn missing_items(
     missing
 }
 
+/// The items of which a disk has a higher version than the catalog that has overruled it.
+fn conflicting_items(overruled: Vec<Reported>, catalog: &CatalogListing) -> Vec<ItemName> {
+    let is_higher = |candidate: &Reported| {
+        let own = catalog.items.get(&candidate.item);
+        own.is_some_and(|id| id.version < candidate.version)
+    };
+    let higher = overruled.into_iter().filter(is_higher);
+    higher.map(|candidate| candidate.item).collect()
+}
+
 impl Gateway {
     /// Enters the latest version of each item on the storage nodes' disks into the catalog, and
     /// binds their directories to it. It never sets an item back, and deletes nothing. Returns when
@@ -255,22 +254,12 @@ impl Gateway {
         for name in &missing {
             in_catalog.remove(name);
         }
-        let mut conflicts = Vec::new();
-        for candidate in overruled {
-            if after
-                .items
-                .get(&candidate.item)
-                .is_some_and(|id| id.version < candidate.version)
-            {
-                conflicts.push(candidate.item);
-            }
-        }
         Ok(Rebuilt {
             storage_nodes: present.into_iter().map(|peer| peer.name).collect(),
             absent: disks.absent,
             items: in_catalog.len(),
             outdated: refused.into_iter().collect(),
-            conflicts,
+            conflicts: conflicting_items(overruled, &after),
             missing,
         })
     }

@@ -37,9 +37,11 @@ mod connection;
 mod facts;
 mod helper;
 mod inspect;
+mod layout;
 #[cfg(test)]
 mod model;
 mod plan;
+mod pour;
 mod read;
 mod release;
 #[cfg(test)]

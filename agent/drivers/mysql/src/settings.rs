@@ -15,7 +15,6 @@ use tenure_agent::driver::{InstanceAt, SettingsError, disk};
 use crate::facts::CopyMethod;
 use crate::facts::accounts::PROBE;
 use crate::facts::dialect::Dialect;
-use crate::helper::Helper;
 
 /// The table as an operator writes it.
 #[derive(Debug, Deserialize)]
@@ -84,6 +83,18 @@ impl Default for RawSettings {
             reclone_within: Period::from_millis(14_400_000),
         }
     }
+}
+
+/// The driver's setting `helper`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Helper {
+    pub(crate) socket: PathBuf,
+    /// The port at which the agents of MariaDB send each other backups. It is the same on all
+    /// nodes.
+    pub(crate) copy_port: Option<u16>,
+    /// The node's credentials file, for that port.
+    pub(crate) credentials: PathBuf,
 }
 
 /// A user's name and password.

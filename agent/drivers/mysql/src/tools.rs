@@ -12,9 +12,9 @@ use crate::connection::process::Process;
 use crate::connection::{Connector, On};
 use crate::facts::Notes;
 use crate::helper::serve::Config;
+use crate::layout::Layout;
 use crate::release::Release;
 use crate::run::probe::RowWriter;
-use crate::run::swap::Layout;
 use crate::settings::Settings;
 use crate::{inspect, sql};
 

@@ -10,6 +10,7 @@ use tenure_proto::net::names;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
+use super::endpoint::host_and_port;
 use super::{ConnectionError, Denial, dns};
 
 /// The host and the port at which an instance listens.
@@ -19,22 +20,6 @@ pub struct Address {
     pub host: String,
     /// The TCP port.
     pub port: u16,
-}
-
-/// The host (an IPv6 address without its brackets) and the port of an endpoint.
-pub fn host_and_port(endpoint: &Endpoint) -> (String, u16) {
-    let (host, port) = endpoint.as_str().rsplit_once(':').unwrap_or(("", ""));
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    (host.to_owned(), port.parse().unwrap_or(0))
-}
-
-/// The reverse of [`host_and_port`]. None if the host is not valid, or the port is 0.
-#[must_use]
-pub fn endpoint_of(host: &str, port: u16) -> Option<Endpoint> {
-    match host.contains(':') {
-        true => Endpoint::new(&format!("[{host}]:{port}")).ok(),
-        false => Endpoint::new(&format!("{host}:{port}")).ok(),
-    }
 }
 
 impl Address {

@@ -2,14 +2,16 @@
 
 mod address;
 mod dns;
+mod endpoint;
 mod error;
 mod nodes;
 mod prefetch;
 
 pub(crate) use address::connect;
 pub use address::knock;
-pub use address::{Address, endpoint_of, host_and_port, unconnected};
+pub use address::{Address, unconnected};
 pub(super) use dns::by_address;
+pub use endpoint::{endpoint_of, host_and_port};
 pub use error::{ConnectionError, Denial};
 pub use nodes::{NodeListener, connect_to_node};
 pub(crate) use prefetch::prefetch_addresses;

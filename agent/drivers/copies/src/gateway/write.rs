@@ -4,14 +4,11 @@ use super::{
     Condition, Gateway, Gathered, NEEDED_WITHIN, PendingReplies, Placement, Reply, SPARE_WITHIN,
     Written, gather, no_such_item,
 };
-use crate::{
-    Error, ErrorKind,
-    git::Push,
-    item::VersionId,
-    peer::{ItemRequest, Peer, PeerRequest, StoredVersion, WriteAttempt},
-    random,
-    stream::{self, IDLE_MAX, Pipe},
-};
+use crate::git::Push;
+use crate::item::{StoredVersion, VersionId};
+use crate::peer::{ItemRequest, Peer, PeerRequest, WriteAttempt};
+use crate::stream::{self, IDLE_MAX, Pipe};
+use crate::{Error, ErrorKind, random};
 use axum::body::BodyDataStream;
 use backon::{BackoffBuilder, ExponentialBuilder};
 use bytes::Bytes;

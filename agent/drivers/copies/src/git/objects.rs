@@ -4,7 +4,8 @@
 //! say about the content of an object is the same on every copy, so replacing a copy would not
 //! help.
 
-use super::{PACKS, Refs, git, run};
+use super::program::{loose_objects, walk};
+use super::{PACKS, Refs};
 use crate::{
     Error, ErrorKind,
     disk::{absent_ok, names},
@@ -12,11 +13,9 @@ use crate::{
     stream::CHUNK,
 };
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
-use std::{
-    fs::File,
-    io::{self, BufRead, BufReader, Read},
-    path::{Path, PathBuf},
-};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
 
 /// How `git rev-list` says that an object is not there.
 const MISSING: [&str; 6] = [
@@ -58,38 +57,6 @@ pub(crate) fn check_objects(repository: &Path, refs: &Refs) -> Result<(), Error>
             error.with_kind(ErrorKind::Unavailable)
         }
     })
-}
-
-/// Visits every object that these lead to. A failure that is not the machine's has the kind
-/// [`ErrorKind::Damaged`].
-pub(super) fn walk(
-    repository: &Path,
-    tips: impl IntoIterator<Item = impl AsRef<str>>,
-) -> Result<(), Error> {
-    let tips = tips
-        .into_iter()
-        .map(|id| format!("{}\n", id.as_ref()))
-        .collect();
-    run(
-        git(repository, &["rev-list", "--objects", "--stdin", "--quiet"]),
-        tips,
-        ErrorKind::Damaged,
-    )
-    .map(drop)
-}
-
-/// The objects that have a file of their own, with their ids. Only a `git` that somebody runs by
-/// hand makes them.
-pub(super) fn loose_objects(repository: &Path) -> Result<Vec<(String, PathBuf)>, Error> {
-    let objects = repository.join("objects");
-    let mut found = Vec::new();
-    for prefix in names(&objects)?.into_iter().filter(|name| name.len() == 2) {
-        for rest in names(&objects.join(&prefix))? {
-            found.push((format!("{prefix}{rest}"), objects.join(&prefix).join(rest)));
-        }
-    }
-    found.retain(|(id, _)| super::refs::is_id(id));
-    Ok(found)
 }
 
 /// Checks a file that ends with the SHA-1 of its other bytes. See gitformat-pack(5).

@@ -1,10 +1,7 @@
 //! The calls of `git`, and the files of a bare repository. Every function here blocks.
 
-use super::{
-    Exchange, ProtocolVersion,
-    objects::{loose_objects, walk},
-    refs::{BRANCHES, Refs, is_id},
-};
+use super::refs::{BRANCHES, Refs, is_id};
+use super::{Exchange, ProtocolVersion};
 use crate::{
     Error, ErrorKind,
     disk::{FoundPath, make_directory, names, sync, write_durably},
@@ -12,14 +9,11 @@ use crate::{
     item::OWN_DIRECTORY,
     stream::CHUNK,
 };
-use std::{
-    collections::BTreeSet,
-    fs,
-    io::{self, BufRead, BufReader, Cursor, Read, Write},
-    path::Path,
-    process::{ChildStderr, Command, Stdio},
-    thread,
-};
+use std::collections::BTreeSet;
+use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::{ChildStderr, Command, Stdio};
+use std::{fs, thread};
 
 /// Each push adds a pack. With more than this many, the small ones are merged.
 const PACKS_MAX: usize = 24;
@@ -319,6 +313,38 @@ pub(crate) fn link_packs(work: &Path, repository: &Path) -> Result<(), Error> {
         }
     }
     sync(&to)
+}
+
+/// Visits every object that these lead to. A failure that is not the machine's has the kind
+/// [`ErrorKind::Damaged`].
+pub(super) fn walk(
+    repository: &Path,
+    tips: impl IntoIterator<Item = impl AsRef<str>>,
+) -> Result<(), Error> {
+    let tips = tips
+        .into_iter()
+        .map(|id| format!("{}\n", id.as_ref()))
+        .collect();
+    run(
+        git(repository, &["rev-list", "--objects", "--stdin", "--quiet"]),
+        tips,
+        ErrorKind::Damaged,
+    )
+    .map(drop)
+}
+
+/// The objects that have a file of their own, with their ids. Only a `git` that somebody runs by
+/// hand makes them.
+pub(super) fn loose_objects(repository: &Path) -> Result<Vec<(String, PathBuf)>, Error> {
+    let objects = repository.join("objects");
+    let mut found = Vec::new();
+    for prefix in names(&objects)?.into_iter().filter(|name| name.len() == 2) {
+        for rest in names(&objects.join(&prefix))? {
+            found.push((format!("{prefix}{rest}"), objects.join(&prefix).join(rest)));
+        }
+    }
+    found.retain(|(id, _)| super::refs::is_id(id));
+    Ok(found)
 }
 
 /// Adds a pack with the loose objects of a repository to the directory of a write.

@@ -8,7 +8,8 @@ mod pack;
 #[cfg(test)]
 mod tests;
 
-use super::objects::{check_loose, check_trailer, loose_objects};
+use super::objects::{check_loose, check_trailer};
+use super::program::loose_objects;
 use super::{PACKS, RefChange, Refs, ZERO, git, index_pack, prepare, run, run_with};
 use crate::{Error, ErrorKind, disk::names};
 use std::{

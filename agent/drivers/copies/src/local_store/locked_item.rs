@@ -1,16 +1,13 @@
 //! The versions of one item, and the steps that change them.
 
 use super::{DATA_FILE, LocalStore, SUM_FILE, Version, VersionReader, VersionState};
-use crate::{
-    Error, ErrorKind, ItemKind,
-    disk::{DeleteOnDrop, delete, make_directory, names, remove_without_waiting, sync},
-    error::at,
-    git::{self, Push, Refs, Salvage},
-    item::{Sum, VersionId},
-    peer::{StoredVersion, WriteAttempt},
-    random,
-    stream::CHUNK,
-};
+use crate::disk::{DeleteOnDrop, delete, make_directory, names, remove_without_waiting, sync};
+use crate::error::at;
+use crate::git::{self, Push, Refs, Salvage};
+use crate::item::{StoredVersion, Sum, VersionId};
+use crate::peer::WriteAttempt;
+use crate::stream::CHUNK;
+use crate::{Error, ErrorKind, ItemKind, random};
 use std::{
     fs::{self, File},
     io,

@@ -5,14 +5,11 @@ use super::{
     DATA_FILE, LocalStore, LockedItem, Version, VersionReader, VersionState,
     locked_item::versions_in,
 };
-use crate::{
-    Error, ErrorKind, ItemKind,
-    disk::{DeleteOnDrop, delete, make_directory, names, sync},
-    error::at,
-    git,
-    item::{VersionId, escape, unescape},
-    peer::{StoredVersion, TrashEntry},
-};
+use crate::disk::{DeleteOnDrop, delete, make_directory, names, sync};
+use crate::error::at;
+use crate::item::{StoredVersion, VersionId, escape, unescape};
+use crate::peer::TrashEntry;
+use crate::{Error, ErrorKind, ItemKind, git};
 use std::{fs, path::PathBuf, time::SystemTime};
 use tenure_core::{Timestamp, copies::ItemName};
 

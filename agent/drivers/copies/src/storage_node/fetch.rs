@@ -1,16 +1,13 @@
 //! Gets a copy from another storage node.
 
 use super::{StorageServer, base::Base};
-use crate::{
-    Error, ErrorKind, ItemKind,
-    disk::DeleteOnDrop,
-    git::{self, Refs},
-    item::VersionId,
-    local_store::LockedItem,
-    peer::{ItemRequest, MESSAGE_BYTES_MAX, Peer, PeerRequest, StoredVersion, WriteAttempt, id_of},
-    random,
-    stream::{self, IDLE_MAX, Reader},
-};
+use crate::disk::DeleteOnDrop;
+use crate::git::{self, Refs};
+use crate::item::{StoredVersion, VersionId};
+use crate::local_store::LockedItem;
+use crate::peer::{ItemRequest, MESSAGE_BYTES_MAX, Peer, PeerRequest, WriteAttempt, id_of};
+use crate::stream::{self, IDLE_MAX, Reader};
+use crate::{Error, ErrorKind, ItemKind, random};
 use axum::body::Body;
 use futures::StreamExt;
 use hyper::Response;

@@ -1,13 +1,11 @@
 //! Carries out the leader's orders to fetch, verify and drop copies.
 
 use super::{Access, StorageServer, base::Base};
-use crate::{
-    Error, ErrorKind, ItemKind,
-    item::VersionId,
-    local_store::{Disposal, LockedItem},
-    peer::{ItemRequest, Peer, PeerRequest, StoredVersion},
-    stream::IDLE_MAX,
-};
+use crate::item::{StoredVersion, VersionId};
+use crate::local_store::{Disposal, LockedItem};
+use crate::peer::{ItemRequest, Peer, PeerRequest};
+use crate::stream::IDLE_MAX;
+use crate::{Error, ErrorKind, ItemKind};
 use axum::body::Body;
 use std::sync::Arc;
 use tenure_core::{CopyOrder, OrderKind, copies::ItemName};

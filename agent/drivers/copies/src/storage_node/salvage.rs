@@ -1,16 +1,13 @@
 //! Brings back a repository whose copies are all damaged, if each object is sound in one of them.
 
 use super::StorageServer;
-use crate::{
-    Error, ErrorKind, LossConsent, blocking,
-    disk::DeleteOnDrop,
-    git::{Refs, Salvage},
-    item::VersionId,
-    local_store::{Remains, read_list_of_refs},
-    peer::{ItemRequest, Peer, PeerRequest, StoredVersion},
-    random,
-    stream::Reader,
-};
+use crate::disk::DeleteOnDrop;
+use crate::git::{Refs, Salvage};
+use crate::item::{StoredVersion, VersionId};
+use crate::local_store::{Remains, read_list_of_refs};
+use crate::peer::{ItemRequest, Peer, PeerRequest};
+use crate::stream::Reader;
+use crate::{Error, ErrorKind, LossConsent, blocking, random};
 use axum::body::Body;
 use std::{
     path::{Path, PathBuf},

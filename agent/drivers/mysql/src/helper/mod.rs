@@ -26,23 +26,12 @@ use tokio::io::{
 use tokio::net::UnixStream;
 
 use crate::facts::Aside;
+use crate::settings::Helper;
 
 const LINE_BYTES_MAX: u64 = 16 << 10;
 const CHUNK_BYTES: usize = 256 << 10;
 /// How long the helper may take to start, or to read the next part of a file.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-
-/// The driver's setting `helper`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Helper {
-    pub(crate) socket: PathBuf,
-    /// The port at which the agents of MariaDB send each other backups. It is the same on all
-    /// nodes.
-    pub(crate) copy_port: Option<u16>,
-    /// The node's credentials file, for that port.
-    pub(crate) credentials: PathBuf,
-}
 
 /// It has no `Debug`, because it may hold a password.
 #[derive(Serialize, Deserialize)]
@@ -57,7 +46,7 @@ pub(crate) enum Task {
     /// Stops the server, puts that backup in the place of its data, and starts the server.
     Swap {
         aside: Aside,
-        layout: crate::run::swap::Layout,
+        layout: crate::layout::Layout,
     },
     /// Puts the old data back after half a swap, and starts the server.
     UndoSwap(Aside),

@@ -13,9 +13,11 @@ use tokio::io::BufReader;
 use tokio::net::UnixStream;
 
 use super::{Task, read_line, receive, send_chunks, send_outcome};
+use crate::layout::Layout;
+use crate::pour::StreamEnd;
 use crate::read::copy_record::{COPY_SAYS, beside};
-use crate::run::copy::{Running, StreamEnd, receive_backup};
-use crate::run::swap::{self, Layout, Owner};
+use crate::run::copy::{Running, receive_backup};
+use crate::run::swap::{self, Owner};
 
 /// The file that `tenure adopt` writes for the helper.
 #[derive(Debug, Serialize, Deserialize)]

@@ -17,10 +17,10 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ANSWER_WITHIN, Helper, Task, line, read_line, receive, send_outcome};
+use super::{ANSWER_WITHIN, Task, line, read_line, receive, send_outcome};
 use crate::facts::Aside;
-use crate::run::copy::pour;
-use crate::settings::Settings;
+use crate::pour::pour;
+use crate::settings::{Helper, Settings};
 
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 const KNOCK_WITHIN: Duration = Duration::from_secs(2);

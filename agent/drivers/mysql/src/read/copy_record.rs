@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::Gtids;
 use crate::facts::{Aside, CopyNote, Facts};
-use crate::helper::{self, Helper};
+use crate::helper;
+use crate::settings::Helper;
 
 /// The files in which copy tools record the position of a copy.
 pub(crate) const COPY_SAYS: [&str; 2] = ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];

@@ -19,30 +19,28 @@ use tenure_agent::driver::process::program::{CommandSpec, run};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tenure_host::program::ProcessGroup;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::on_disk;
-use super::swap::{Layout, Options, Owner, make_empty, remove};
+use super::swap::{Options, Owner, make_empty, remove};
 use crate::connection::Connector;
 use crate::facts::Aside;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
 use crate::helper::{Task, transfer};
+use crate::layout::Layout;
+use crate::pour::{StreamEnd, pour};
 use crate::read::copy_record::{NEW, beside};
 use crate::settings::Settings;
 use crate::sql;
 
-const CHUNK: usize = 256 * 1024;
 const OUTPUT_MAX: usize = 1024 * 1024;
 /// How much of a program's error output an error repeats.
 const COMPLAINT_BYTES_MAX: usize = 300;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How long a backup's stream may be silent once it has begun. `ssh` to a machine that has lost
-/// power waits for hours, but a working backup may also wait for a lock.
-const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// How long a server may take to load a plug-in.
 const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
 
@@ -475,34 +473,6 @@ impl<'a> Running<'a> {
     }
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum StreamEnd {
-    Complete,
-    /// The receiver has closed its input.
-    Refused,
-}
-
-/// Passes a stream on, counts its bytes, and closes both ends.
-pub(crate) async fn pour(
-    mut from: impl AsyncRead + Unpin,
-    mut to: impl AsyncWrite + Unpin,
-    progress: &StepProgress,
-) -> Result<StreamEnd, StoreError> {
-    let mut chunk = vec![0; CHUNK];
-    // An operator's program may make the whole backup before it prints the first byte.
-    let mut count = from.read(&mut chunk).await?;
-    while count > 0 {
-        if to.write_all(&chunk[..count]).await.is_err() {
-            return Ok(StreamEnd::Refused);
-        }
-        progress.add(u64::try_from(count).unwrap_or(0));
-        count = timeout(SILENCE_MAX, from.read(&mut chunk))
-            .await
-            .map_err(|_| StoreError::timed_out("waiting for more of the backup", SILENCE_MAX))??;
-    }
-    Ok(StreamEnd::Complete)
-}
-
 /// Why a backup of MariaDB cannot take the place of the data directory. `places` is the answer to
 /// [`sql::file_places`].
 pub(crate) fn unswappable(datadir: &Path, places: &Row) -> Option<String> {
@@ -550,20 +520,6 @@ fn failed(argv: &[String], why: &str) -> StoreError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_stream_may_begin_late_but_not_fall_silent() {
-        let (mut backup, from) = tokio::io::duplex(CHUNK);
-        let progress = StepProgress::default();
-        let mut pouring = std::pin::pin!(pour(from, tokio::io::sink(), &progress));
-        assert!(timeout(SILENCE_MAX * 2, &mut pouring).await.is_err());
-        backup.write_all(b"begun").await.unwrap();
-        let ended = timeout(SILENCE_MAX * 2, pouring).await;
-        assert!(
-            matches!(ended, Ok(Err(StoreError::TimedOut { .. }))),
-            "{ended:?}"
-        );
-    }
 
     #[test]
     fn a_copy_needs_all_files_of_innodb_in_the_data_directory() {

@@ -8,7 +8,6 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
 use tenure_agent::driver::disk::create_private_directory;
 use tenure_agent::driver::net::host_and_port;
 use tenure_client::store::{StoreError, WriteAccess};
@@ -17,11 +16,11 @@ use tenure_host::pinned::Pinned;
 
 use crate::connection::tls;
 use crate::facts::Aside;
-use crate::facts::row::Row;
-use crate::helper::{self, Helper};
+use crate::helper;
+use crate::layout::Layout;
 use crate::read::copy_record::{COPY_SAYS, NEW, beside};
 use crate::read::room::COPIED_BYTES_MAX;
-use crate::settings::Settings;
+use crate::settings::{Helper, Settings};
 
 const KEPT_DIRECTORIES: usize = 3;
 
@@ -89,25 +88,7 @@ impl Owner {
     }
 }
 
-/// Where a server has its files.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Layout {
-    pub(crate) datadir: PathBuf,
-    /// `log_bin_basename`.
-    pub(crate) logs: PathBuf,
-    pub(crate) log_index: PathBuf,
-}
-
 impl Layout {
-    /// `places` is the answer to [`crate::sql::file_places`].
-    pub(crate) fn new(datadir: &Path, places: &Row) -> Self {
-        Self {
-            datadir: datadir.to_owned(),
-            logs: datadir.join(places.text("logs")),
-            log_index: datadir.join(places.text("log_index")),
-        }
-    }
-
     /// Puts the prepared backup in the place of a stopped server's data.
     pub(crate) fn swap_in(
         &self,

@@ -14,8 +14,9 @@ use crate::facts::Tail;
 use crate::facts::dialect::Dialect;
 use crate::facts::errant::{ErrantTransactions, Search};
 use crate::facts::gtid::{BinlogState, Gtids};
-use crate::helper::{self, Helper};
+use crate::helper;
 use crate::read::binlog::{ChangeScan, Event, Kind, MAGIC};
+use crate::settings::Helper;
 
 /// Which transactions to save from the binary logs, and in which file.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use tenure_agent::driver::history::PendingRejoin;
 use tenure_core::{Endpoint, Epoch};
 
+use super::Pause;
 use super::checkpoint::{Checkpoint, Loaded};
 use super::history::reach;
 use super::received::Received;
@@ -197,5 +198,19 @@ pub(crate) struct Former(pub(crate) BTreeMap<String, String>);
 impl std::fmt::Debug for Former {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+impl Status {
+    /// The endless pause during which an earlier agent has ended, as the settings show it.
+    pub(crate) fn inherited_pause(&self, notes: &Notes) -> Option<Pause> {
+        let (_, acks) = notes.as_primary()?;
+        if self.replication.upstream.is_some() {
+            return None;
+        }
+        if self.is_fenced() && self.get("min-replicas-max-lag") == "0" {
+            return Some(Pause::SwitchoverFence);
+        }
+        (acks > 0 && self.get("min-replicas-to-write") == "0").then_some(Pause::WaitingForReplicas)
     }
 }

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use tenure_core::TestWrite;
 
 use super::info::{Memory, Persistence, Process, Replication};
-use super::notes::Notes;
-use super::{CLOSED, FENCED, Pause};
+use super::{CLOSED, FENCED};
 
 /// The parameters with which a full resync takes a second connection, in Redis and in Valkey.
 pub(crate) const SECOND_CHANNEL: [&str; 2] =
@@ -50,18 +49,6 @@ impl Status {
 
     pub(crate) fn is_fenced(&self) -> bool {
         self.get("min-replicas-to-write") == FENCED
-    }
-
-    /// The endless pause during which an earlier agent has ended, as the settings show it.
-    pub(crate) fn inherited_pause(&self, notes: &Notes) -> Option<Pause> {
-        let (_, acks) = notes.as_primary()?;
-        if self.replication.upstream.is_some() {
-            return None;
-        }
-        if self.is_fenced() && self.get("min-replicas-max-lag") == "0" {
-            return Some(Pause::SwitchoverFence);
-        }
-        (acks > 0 && self.get("min-replicas-to-write") == "0").then_some(Pause::WaitingForReplicas)
     }
 
     /// Whether this many replicas are attached.

@@ -1,7 +1,8 @@
 //! The rule of a salvage: an object that is sound in any copy is not lost.
 
 use super::*;
-use crate::git::{Push, objects::walk};
+use crate::git::Push;
+use crate::git::program::walk;
 
 /// Three copies of a repository with the unrelated branches `a` and `b`. `one` and `same` have the
 /// same pack, and `other` has another with the same objects. The commit of `b` is the first object
