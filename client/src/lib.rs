@@ -32,6 +32,7 @@ mod credentials;
 mod discovery;
 mod error;
 mod follow;
+mod handles;
 #[doc(hidden)]
 #[expect(
     clippy::exhaustive_enums,
