@@ -87,10 +87,10 @@ impl AdoptionRecord {
         let text = format!(
             "# Written by `tenure join` and `tenure adopt`. Do not edit it, or change its owner.\n{text}"
         );
-        crate::units::write_own(
+        crate::own_file::write_own(
             &agent_file.with_file_name(FILE),
             &text,
-            crate::units::PUBLIC,
+            crate::own_file::PUBLIC,
         )
         .map(drop)
     }

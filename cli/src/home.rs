@@ -86,21 +86,6 @@ impl Home {
         }
     }
 
-    /// Refuses to run a process by hand as root with the file of its unit.
-    pub fn refuse_root(&self, process: &str, file: &Path) -> Result<(), CommandError> {
-        let is_by_hand = std::env::var_os("NOTIFY_SOCKET").is_none();
-        if crate::units::Units::find(self).is_none()
-            || !is_by_hand
-            || !file.starts_with(&self.config)
-        {
-            return Ok(());
-        }
-        Err(CommandError::invalid(format!(
-            "as root, the {process} would write files that its unit cannot read. Start it with `{}`",
-            self.start(process)
-        )))
-    }
-
     /// Fails if this machine's files belong to root, and the user has none of their own.
     pub fn require_rights(&self) -> Result<(), CommandError> {
         let is_elsewhere =

@@ -15,6 +15,7 @@ mod exit;
 mod home;
 mod listener;
 mod output;
+mod own_file;
 #[cfg(test)]
 mod pages_tests;
 mod proxy;

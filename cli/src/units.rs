@@ -1,17 +1,16 @@
 //! The systemd units of the package, and the rights that `tenure adopt` gives them for one
 //! database.
 
+use crate::own_file::{PRIVATE, PUBLIC, write_own};
 use crate::{
     exit::CommandError,
     home::{Home, SYSTEM_CONFIG},
 };
-use std::{
-    fs::{self, File, Permissions},
-    io,
-    os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown},
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use tenure_core::ServiceName;
 use tenure_host::pinned::{self, Pinned};
 
@@ -25,8 +24,6 @@ const OPTION_DIRECTORIES: [&str; 3] = [
 ];
 const OPTION_FILE: &str = "zz-tenure.cnf";
 const HEADING: &str = "# Written by `tenure adopt`, and removed by `tenure service leave`.";
-pub const PUBLIC: u32 = 0o644;
-const PRIVATE: u32 = 0o600;
 
 /// Proof that this is root, on a machine where systemd runs the package.
 #[derive(Debug, Clone, Copy)]
@@ -245,6 +242,20 @@ impl Units {
     }
 }
 
+impl Home {
+    /// Refuses to run a process by hand as root with the file of its unit.
+    pub fn refuse_root(&self, process: &str, file: &Path) -> Result<(), CommandError> {
+        let is_by_hand = std::env::var_os("NOTIFY_SOCKET").is_none();
+        if Units::find(self).is_none() || !is_by_hand || !file.starts_with(&self.config) {
+            return Ok(());
+        }
+        Err(CommandError::invalid(format!(
+            "as root, the {process} would write files that its unit cannot read. Start it with `{}`",
+            self.start(process)
+        )))
+    }
+}
+
 /// While it shuts down, a server can report success for commits that no replica has.
 /// `docs/guides/mysql.md` explains both.
 fn stop_command(server: SqlServer, login: &Path) -> String {
@@ -285,31 +296,4 @@ fn option_file() -> Option<PathBuf> {
 /// Returns whether the file had to change.
 fn write(path: &Path, text: &str, mode: u32) -> Result<bool, CommandError> {
     write_own(path, &format!("{HEADING}\n{text}"), mode)
-}
-
-/// Writes a file that only this user may change, also in place of one that was given to another.
-/// Returns whether the file had to change.
-pub fn write_own(path: &Path, text: &str, mode: u32) -> Result<bool, CommandError> {
-    let user = rustix::process::geteuid().as_raw();
-    let is_own = path
-        .symlink_metadata()
-        .is_ok_and(|found| found.uid() == user && found.mode() & 0o022 == 0);
-    if is_own && pinned::read_text(path, 1 << 20).is_ok_and(|present| present == text) {
-        return Ok(false);
-    }
-    let write = || {
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let pinned = Pinned::entry(path)?;
-        if !is_own {
-            // Its successor would get the same owner.
-            let _missing = fs::remove_file(pinned.path());
-        }
-        tenure_host::durable::write(&pinned.path(), text.as_bytes())?;
-        pinned
-            .open(File::options().read(true))?
-            .set_permissions(Permissions::from_mode(mode))
-    };
-    write()
-        .map(|()| true)
-        .map_err(|why| CommandError::local(format!("cannot write {}: {why}", path.display())))
 }

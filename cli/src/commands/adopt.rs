@@ -8,7 +8,9 @@ mod find;
 mod machine;
 mod service;
 
-use super::{Context, check::Checked, join::Setup};
+use super::Context;
+use super::check::Checked;
+use super::setup::Setup;
 use crate::{
     adoption::{AdoptedDatabase, AdoptionRecord},
     agent,

@@ -2,6 +2,7 @@
 //! copies.
 
 mod data;
+mod gateway;
 mod status;
 mod undo;
 

@@ -1,14 +1,12 @@
 //! `init` and `join`: give this machine an identity, and write its configuration.
 
+use super::Context;
 use super::address::{self, Address};
 use super::adopt::{self, AdoptArgs};
-use super::{Context, setup::Report};
-use crate::{
-    adoption::AdoptionRecord,
-    exit::{CommandError, Exit},
-    home::Home,
-    units::Units,
-};
+use super::setup::Setup;
+use crate::adoption::AdoptionRecord;
+use crate::exit::{CommandError, Exit};
+use crate::home::Home;
 use clap::Args;
 use std::{
     fs,
@@ -111,15 +109,6 @@ pub struct JoinArgs {
     again: bool,
 }
 
-/// One run of a command that sets this machine up.
-pub(super) struct Setup<'a> {
-    pub(super) home: Home,
-    /// None without the package.
-    pub(super) units: Option<Units>,
-    pub(super) context: &'a Context,
-    pub(super) report: Report,
-}
-
 pub(super) async fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut setup = Setup::new(context);
     let result = setup.init(args).await;
@@ -139,16 +128,6 @@ pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, Comm
 }
 
 impl<'a> Setup<'a> {
-    pub(super) fn new(context: &'a Context) -> Self {
-        let home = Home::find();
-        Self {
-            units: Units::find(&home),
-            home,
-            context,
-            report: Report::default(),
-        }
-    }
-
     async fn init(&mut self, args: &InitArgs) -> Result<(), CommandError> {
         self.home.require_rights()?;
         let address = Address::find(Some(&args.address), &[])?;

@@ -2,6 +2,8 @@
 //! nothing changed.
 
 use super::{Context, check::Checked};
+use crate::home::Home;
+use crate::units::Units;
 use crate::{
     exit::{CommandError, Exit},
     output::lines,
@@ -9,6 +11,27 @@ use crate::{
 use serde::Serialize;
 use std::path::PathBuf;
 use tenure_core::Severity;
+
+/// One run of a command that sets this machine up.
+pub(super) struct Setup<'a> {
+    pub(super) home: Home,
+    /// None without the package.
+    pub(super) units: Option<Units>,
+    pub(super) context: &'a Context,
+    pub(super) report: Report,
+}
+
+impl<'a> Setup<'a> {
+    pub(super) fn new(context: &'a Context) -> Self {
+        let home = Home::find();
+        Self {
+            units: Units::find(&home),
+            home,
+            context,
+            report: Report::default(),
+        }
+    }
+}
 
 #[derive(Default, Serialize)]
 pub(super) struct Report {

@@ -1,5 +1,6 @@
 //! The commands of `copies` that talk to the storage nodes of the drivers `files` and `git`.
 
+use super::gateway::{named, open, stored};
 use super::{Context, OfService};
 use crate::{
     exit::{CommandError, Exit},
@@ -19,9 +20,7 @@ use std::{
     time::Duration,
 };
 use tenure_client::ops::OpsErrorKind;
-use tenure_copies::{
-    Condition, Error, ErrorKind, Fetched, Gateway, ItemKind, LossConsent, ProtocolVersion, Written,
-};
+use tenure_copies::{Condition, Error, ErrorKind, Fetched, Gateway, LossConsent, ProtocolVersion};
 use tenure_core::{
     NodeName, ServiceName,
     copies::ItemName,
@@ -156,30 +155,6 @@ impl From<Error> for CommandError {
     }
 }
 
-pub(super) async fn open(
-    service: Option<ServiceName>,
-    context: &Context,
-) -> Result<Gateway, CommandError> {
-    let ops = context.ops().await?;
-    // Reads go on without a quorum, so this must need none.
-    let service = ops
-        .clone()
-        .stale()
-        .copies_of(service.as_deref())
-        .await?
-        .service()
-        .clone();
-    Ok(Gateway::open(ops.client(), service).await?)
-}
-
-/// The item that an operator means. Other storage nodes than Tenure's own take any name.
-pub(super) fn named(gateway: &Gateway, item: ItemName) -> Result<ItemName, Error> {
-    match gateway.kind() {
-        Some(ItemKind::Git) => ItemKind::Git.name(item.as_str()),
-        Some(ItemKind::Files) | None => Ok(item),
-    }
-}
-
 pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit, CommandError> {
     match command {
         DataCommand::Put {
@@ -266,18 +241,6 @@ fn loss_consent(accept_loss: bool) -> LossConsent {
     } else {
         LossConsent::Withheld
     }
-}
-
-pub(super) fn stored(written: &Written, context: &Context) -> Result<Exit, CommandError> {
-    let size = wording::size(written.bytes);
-    let text = format!(
-        "{} is stored: version {}, {size}, {}",
-        written.item,
-        written.version,
-        counted(written.copies, "copy")
-    );
-    context.out.show(written, || escape(&text))?;
-    Ok(Exit::Ok)
 }
 
 async fn put(

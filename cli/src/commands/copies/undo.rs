@@ -1,9 +1,7 @@
 //! The commands of `copies` for the refs of a repository, and for the trash.
 
-use super::{
-    Context, OfService,
-    data::{named, open, stored},
-};
+use super::gateway::{named, open, stored};
+use super::{Context, OfService};
 use crate::{
     exit::{CommandError, Exit},
     output::{escape, remark},
@@ -148,13 +146,7 @@ pub(super) async fn run(command: UndoCommand, context: &Context) -> Result<Exit,
             if !empty {
                 return show_trash(&gateway, item, context).await;
             }
-            let done = item
-                .as_ref()
-                .map_or("the trash is empty".to_owned(), |item| {
-                    format!("the trash has no copy of {item}")
-                });
-            gateway.empty_trash(item).await?;
-            context.say(&done)
+            empty_trash(&gateway, item, context).await
         }
         UndoCommand::Restore { item, of, wanted } => {
             let gateway = open(of.service, context).await?;
@@ -252,4 +244,18 @@ async fn show_trash(
         remark(&format!("the list may be incomplete; {why}"));
     }
     Ok(Exit::ok_if(trash.incomplete.is_none()))
+}
+
+async fn empty_trash(
+    gateway: &Gateway,
+    item: Option<ItemName>,
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    let done = item
+        .as_ref()
+        .map_or("the trash is empty".to_owned(), |item| {
+            format!("the trash has no copy of {item}")
+        });
+    gateway.empty_trash(item).await?;
+    context.say(&done)
 }
