@@ -14,8 +14,7 @@ use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status};
 
 use crate::error::{BenchError, CallError};
-use crate::watchers::Numbers;
-use crate::wire::{VALUE_BYTES, connect, number_of, value};
+use crate::wire::{Numbers, VALUE_BYTES, connect, number_of, value};
 
 #[expect(clippy::too_many_lines, reason = "generated code")]
 mod wire {

@@ -10,15 +10,13 @@ use tokio::task::JoinSet;
 use crate::echo::EchoProcess;
 use crate::error::{BenchError, CallError};
 use crate::system::Cluster;
-use crate::wire::WATCHED_KEY;
+use crate::wire::{Numbers, WATCHED_KEY};
 
 const OPENED_AT_ONCE: usize = 32;
 const CHANGE_BOUND: Duration = Duration::from_secs(30);
 /// A reserve of file descriptors for other sockets, files and pipes.
 const OTHER_DESCRIPTORS: u64 = 500;
 
-/// The numbers of the changes that one watcher gets.
-pub type Numbers = stream::BoxStream<'static, Result<u64, CallError>>;
 type Arrival = Result<(u64, Instant), CallError>;
 
 /// Lets this process and the members it starts later open a socket per watcher.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::stream;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::error::{BenchError, CallError};
@@ -69,6 +70,9 @@ pub fn number_of(value: &[u8]) -> Result<u64, CallError> {
             wanted: VALUE_BYTES,
         })
 }
+
+/// The numbers of the changes that one watcher gets.
+pub type Numbers = stream::BoxStream<'static, Result<u64, CallError>>;
 
 #[cfg(test)]
 mod tests {

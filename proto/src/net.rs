@@ -37,12 +37,12 @@ pub mod names;
 mod tls;
 
 #[cfg(feature = "tls")]
-pub use acceptor::{Acceptor, Admission, HttpVersion};
+pub use acceptor::{Acceptor, Admission};
 pub use channel::Channel;
 pub use connection::Connection;
 pub use connections::{Connections, Remote};
 #[cfg(feature = "tls")]
-pub use tls::{Expect, Security, TlsIdentity};
+pub use tls::{Expect, HttpVersion, Security, TlsIdentity};
 
 /// How a connection is secured. This build has no TLS.
 #[cfg(not(feature = "tls"))]

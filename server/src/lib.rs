@@ -18,6 +18,7 @@ mod formation;
 mod hooks;
 mod hub;
 mod meters;
+mod own_settings;
 mod permit;
 mod ports;
 mod process;

@@ -25,6 +25,7 @@ mod access;
 mod file;
 mod history;
 mod identity;
+pub(crate) mod replacement;
 
 pub(crate) use file::FileKind;
 pub use history::{DirectoryHistory, Reached, Seen, accept_directory};
@@ -75,7 +76,7 @@ impl DataDirectory {
         let path = path.as_ref();
         create_directories(path)?;
         let lock = lock_directory(path)?;
-        crate::restore::finish_locked(path)?;
+        replacement::finish_locked(path)?;
         let stored = match IDENTITY.read(path)? {
             Some(stored) => {
                 identity::check(&path.join(IDENTITY.name), &stored, &identity)?;

@@ -47,6 +47,7 @@ mod wal;
 pub mod work;
 
 pub use backup::{Backup, BackupDigest, Label, NewBackup};
+pub use directory::replacement::restore_keeps_in;
 pub use directory::{
     DataDirectory, DirectoryHistory, DirectoryOwner, KEY_MARK, OUT_MARK, Reached, Seen,
     accept_directory,
@@ -55,7 +56,7 @@ pub use error::{Damage, DiskError, OpenError};
 pub use image::{ImageError, ImageProbe, probe_image};
 pub use live::Progress;
 pub use log_store::{LogReader, LogStore};
-pub use restore::{finish_restore, restore, restore_keeps_in};
+pub use restore::{finish_restore, restore};
 pub use snapshot::{SnapshotData, SnapshotError, SnapshotInbox, SnapshotReceiver};
 pub use state_machine::StateMachine;
 pub use state_reader::{StateDigest, StateReader};

@@ -7,28 +7,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
 use tenure_core::{LogIndex, State};
 
-use crate::directory::{self, OUTDATED, REPLACED};
+use crate::directory;
+use crate::directory::replacement::{COMMITTED, finish_locked, move_if_present};
 use crate::format::decode_applicable;
 use crate::image::{Changes, Image};
 use crate::types::{Membership, ServerAddr, StoredMembership, Vote, log_id};
 use crate::{
-    Backup, DataDirectory, DirectoryOwner, DiskError, ImageProbe, Label, LogOptions, LogStore,
-    OpenError, Storage, StorageOptions,
+    Backup, DataDirectory, DirectoryOwner, ImageProbe, Label, LogOptions, LogStore, Storage,
+    StorageOptions,
 };
 
 /// Entries that are in memory at once.
 const ENTRIES_AT_ONCE: u64 = 1_000;
-/// The subdirectory for the new content, before and after the commit.
+/// The subdirectory for the new content, until the commit renames it to [`COMMITTED`].
 const BUILDING: &str = "restoring";
-const COMMITTED: &str = "restored";
-/// Collects the old content, inside [`COMMITTED`].
-const EARLIER: &str = "earlier";
 
 impl Backup {
     /// Reads the state in the data directory of a stopped server, or in a copy of one. Blocks the
@@ -80,9 +78,9 @@ impl Backup {
 /// Makes the data directory at `path` that of a cluster's only server, with this state. Blocks the
 /// thread.
 ///
-/// The earlier content moves to [`restore_keeps_in`]. `add_keys` gets the path of the new data
-/// directory while that is being built. The server keeps its earlier keys unless `add_keys` writes
-/// others there.
+/// The earlier content moves to [`restore_keeps_in`](crate::restore_keeps_in). `add_keys` gets the
+/// path of the new data directory while that is being built. The server keeps its earlier keys
+/// unless `add_keys` writes others there.
 ///
 /// # Errors
 /// The directory is in use, or the disk fails. A retry is safe, also after a crash at any point.
@@ -111,15 +109,6 @@ pub async fn restore(
     finish_locked(path).map_err(io::Error::other)
 }
 
-/// The directory in which the next restore of the data directory at `path` keeps its earlier
-/// content.
-#[must_use]
-pub fn restore_keeps_in(path: &Path) -> PathBuf {
-    let mut all = (1_u64..).map(|number| path.join(format!("before-restore-{number}")));
-    all.find(|path| !path.exists())
-        .expect("a directory has fewer entries than there are numbers")
-}
-
 /// Finishes a restore of the data directory at `path` that was interrupted after its commit. Does
 /// nothing otherwise.
 ///
@@ -131,35 +120,6 @@ pub fn finish_restore(path: &Path) -> io::Result<()> {
     }
     let _lock = directory::lock_directory(path).map_err(io::Error::other)?;
     finish_locked(path).map_err(io::Error::other)
-}
-
-/// As [`finish_restore`], for a caller that holds the directory's lock.
-pub(crate) fn finish_locked(path: &Path) -> Result<(), OpenError> {
-    let new = path.join(COMMITTED);
-    if !new.exists() {
-        return Ok(());
-    }
-    let earlier = new.join(EARLIER);
-    for name in OUTDATED {
-        move_if_present(&path.join(name), &earlier.join(name))?;
-    }
-    for name in REPLACED.into_iter().filter(|name| new.join(name).exists()) {
-        move_if_present(&path.join(name), &earlier.join(name))?;
-        move_if_present(&new.join(name), &path.join(name))?;
-    }
-    move_if_present(&earlier, &restore_keeps_in(path))?;
-    fs::remove_dir(&new).map_err(|why| DiskError::new("remove directory", &new, why))?;
-    Ok(directory::sync_directory(path)?)
-}
-
-fn move_if_present(from: &Path, to: &Path) -> Result<(), OpenError> {
-    if !from.exists() {
-        return Ok(());
-    }
-    directory::create_directories(directory::parent(to))?;
-    fs::rename(from, to).map_err(|why| DiskError::new("rename", from, why))?;
-    directory::sync_directory(directory::parent(to))?;
-    Ok(directory::sync_directory(directory::parent(from))?)
 }
 
 async fn fill(directory: &DataDirectory, address: ServerAddr, state: &State) -> io::Result<()> {

@@ -63,6 +63,17 @@ impl Presented {
     }
 }
 
+impl Presented {
+    /// The earlier keys from which an unbroken chain of signatures leads to this one, the latest
+    /// first.
+    pub fn predecessors(&self) -> impl Iterator<Item = Fingerprint> {
+        self.successions.iter().scan(self.key, |next, succession| {
+            *next = succession.predecessor(&self.principal, *next)?;
+            Some(*next)
+        })
+    }
+}
+
 /// An anonymous client could send a long chain that is slow to verify. So this truncates the chain.
 fn certificates(all: &[Vec<u8>]) -> Vec<CertificateDer<'_>> {
     let first = all.iter().take(CAS_MAX + 1);

@@ -9,6 +9,7 @@ use tenure_host::secret;
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use super::{Presented, PrivateKey, invalid};
+use crate::pem::pem_block;
 
 const FIRST_LINE: &str = "# Tenure credentials file, version 2. Keep this file secret.\n";
 const SERVER: &str = "# server ";
@@ -131,13 +132,4 @@ fn pem(certificates: &[Vec<u8>]) -> String {
         .iter()
         .map(|der| pem_block("CERTIFICATE", der))
         .collect()
-}
-
-/// One block of a PEM text.
-pub(crate) fn pem_block(label: &str, der: &[u8]) -> String {
-    let lines = der
-        .chunks(48)
-        .map(|line| BASE64_STANDARD.encode(line) + "\n");
-    let lines: String = lines.collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }

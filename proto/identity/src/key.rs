@@ -61,7 +61,7 @@ impl PrivateKey {
     /// The key as PEM.
     #[must_use]
     pub fn pem(&self) -> String {
-        crate::file::pem_block("PRIVATE KEY", self.0.serialized_der())
+        crate::pem::pem_block("PRIVATE KEY", self.0.serialized_der())
     }
 
     /// The public key that belongs to this private key.

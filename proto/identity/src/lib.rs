@@ -8,6 +8,7 @@ mod certificate;
 mod encrypted;
 mod file;
 mod key;
+mod pem;
 mod signer;
 mod succession;
 #[cfg(test)]

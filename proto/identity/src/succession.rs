@@ -8,7 +8,7 @@ use rcgen::SigningKey;
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use tenure_core::access::{Fingerprint, Principal};
 
-use super::{Presented, PrivateKey, PublicKey, invalid};
+use super::{PrivateKey, PublicKey, invalid};
 
 /// The renewals that a certificate proves. Keys are renewed monthly, so this covers a backup that
 /// is half a year old.
@@ -54,15 +54,4 @@ impl Succession {
 
 fn statement(owner: &Principal, next: Fingerprint) -> Vec<u8> {
     [format!("Tenure's next key of {owner}:").as_bytes(), &next.0].concat()
-}
-
-impl Presented {
-    /// The earlier keys from which an unbroken chain of signatures leads to this one, the latest
-    /// first.
-    pub fn predecessors(&self) -> impl Iterator<Item = Fingerprint> {
-        self.successions.iter().scan(self.key, |next, succession| {
-            *next = succession.predecessor(&self.principal, *next)?;
-            Some(*next)
-        })
-    }
 }

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::{Stream, StreamExt};
 
 use super::connections::{Entry, network};
+use super::tls::HttpVersion;
 use super::{Connection, Connections, Remote, TlsIdentity, Wire};
 
 /// Time limit for the first byte and the handshake.
@@ -35,15 +36,6 @@ pub enum Admission {
     AnonymousClient,
     /// The port closes the connection.
     Refused,
-}
-
-/// A version of HTTP that a TLS handshake can select.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HttpVersion {
-    /// HTTP/1.1.
-    One,
-    /// HTTP/2.
-    Two,
 }
 
 /// The settings of a secure port.

@@ -26,8 +26,17 @@ use tokio_rustls::rustls::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{HttpVersion, Wire};
+use super::Wire;
 use tenure_identity::{CredentialsFile, Presented, key_of};
+
+/// A version of HTTP that a TLS handshake can select.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HttpVersion {
+    /// HTTP/1.1.
+    One,
+    /// HTTP/2.
+    Two,
+}
 
 /// Decides whether the other end is the wanted one. The error is a sentence.
 pub type Expect = Arc<dyn Fn(&Presented) -> Result<(), String> + Send + Sync>;

@@ -1,6 +1,9 @@
 //! Discovery: reads of services, instances and their roles.
 
-use super::{memory::Account, parse, portion::fill, read::Reads, refusal, watch};
+use super::memory::{Account, LISTS_AT_ONCE};
+use super::portion::fill;
+use super::read::Reads;
+use super::{parse, refusal, watch};
 use crate::Reply;
 use crate::consensus::Consensus;
 use futures::{Stream, stream};
@@ -9,10 +12,6 @@ use tenure_core::{Record, ServiceName, State};
 use tenure_proto::{parse_filter, v1};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
-
-/// Lists that one caller is sent at the same time. Each keeps its records in memory until they are
-/// sent.
-pub(super) const LISTS_AT_ONCE: usize = 64;
 
 pub(super) struct Service {
     consensus: Consensus,

@@ -1,5 +1,6 @@
 //! HTTP without gRPC on the API port: health checks, the web UI and the JSON API.
 
+use super::content_type::has_type;
 use super::{
     authorizer::{Authorizer, impersonation},
     read::Reads,
@@ -152,9 +153,4 @@ async fn other(
         consensus.closed().await;
     };
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(stops)))
-}
-
-pub(super) fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
-    let given = headers.get(header::CONTENT_TYPE);
-    given.is_some_and(|given| given.as_bytes().starts_with(wanted.as_bytes()))
 }

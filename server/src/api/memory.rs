@@ -19,12 +19,16 @@ use tenure_core::access::Principal;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-use super::{REQUEST_BYTES_MAX, discovery::LISTS_AT_ONCE, refusal};
+use super::{REQUEST_BYTES_MAX, refusal};
 use crate::caller::Caller;
 
 const CALLER_BYTES_MAX: usize = 512 << 20;
 /// What an open call costs beside the buffer for its longest message.
 const CALL_BYTES: usize = 8 << 10;
+
+/// Lists that one caller is sent at the same time. Each keeps its records in memory until they are
+/// sent.
+pub(super) const LISTS_AT_ONCE: usize = 64;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Payer {
@@ -144,7 +148,9 @@ pub(super) async fn charge_http(
 ) -> Response {
     let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
     let response = next.run(request).await;
-    if caller.remote.is_none() || super::http::has_type(response.headers(), "application/grpc") {
+    if caller.remote.is_none()
+        || super::content_type::has_type(response.headers(), "application/grpc")
+    {
         return response;
     }
     let charge = Arc::new(Charge::new(all.account_of(&caller)));

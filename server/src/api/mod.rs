@@ -8,6 +8,7 @@ pub(crate) mod backup;
 pub(crate) mod budget;
 mod calls;
 mod command;
+mod content_type;
 mod copies;
 mod discovery;
 mod envoy;

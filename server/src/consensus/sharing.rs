@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use parking_lot::Mutex;
 use tenure_core::{
     Command, DiskUsage, Millis, ServerId, ServerStatus, SharedTable, SharedTables, State, Timestamp,
 };
 use tenure_proto::raft as pb;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{Consensus, own};
 use crate::clock;
-use crate::config::shared::{NAMES, OwnTables};
+use crate::config::shared::NAMES;
+use crate::own_settings::OwnSettings;
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// The state's time of the latest backup may be off by this much, so that frequent backups do not
@@ -23,55 +23,6 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 const BACKUP_NOTED_WITHIN: Millis = Millis(3_600_000);
 
 type Answers = BTreeMap<ServerId, pb::ServerSettings>;
-
-/// What this server tells the leader and the status about its settings.
-#[derive(Default)]
-pub(crate) struct OwnSettings {
-    /// None until the server has read its file. An empty answer would make the leader drop its
-    /// tables.
-    tables: Mutex<Option<OwnTables>>,
-    backed_up: Mutex<Option<Instant>>,
-    disk: Mutex<Option<DiskUsage>>,
-    /// Why each table that is not in effect cannot be used.
-    off: Mutex<BTreeMap<String, String>>,
-}
-
-impl OwnSettings {
-    pub(crate) fn set_tables(&self, tables: OwnTables) {
-        *self.tables.lock() = Some(tables);
-    }
-
-    /// Notes a backup that began `age` ago. If its end counted, it would pass for one from after a
-    /// rotation of the CA that happened while it was being written.
-    pub(crate) fn note_backup(&self, age: Duration) {
-        let mut latest = self.backed_up.lock();
-        *latest = Instant::now().checked_sub(age).max(*latest);
-    }
-
-    pub(super) fn set_disk(&self, disk: Option<DiskUsage>) {
-        *self.disk.lock() = disk;
-    }
-
-    pub(crate) fn set_off(&self, off: BTreeMap<String, String>) {
-        *self.off.lock() = off;
-    }
-
-    pub(crate) fn off(&self) -> BTreeMap<String, String> {
-        self.off.lock().clone()
-    }
-
-    pub(crate) fn answer(&self) -> Option<pb::ServerSettings> {
-        let OwnTables { texts, without } = self.tables.lock().clone()?;
-        let disk = *self.disk.lock();
-        Some(pb::ServerSettings {
-            free_bytes: disk.map_or(0, |disk| disk.free),
-            total_bytes: disk.map_or(0, |disk| disk.total),
-            tables: texts,
-            without,
-            backup_age_ms: self.backed_up.lock().map(|at| Millis::from(at.elapsed()).0),
-        })
-    }
-}
 
 impl Consensus {
     pub(crate) fn own_settings(&self) -> &OwnSettings {

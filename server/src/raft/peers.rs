@@ -77,7 +77,7 @@ pub(crate) struct Peers {
     pub(crate) access: Option<Arc<Access>>,
     /// Whether other machines can reach this server.
     pub(crate) is_exposed: bool,
-    pub(crate) own_settings: crate::consensus::sharing::OwnSettings,
+    pub(crate) own_settings: crate::own_settings::OwnSettings,
 }
 
 impl Peers {
