@@ -1,7 +1,9 @@
 //! Checks of the repository itself: its manifests, its pages and its words. They build no product
 //! crate.
 
+mod comments;
 mod docs;
+mod imports;
 mod layering;
 mod messages;
 mod names;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proc_macro2::TokenTree;
+use proc_macro2::{TokenStream, TokenTree};
 use xtask::source;
 use xtask::stage::root;
 
@@ -113,7 +113,7 @@ fn no_two_public_types_share_a_name() {
     assert!(declared.is_empty(), "give each its own name: {declared:#?}");
 }
 
-/// The uses of a tuple's third or later field, such as `it.3`.
+/// The uses of a tuple's third or later field, such as `row.3`.
 fn far_fields(tokens: &[TokenTree], found: &mut Vec<String>) {
     for (at, tree) in tokens.iter().enumerate() {
         far_fields(&product::within(tree), found);
@@ -135,8 +135,8 @@ fn a_value_with_three_parts_has_named_fields() {
         found
     };
     assert_eq!(
-        found_in(&product::tokens("f(it.3, it.0, 1..3, 0.2)")),
-        ["it.3"]
+        found_in(&product::tokens("f(row.3, row.0, 1..3, 0.2)")),
+        ["row.3"]
     );
     let mut complaints = Vec::new();
     for file in product::files() {
@@ -145,4 +145,27 @@ fn a_value_with_three_parts_has_named_fields() {
             .extend(found.map(|field| format!("{}: use a struct instead of `{field}`", file.path)));
     }
     assert!(complaints.is_empty(), "\n{}\n", complaints.join("\n"));
+}
+
+/// Whether an identifier in `tokens` is `name`. Tests count too.
+fn has_identifier(tokens: TokenStream, name: &str) -> bool {
+    tokens.into_iter().any(|tree| match tree {
+        TokenTree::Ident(identifier) => identifier == name,
+        TokenTree::Group(group) => has_identifier(group.stream(), name),
+        TokenTree::Punct(_) | TokenTree::Literal(_) => false,
+    })
+}
+
+#[test]
+fn nothing_is_called_it() {
+    let has_it = |text: &str| has_identifier(text.parse().expect("valid Rust"), "it");
+    assert!(has_it("#[cfg(test)] fn f() { all.map(|it| 1) }"));
+    assert!(!has_it("/// Sends it.\nfn f(item: u8) { say(\"it\") }"));
+    let files = source::files(&root()).expect("the sources").into_iter();
+    let guilty = files.filter(|file| file.path.ends_with(".rs") && has_it(&file.text));
+    let paths = Vec::from_iter(guilty.map(|file| file.path));
+    assert!(
+        paths.is_empty(),
+        "name each `it` for what it is, in {paths:#?}"
+    );
 }
