@@ -49,10 +49,16 @@ fn further_seeds_break_nothing_and_take_the_usual_steps() {
 #[test]
 #[ignore = "takes several seconds"]
 fn seeds_that_once_found_a_fault_pass() {
+    // rustfmt would pull each comment up beside the seed before it.
+    #[rustfmt::skip]
     let seeds = [
-        72, // After a failover, a replica that had discarded its relay log counted as restarted for half a second.
-        7_992, // Two stuck instances replaced each other every few milliseconds.
-        24_862, // A primary that served was said to fail.
+        // After a failover, a replica that had discarded its relay log counted as restarted for
+        // half a second.
+        72,
+        // Two stuck instances replaced each other every few milliseconds.
+        7_992,
+        // A primary that served was said to fail.
+        24_862,
     ];
     check(Box::new(seeds.into_iter()), Some(MYSQL));
 }
