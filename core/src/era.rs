@@ -1,8 +1,14 @@
 //! Eras keep the numbers of a restored log apart from those of the log that was lost.
 //!
-//! A log that was restored or set back lacks decisions. It must not repeat the numbers that these
-//! decisions used. So it begins a new era, and every counter continues far above those of all
-//! earlier eras.
+//! An *era* is the time between two losses of the log. A log that was restored or set back lacks
+//! decisions, and must not repeat the numbers that these decisions used, so it begins a new era.
+//! Every revision contains its era, and epochs, Raft terms, ids and incarnations continue from the
+//! era's *floor*, which lies far above the values of all earlier eras. An era has room for 10¹²
+//! epochs, and `apply` rejects an epoch beyond that, so that the next restore cannot make an epoch
+//! fall.
+//!
+//! When an era begins, watchers receive a new snapshot, and each catalog of items stays paused
+//! until an operator accepts it.
 
 use crate::limits::NODES_MAX;
 use crate::{Epoch, Incarnation, NodeId, Revision, ServerId};

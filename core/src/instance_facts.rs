@@ -1,4 +1,7 @@
 //! The facts of a report on which the leader, the proxies and the other parts of Tenure decide.
+//!
+//! Apart from the position, everything that the leader needs to know about an instance is a typed
+//! field of its report. Tenure bases no decision on a free-form attribute.
 
 use crate::{Endpoint, Epoch, Millis, Note};
 use minicbor::{Decode, Encode};

@@ -1,4 +1,9 @@
 //! Positions: how much of a service's writes an instance has, and how two instances compare.
+//!
+//! A position is known, empty or unknown. A known position consists of a history of writes, an
+//! offset in that history, and its ancestry: the earlier histories, each with the offset at which
+//! the next one branched off. The history alone would say little, because a Redis replica adopts
+//! the replication id of its new primary as soon as it attaches, however far behind it is.
 
 use crate::{
     TextError,

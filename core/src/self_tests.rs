@@ -1,5 +1,12 @@
 //! What an agent finds by trying the things that only a failure would use. Each heartbeat carries
 //! the latest results, and none of them is written to the log.
+//!
+//! | Test | Code |
+//! |---|---|
+//! | the agent's rights, a login at each other instance, and a comparison with it | `agent/src/audit.rs`, `agent/src/driver/profile.rs` |
+//! | a request for a pledge that promises nothing | `client/src/runner/pledge_probe.rs` |
+//! | each proxy's way to the instances | `agent/src/proxy/connection/probe.rs` |
+//! | a synced write to the disk, which the servers make too | `proto/host/src/disk_probe.rs` |
 
 use crate::{Endpoint, InstanceRole, Millis, NodeId, Note, ServiceName};
 

@@ -4,6 +4,11 @@
 //! A member sends the same heartbeat to every server. Only the peers of a large deployment skip the
 //! followers. Each message has the complete state. So a lost one costs a little time but no
 //! information. No message is written to the log.
+//!
+//! A grant contains a lease, as a duration, and says what role each of the member's instances
+//! should have. A member sends its heartbeats at the interval that the leader asks for, and reports
+//! a change at once. Followers relay heartbeats to the leader and relay its grants back, so a
+//! partition between only a node and the leader does no harm.
 
 use crate::recovery::LeaderContact;
 use crate::{

@@ -8,7 +8,13 @@
 //! | the logs and the disks of the servers | [`LogState::finding`], [`DiskUsage::findings`], [`State::server_findings`] |
 //! | what operators have decided | [`State::findings`] |
 //!
-//! The leader puts these together for `Admin.Status`. Every other surface shows that answer.
+//! The health is the result of three steps. The agent of a primary continuously makes test writes,
+//! and each heartbeat reports the result as `confirmed`, `failing` or `unknown`, so this costs no
+//! log entry. The controller assesses each service from the heartbeats that it is currently
+//! receiving, and asks the planner what would happen if the primary failed. Finally, the leader
+//! adds the state of the other servers' logs and disks and of its own hooks. Each problem that
+//! these steps discover is a *finding*. The leader returns them in `Admin.Status`, and every other
+//! interface shows that answer.
 
 mod access;
 

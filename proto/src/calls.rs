@@ -1,9 +1,10 @@
 //! The client side of `Calls.Exchange`. Opening an HTTP/2 stream for each call costs more than most
 //! calls do.
 //!
-//! A call uses the stream only if the stream is open already. Every other call is a plain one. So a
-//! failed connect still proves that nothing was sent, and a server without the service still
-//! answers.
+//! After 16 calls to one server, the client opens a single stream for its writes and single reads,
+//! so that calls which are ready at the same time share one packet. A call uses the stream only if
+//! the stream is open already, and is not full. Every other call is a plain one. So a failed
+//! connect still proves that nothing was sent, and a server without the service still answers.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

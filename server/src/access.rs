@@ -1,8 +1,28 @@
 //! The parts that only a secure server has: its keys, its connected callers, and its record of
 //! refusals.
 //!
-//! `api/authorizer.rs` judges requests with these parts, and `api/access/reconcile.rs` keeps them
-//! current.
+//! A certificate says who the caller is, while the replicated state says whether the caller's key
+//! is valid and what the caller may do. `docs/guides/security.md` describes this from the
+//! operator's side.
+//!
+//! | Step | Code |
+//! |---|---|
+//! | The TLS handshake proves that the caller owns a key. The acceptor limits the resources that anonymous clients can use. | `proto/src/net/tls.rs`, `proto/src/net/acceptor.rs` |
+//! | For each request, the authorizer looks the key up in the state. It refuses any method that has no row in its table. | `api/authorizer.rs` |
+//! | One pure function decides whether a command is allowed, both before the command is proposed and again in `apply`. | `core/src/rules.rs` |
+//! | Servers close the connections of keys that are no longer valid, and pass the key of the certificate authority (CA) to each other. | `api/access/reconcile.rs` |
+//! | The owner of a key replaces it in three steps, and a crash between any two of them locks nobody out. | `client/src/access/renew.rs` |
+//!
+//! The CA's signature is decisive only where the state cannot be consulted:
+//!
+//! - when a client verifies a server;
+//! - when agents verify each other for pledges, because no server is responding then;
+//! - when a server accepts another server whose key it cannot know yet;
+//! - when a server that cannot catch up serves reads of the topology to a key that is newer than
+//!   its state (promise 7).
+//!
+//! Each new CA is endorsed by the previous one, so a machine that has missed a rotation can still
+//! verify the others.
 
 mod audit;
 mod keyring;

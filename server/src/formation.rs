@@ -1,5 +1,19 @@
 //! The first formation of a cluster. All its servers have the same list of servers and may start in
 //! any order.
+//!
+//! Before a server forms a cluster, it asks the others what they know, so that a server which has
+//! lost its disk cannot help to form a second cluster with a different history.
+//!
+//! | If | Then the server |
+//! |---|---|
+//! | one of the others already belongs to a formed cluster | waits for the leader to contact it |
+//! | another server knows its id with a different data directory, or as removed | stops |
+//! | a majority, including itself, has no log and has not voted | proposes the first membership, which is the same on all servers |
+//!
+//! A server with `join = true` waits until the leader adds it, and uses a list only to find servers
+//! that have moved. The server that `tenure init` sets up has only itself on its list, so it has
+//! nobody to ask. For this reason each secure server with a list leaves a marker next to its keys,
+//! and does not form a cluster while that marker exists.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,7 +1,9 @@
 //! Hooks send the history's events to other systems: in order, and at least once.
 //!
 //! The replicated history is the queue. The leader sends an entry, and then commits the hook's
-//! cursor. If the leader dies in between, its successor sends the entry again.
+//! cursor. If the leader dies in between, its successor sends the entry again, so a new leader
+//! repeats at most one event and skips none. The history keeps up to 10,000 entries for a hook that
+//! has fallen behind. The export of traces is implemented as one more hook.
 
 mod event;
 mod post;

@@ -3,6 +3,9 @@
 //!
 //! Nothing here waits: the hub keeps only the latest message of each member. So a slow reader
 //! delays no other task, and memory stays bounded.
+//!
+//! With 256 sessions or more, the heartbeats of peers travel in batches, for which they wait up to
+//! 20 ms at the leader, or 50 ms at a follower.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

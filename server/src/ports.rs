@@ -1,7 +1,7 @@
 //! The optional ports: the Sentinel protocol and DNS.
 //!
-//! Anonymous clients may reach these ports. So the ports have their own threads, and cannot delay
-//! heartbeats or the API.
+//! Anonymous clients may reach these ports. So the ports have their own threads and their own share
+//! of the file descriptors, and cannot delay heartbeats or the API.
 
 mod accept;
 pub(crate) mod dns;

@@ -1,5 +1,11 @@
 //! The state's image on disk: the rows of all records as of one log entry, in an embedded database.
 //!
+//! At a checkpoint, the server writes the records that have changed since the previous checkpoint
+//! into this sled database, and reads them back. Only then may the log be purged up to that point.
+//! A checkpoint is due after a certain number of entries, or when the log exceeds its budget in
+//! bytes (`server/src/consensus/space.rs`). The image is also the snapshot that is sent to a
+//! follower, so it does not change during a transfer.
+//!
 //! What is durable after which call:
 //!
 //! - [`Image::checkpoint`]: all rows as of the entry that the returned meta names. They were read

@@ -1,8 +1,8 @@
 //! Has the kernel kill the program when no process of Tenure can: the keeper is stopped, or both
 //! are dead.
 //!
-//! A [`Timer`] kills the keeper at the end of the lease. Its death closes a [`Tripwire`], which
-//! kills the program.
+//! A [`Timer`] kills the keeper before the lease ends. Its death closes the pipe of a [`Tripwire`],
+//! which sends SIGKILL to the program's process group.
 
 #![expect(
     unsafe_code,

@@ -1,8 +1,8 @@
 //! `run`: runs a program while this machine holds a lease.
 //!
-//! It takes two processes, so that each can clean up after the other. The *front* is the one that
-//! the user starts. It starts the *keeper*, which is the node and the program's parent. If both
-//! fail, the kernel kills the program.
+//! It takes two processes, so that each can adopt and kill the other's orphans. The *front* is the
+//! one that the user starts. It starts the *keeper*, which is the node and the program's parent. If
+//! both fail, the kernel kills the program.
 
 mod backstop;
 mod evidence;

@@ -1,5 +1,8 @@
 //! An instance without data: the program itself. To the node it is one more [`Store`], whose goals
 //! become roles.
+//!
+//! Its fence is complete when the program drops its lease, or when that lease expires. A node that
+//! leaves reports that it has ended, and that report is a fence proof too.
 
 use crate::store::{
     Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, PrimaryGoal, Purpose,

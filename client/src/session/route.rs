@@ -1,8 +1,8 @@
 //! Decides which servers get a heartbeat.
 //!
 //! Usually all do. But the heartbeats of 10,000 peers would keep the followers as busy as the
-//! leader. So a peer with a long interval sends them to the leader alone, for as long as the leader
-//! answers each one.
+//! leader. So a peer whose interval is above 1 s sends them to the leader alone, for as long as the
+//! leader answers each one. All servers still receive one heartbeat a minute.
 
 use std::time::Duration;
 use tenure_core::{Grant, Heartbeat, Millis, ServerId};

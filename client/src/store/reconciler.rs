@@ -1,9 +1,15 @@
 //! The one loop that brings a store to a goal: read the facts, choose one step, take it, and read
-//! again.
+//! again. It serves every kind of store, in the agent and in the library alike.
 //!
 //! The loop pursues a goal only while a request of the agent's state machine runs. Between requests
-//! it makes [`Store::repairs`], and those never let writes in. Otherwise it could promote an
-//! instance whose lease has ended.
+//! it passes the facts of each observation to [`Store::repairs`], which starts a stopped store and
+//! restores what somebody has changed. Repairs never let writes in, because they could otherwise
+//! promote an instance whose lease has ended.
+//!
+//! Every function that changes a store takes a `WriteAccess`, which only `run` and `fence` receive.
+//! The exceptions are `tenure adopt`, `tenure service leave` and the helper, which run outside the
+//! agent, and the test writes and the proxy's barriers, which act as clients of the store in tasks
+//! of their own.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,18 @@
 //! The rounds in which a primary asks for pledges while no leader grants a lease.
+//!
+//! Without grants, a primary's lease would expire, and an outage of Tenure's servers would stop
+//! every service. To prevent that, the primary asks the agents of all instances that could be
+//! promoted in its place, and keeps taking writes as long as *every one* of them pledges to refuse
+//! promotion for one lease. With the setting `control_loss = fence`, it asks for no pledges and
+//! stops when its lease ends.
+//!
+//! Three rules keep pledges from causing a split brain:
+//!
+//! - An instance that has answered the survey of a failover gives no more pledges in that epoch.
+//! - A node that has just booted may have forgotten a pledge, so it refuses promotion for as long
+//!   as a pledge can last. That is the longest lease of any node with which it shares a service.
+//! - A new member was not asked for the earlier pledges. So it does not count as in sync until a
+//!   granted lease lasts at least as long as they do (`has_uncovered_pledges`).
 
 use crate::{Millis, Moment, NodeId, lease};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

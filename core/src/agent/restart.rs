@@ -1,10 +1,16 @@
 //! Finds out whether a restarted instance can still lack a write that the service needs from it
 //! (promise 12).
 //!
-//! A restart makes an instance useless for a proof until it has caught up again, with two
-//! exceptions. Its driver may prove that the previous process has left all its data behind. Or the
-//! instance may have lost its membership since, so that nothing depends on what earlier processes
-//! have acknowledged.
+//! An instance that has restarted may have lost writes that it had acknowledged, so it counts in a
+//! proof again only once it has caught up with the primary. The leader checks that against the
+//! primary's reports, unless the driver has already made the comparison
+//! (`InstanceFacts::has_caught_up`).
+//!
+//! There are two exceptions. The instance may have lost its membership since, so that nothing
+//! depends on what its earlier processes have acknowledged. Or its driver may prove that the new
+//! process has every write of the previous one (`Observation::continues`). Redis's proof is in
+//! `agent/drivers/redis/src/facts/checkpoint.rs`. MariaDB and MySQL have a proof only for a primary
+//! that synced each commit to disk, and none for a replica.
 
 use crate::store::Observation;
 use crate::{Epoch, MembershipRecord, NodeId, Position};

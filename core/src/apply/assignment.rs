@@ -1,5 +1,8 @@
 //! Commands on assignments: which instance is primary, and which instances hold every acknowledged
 //! write.
+//!
+//! `SetPrimary` and `SetInSync` rest on no proof, so both are rejected for a service that agents
+//! manage. The one exception is that `SetPrimary` may name the service's first primary.
 
 use super::{ApplyResult, at_most, instance::instance, known_service, present_node, unchanged};
 use crate::{

@@ -9,6 +9,26 @@
 //! The catalog notes once for each node whether it is lost or draining. So the loss of a node
 //! writes no item.
 //!
+//! # A write of an item
+//!
+//! The data pass only between writers, readers and storage nodes, so the servers never see them.
+//!
+//! 1. The writer calls `Locate` to find the item's storage nodes.
+//! 2. The writer sends the new version to all of them, and they keep the old version next to it.
+//! 3. The writer calls `Report` with the checksum, and with the storage nodes and disks that have
+//!    the new version.
+//!
+//! The report is one log entry, and is rejected if the item has changed since `Locate`. From that
+//! entry on, only the copies that the report names are up to date, which the code calls *fresh*,
+//! and readers are sent to no other copy. A version that was never reported never becomes the
+//! item's version.
+//!
+//! The versions of a new item begin at the catalog's *floor*, which lies above the version of every
+//! removed item. A late request for a removed item therefore cannot match a new item of the same
+//! name.
+//!
+//! # Invariants
+//!
 //! [`check`] tests the rules C1 to C5, and [`check_step`] tests the others:
 //!
 //! | number | what must hold | promise |

@@ -4,6 +4,9 @@
 //! have reached the new disk before the leader heard of it. And a copy becomes stale if its data
 //! are away during one verification. Without this search, an item that has only such copies would
 //! stay unreadable.
+//!
+//! The leader therefore orders the item's storage nodes to verify what they have, and a copy with
+//! the item's version and checksum counts as fresh again.
 
 use super::counts::Danger;
 use super::planned::Transfer;

@@ -2,6 +2,28 @@
 //! nothing about time or messages.
 //!
 //! [`answers`] orders the candidates by their data, and [`gap`] says why no proof was found.
+//!
+//! # The proof of completeness
+//!
+//! After the fence, the leader asks the members of the service for their positions. An instance's
+//! answer is part of the proof only if the chosen instance is known to have all of that instance's
+//! writes. An answer therefore counts as missing if its position is unknown or not comparable, or
+//! if the instance may have lost writes in a restart. The old primary does not count. The proof
+//! succeeds if fewer than `write_acks` answers are missing, and at least one answer comes from an
+//! in-sync instance. In that case the chosen instance has every acknowledged write.
+//!
+//! The receipt contains the positions, and `apply` derives the claim from them again
+//! (`core/src/apply/proof.rs`). A test tries every combination from a table of answers for up to
+//! four replicas, and compares both results with what the replicas really contain.
+//!
+//! # When the policy allows loss
+//!
+//! Under the policies `bounded` and `available` the primary waits for no replica
+//! (`PrimaryPolicy::acks_in_force`), so there is no proof. The leader then looks for the instance
+//! that loses the least, and judges the failover by the loss that the policy allows. After a power
+//! cut, positions are often not comparable, so the instances are ranked by the latest of the
+//! agent's test writes in their data, and then by whether they were in sync. Test writes are a
+//! coarse measure, so this choice is only a best effort.
 
 mod answers;
 mod gap;

@@ -1,17 +1,31 @@
 //! How a cluster recovers from a lost log, and how one log is chosen among several.
 //!
-//! A restore creates a new *lineage* of the log, while the old servers or other restores may still
-//! run. No clock orders them. The agents do, as the acceptors in the first phase of Paxos (Lamport,
-//! 1998):
+//! A backup can be older than the last failover. Tenure therefore takes the intended configuration
+//! from the backup, but learns the current facts from the nodes. `tenure restore` makes one server
+//! the only voter and begins a new era (`core/src/era.rs`).
 //!
-//! 1. A restored leader waits until most agents have lost their own leader. So a copy cannot
+//! Each restore draws a random *lineage* for its log, while the old servers or other restores may
+//! still run. No clock orders them. The agents do, as the acceptors in the first phase of Paxos
+//! (Lamport, 1998):
+//!
+//! 1. A restored leader waits until most agents have lost their own leader, so a copy cannot
 //!    displace a living cluster.
-//! 2. It moves to an era above every era that an agent can prove with a [`Signature`].
+//! 2. It moves to an era above every era that an agent can prove with a [`Signature`]. Leaders sign
+//!    the agent's high-water mark (the furthest grant that it has received) and its membership
+//!    records.
 //! 3. It asks the agents to follow it. An agent follows at most one lineage in each era, and never
-//!    returns to an earlier era.
-//! 4. Once most agents follow, the leader takes over, and begins the roll call of each service.
+//!    returns to an earlier era. It keeps that promise across reboots, together with the latest
+//!    membership record of each service.
+//! 4. Once most agents follow, the leader takes over, and begins the roll call of each service
+//!    (`core/src/controller/service/roll_call.rs`). Until then it grants no lease.
 //!
-//! Every server counts the agents in a [`Census`], and stops if they have chosen another lineage.
+//! Every server counts the agents in a [`Census`], and stops if they have chosen another lineage
+//! (`server/src/api/standing.rs`). Only nodes with an instance count, if there are any, and the
+//! command `ConfirmRecovery` leaves the silent ones out.
+//!
+//! The agents also act as witnesses when nobody has announced a restore. If two agents without a
+//! leader prove that the log once went further, the leader begins a new era by itself
+//! (`core/src/controller/cluster/witnesses.rs`), and the health warns until an admin confirms it.
 
 mod census;
 pub(crate) mod memory;

@@ -1,4 +1,12 @@
 //! The journal's record of destructive acts. It keeps promise 11: nothing is destroyed on a guess.
+//!
+//! The journal refuses a third destructive act for the same reason. After a restart of the agent,
+//! the plan sees the act that was still open and resumes it, which does not count as another act.
+//! The instance reports its latest act for ten minutes, and each new one is recorded in the
+//! cluster's history.
+//!
+//! If the journal cannot be read, the instance's position is unknown until an operator has looked
+//! at it, or until the instance serves as primary.
 
 use super::Precondition;
 use crate::Timestamp;

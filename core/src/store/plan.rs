@@ -2,6 +2,9 @@
 //!
 //! A plan says what kind of step it wants and what the step needs. It postpones nothing for
 //! maintenance, and it cannot write to the journal. [`Planned::admit`] alone applies both.
+//!
+//! A step can also name preconditions, such as free space or the version of another instance. If
+//! one of them is not met, or is unknown, the step is not tried and the instance's remark says why.
 
 use super::intents::{Admitted, Withheld};
 use super::{Aspect, Goal, Intent, Intents, Observed, Precondition};

@@ -1,4 +1,7 @@
 //! What an instance is proven to be, and how that compares with its goal.
+//!
+//! A report contains these proofs besides the latest observation. All of them end when the store's
+//! process exits or its run number changes.
 
 use super::{AckSettings, Aspect, PrimaryGoal, StoreRequest};
 use crate::{Endpoint, Epoch, Moment, NodeId};

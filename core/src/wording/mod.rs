@@ -4,6 +4,12 @@
 //! reasons and never sentences. So programs and tests compare values, and a new wording changes no
 //! replicated state.
 //!
+//! The protocol and the output of `--json` carry the variant's name as `code`, its values and the
+//! sentence, so a client can show the server's sentence for a variant that it does not know. The
+//! only free text in the state is a *note*, which is an operator's reason for a command or an
+//! agent's remark on an instance. The core writes no notes of its own, and bases no decision on
+//! one.
+//!
 //! A kind of reason needs three things to be sent as the gRPC message `Reason`:
 //!
 //! 1. `#[serde(tag = "code", content = "values", rename_all =

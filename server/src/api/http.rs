@@ -1,4 +1,7 @@
 //! HTTP without gRPC on the API port: health checks, the web UI and the JSON API.
+//!
+//! The server itself handles `/status`, `/ready` and `/metrics`. It passes requests for the web UI
+//! and for `/v1` to the crate in `server/web`.
 
 use super::content_type::has_type;
 use super::{

@@ -3,6 +3,13 @@
 //!
 //! The listing cache is a copy of a small part of the state. So a crowd of anonymous clients never
 //! holds the state's lock.
+//!
+//! Each server derives the cache from its own copy of the state, so these protocols keep working
+//! without a quorum. Sentinel and DNS cannot say that an answer may be old, so a server closes
+//! those ports when it may have missed a failover (`standing.rs`).
+//!
+//! The cache lists a new primary only after that primary has confirmed its promotion. A primary
+//! that was lost stays listed for one more second, during which its fence protects the data.
 
 mod listing;
 

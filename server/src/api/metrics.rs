@@ -1,4 +1,10 @@
 //! `GET /metrics`. The server answers in every state, and leaves out what it cannot know.
+//!
+//! | Metrics | Source | Code |
+//! |---|---|---|
+//! | requests, syncs, proposals | counters that the server updates while it works | `server/src/meters.rs` |
+//! | services, nodes, items | the state, read one service at a time; omitted if the state is older than 5 s | `metrics/state.rs` |
+//! | forecasts, blockers, silent nodes | the leader's controller, which is asked about 32 services at a time | `metrics/leader.rs` |
 
 mod leader;
 mod requests;

@@ -5,7 +5,9 @@
 //! index.
 //!
 //! The same confirmation gives the age of a local read. The state has everything that was committed
-//! when the last successful confirmation *began*. So the state is at most as old as that moment.
+//! when the last successful confirmation *began*. So the state is at most as old as that moment. A
+//! local read states the greatest age that it accepts, and needs no confirmation of its own. If the
+//! state is older, the server refuses the read and reports the age.
 
 use super::{interests::Interests, refusal};
 use crate::consensus::Consensus;

@@ -3,6 +3,9 @@
 //! A server that is out would go on naming old primaries. It learns of that only from its own
 //! agents, and from answers to its own questions. No request can tell it to stop, so neither a
 //! restored copy nor a stolen key can.
+//!
+//! Each server counts its agents, and one without a majority asks at the other servers' addresses.
+//! If another log was chosen, it marks its data directory and exits (`process/out.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -5,6 +5,10 @@
 //! starts over with a snapshot.
 //!
 //! Records are state, not history: of several changes to one record, only the latest is sent.
+//!
+//! While nothing changes, a watcher receives a progress notification every second, or less often if
+//! it asks for that. A cursor is valid on every server, and a server that has not yet reached the
+//! cursor makes the watcher wait.
 
 use super::{
     interests::Interest,

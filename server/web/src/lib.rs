@@ -1,9 +1,20 @@
 //! The web UI and the JSON API. A server serves them on its API port, `tenure ui` on a loopback
-//! port.
+//! port. The files of the web UI are in `server/web/ui`.
 //!
-//! A route of `/v1` calls one function of [`tenure_client::ops`], and serialises its result. All
-//! routes run on one thread of their own. Otherwise many open pages could delay the agents'
-//! heartbeats.
+//! A request to `/v1` takes three steps:
+//!
+//! 1. A guard refuses unknown host names, and cross-origin requests.
+//! 2. The route calls one function of [`tenure_client::ops`]. That function uses an ordinary
+//!    client, so any server can ask the leader. In a secure cluster, the client authenticates with
+//!    the server's key and names the original caller
+//!    (`server/src/api/authorizer/impersonation.rs`).
+//! 3. The response is the function's result as JSON. The command line prints the same result, and
+//!    the JSON schemas are derived from its type.
+//!
+//! All routes run on one thread of their own, because many open pages could otherwise delay the
+//! agents' heartbeats. All event streams of one caller share one watch (`feed.rs`), and one task
+//! asks the leader for the status and the forecasts on behalf of all of that caller's browser tabs
+//! (`overview.rs`).
 
 mod callers;
 mod feed;

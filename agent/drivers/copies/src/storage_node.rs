@@ -1,5 +1,14 @@
 //! A storage node: it decides whether its directory may serve, carries out the leader's orders, and
 //! looks for unknown data.
+//!
+//! A storage directory is marked with a random id and with the era of its catalog, and it serves
+//! only while the catalog has both. An empty directory registers itself. Any other directory waits
+//! for `tenure copies rebuild`, which enters the highest version of each item on the disks into the
+//! catalog (`Accept`). The first write in an era jumps above all earlier versions, so a disk that
+//! returns late cannot roll anything back.
+//!
+//! Before a storage node drops its copy of an item that still exists, it has another storage node
+//! read an intact copy.
 
 mod base;
 mod fetch;

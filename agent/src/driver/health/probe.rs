@@ -1,4 +1,5 @@
-//! Sends test writes to a primary, and measures for how long no write has made progress.
+//! Sends test writes to a primary, and measures for how long no write has made progress. Each test
+//! write waits for as many replicas as the policy demands.
 //!
 //! The probe has its own connection and its own task, so that a write that hangs delays nothing
 //! else.

@@ -1,5 +1,8 @@
 //! Compares an instance's goal with its latest report, and makes the request that closes the
 //! difference.
+//!
+//! The request asks for the first part of the goal that differs. The parts are proven one at a
+//! time, so that a new primary serves even while an unwanted replica cannot be detached.
 
 use super::Instance;
 use crate::store::{

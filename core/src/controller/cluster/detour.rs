@@ -1,5 +1,8 @@
 //! Finds a server through which grants reach a member. A member may reach a server that does not
 //! reach it, and if that server always relayed its heartbeats first, no grant would arrive.
+//!
+//! After a grant was lost, the leader therefore responds through a second server as well for 10 s.
+//! If that does not help, it tries the other servers in turn within those 10 s.
 
 use crate::{Millis, Moment, ServerId};
 use std::collections::BTreeSet;

@@ -1,4 +1,36 @@
 //! Whether this leader may grant leases, and whether it may judge members by their silence.
+//!
+//! # Who may grant leases
+//!
+//! A leader may grant leases only while no other leader can exist. After a follower has received a
+//! message from the leader, it votes for no other server during the *Raft lease*, which equals the
+//! longest election timeout. A server that has restarted does not vote for the same length of time.
+//! The leader therefore grants leases only while the last acknowledgement from a quorum is younger
+//! than the Raft lease.
+//!
+//! # The leases of earlier leaders
+//!
+//! A new leader knows nothing about earlier grants, but it can tell when they must have ended. Its
+//! voters report when they last heard a leader (`server/src/raft/leaderless.rs`), and the inherited
+//! leases count from the latest of these moments, or from the election if a voter cannot tell. They
+//! last for the Raft lease, plus the longest lease and the clock drift. The assigned primary may
+//! hold such a lease, and so may any other member unless a receipt proves that the previous primary
+//! was fenced (`service/leases.rs`). In addition, no member is declared dead until the leader has
+//! listened for heartbeats for a whole lease.
+//!
+//! If the new leader takes over within 1 s of that moment, two rules shorten the wait for a primary
+//! that was lost together with the old leader:
+//!
+//! - If the service has an outage objective, the primary's own lease counts instead of the longest
+//!   one (`service/lease_limit.rs`).
+//! - If the leader has never heard the primary, and the replicas cannot reach it either, half a
+//!   lease of listening is enough. The inherited lease must still have expired.
+//!
+//! # The leader's own stalls
+//!
+//! A leader must not mistake its own stall for the silence of a member (promise 7). It subtracts
+//! its short stalls from each member's silence, and after a stall or a loss of quorum of 1 s or
+//! more, it listens for a whole lease again.
 
 use super::members::MemberState;
 use crate::controller::Context;

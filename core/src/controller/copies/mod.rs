@@ -7,6 +7,15 @@
 //!
 //! Each grant repeats all orders of its node. Nodes report the results, and the leader proposes
 //! many results in one log entry.
+//!
+//! The log records only these results: that a copy was assigned, is up to date, or was deleted.
+//! When a copy is replaced, the new copy is up to date before the old one is removed. A copy is
+//! first marked as dropped, so that no more readers are sent to it, and the catalog forgets it when
+//! its node reports the deletion. That mark is final: the copy is deleted even if all other copies
+//! are lost before its node gets the order.
+//!
+//! A fetch that is running continues through later writes, and the node catches up afterwards. If a
+//! fetch fails, the next one uses another source.
 
 mod deferred;
 mod orders;

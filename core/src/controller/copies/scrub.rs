@@ -1,5 +1,6 @@
 //! Has storage nodes read their copies in the background: all of them by schedule, and sooner those
-//! that are suspect.
+//! that are suspect. A node's copies are suspect after its restart, after its absence, and after
+//! the discovery of any bad copy on it.
 //!
 //! A new leader forgets the doubts. It takes its place in the schedule from the wall clock, so
 //! elections do not keep the last items from being read.

@@ -1,4 +1,23 @@
-//! Judges a primary by the evidence. ARCHITECTURE.md has the table of evidence.
+//! Judges a primary by the evidence.
+//!
+//! The leader replaces a primary for one of the following causes. The times are the defaults.
+//!
+//! | Cause | Evidence | The leader acts |
+//! |---|---|---|
+//! | exited | The agent saw the process exit, or a restarted process may lack acknowledged writes. | at once |
+//! | node lost | Neither the leader nor a majority of the servers receives heartbeats, and the instance responds to no replica. | when the lease has expired (1 s) |
+//! | agent lost | The heartbeats have stopped in the same way, but the instance still responds to a replica. | after `agent_grace` (10 s) |
+//! | stuck | A real write makes no progress for 2 s, and no replica advances. | by switchover, or by failover if that fails |
+//! | stuck | Grants reach the agent, but its instance has not served for 2 s. | after these 2 s |
+//! | cut off | Writes fail because too few replicas keep up, while `write_acks` replicas reach a successor that would lose nothing. | after 2 s, or after `agent_grace` if the replicas still reach the primary |
+//! | one-way partition | Heartbeats arrive, but no grant reaches the agent, so it has fenced its instance. | after one lease |
+//! | drain | The node is draining, is in maintenance, or is about to stop (`start.rs`). | by switchover |
+//!
+//! Two rules keep a problem in Tenure itself from being taken for a failed primary (promise 7).
+//! While the leader's grants need more than half a lease to reach every instance of a service, the
+//! leader does not blame the primary for taking no writes. And because all nodes may fall silent
+//! together, a primary's silence counts only if another instance's agent has sent heartbeats and
+//! confirmed grants steadily for half a lease, or reports that the primary does not answer.
 
 use super::cut_off::CutOff;
 use super::failed::Failed;

@@ -1,4 +1,13 @@
 //! The candidates for a service's primary, and why an instance may not take over.
+//!
+//! If the policy allows loss, four rules keep an instance with less data from taking over too
+//! early:
+//!
+//! - Before the leader promotes an instance that has restarted or was not in sync, it waits for the
+//!   instances that were in sync (`none_awaited`).
+//! - It waits up to 3 s for an in-sync replica whose answer to the survey is late.
+//! - A stuck primary is given the time `agent_grace` before a stale replica replaces it.
+//! - A primary whose store has restarted keeps its role unless a replica has more data.
 
 use super::{View, observed::Observed, replicas};
 use crate::decision::{Blocker, Excluded, PassedOver};

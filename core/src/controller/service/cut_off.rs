@@ -3,6 +3,9 @@
 //! Such a primary is heard, and is not stuck: it only waits for acknowledgements. That is no reason
 //! for a failover if the replicas are at fault. So the leader asks them whether they reach the
 //! instance that would take over.
+//!
+//! Replicas that reach the primary but do not keep up may have a fault that they would have with
+//! any primary. The leader therefore does not repeat such a failover until a write has succeeded.
 
 use super::failed::Failed;
 use super::observed::Observed;

@@ -1,5 +1,15 @@
-//! Failover: replaces a primary that failed. The steps are a fence proof, a survey of the other
-//! instances, the choice, and the commit.
+//! Failover: replaces a primary that has failed. None of its steps needs a response from the failed
+//! node.
+//!
+//! 1. **Fence.** The leader obtains a fence proof for the old primary (promise 2).
+//! 2. **Survey.** Every other instance detaches from the old primary and reports its replication
+//!    position. From then on it gives the old primary no more pledges, which could otherwise keep
+//!    that primary running.
+//! 3. **Choice.** The planner's function `choose` picks the new primary, or says why there is none.
+//! 4. **Commit.** The leader proposes the command `Promote`, whose log entry includes the receipt.
+//!    In `apply`, every server checks the fence proof and the proof of completeness again.
+//! 5. **Promotion.** The new primary receives its grant and confirms the promotion. Only then are
+//!    the other instances told to replicate from it.
 
 use super::candidates::{self, Initiator};
 use super::change::{Change, Promotion};

@@ -4,6 +4,12 @@
 //! one, waits until a replica reports it, and then picks the next, much as PostgreSQL measures
 //! `replay_lag`. Only the leader's clock is used, and it counts only while the primary moves on, so
 //! neither clock skew nor an outage looks like lag.
+//!
+//! A write counts as received when the replica reports the primary's position, and as applied when
+//! it reports the primary's test write. When the apply lag crosses `max_lag`, the leader says so in
+//! the grant, and the agent repeats it in its report (`InstanceFacts::lags`). Only that change is
+//! logged, and every route to replicas follows it. The proof of completeness does not use the lag,
+//! and rests on the recorded membership alone.
 
 use super::View;
 use crate::decision::Lag;

@@ -1,8 +1,9 @@
 //! Keeps a fitted lease in the log, so that an outage objective holds even if the leader is lost
 //! with the primary.
 //!
-//! Promise 1: a new leader relies on the recorded limit. So no grant may exceed a limit that is
-//! committed, or one that is proposed and may still be.
+//! The command `LimitLease` records the limit in the assignment, and a new leader relies on it. So
+//! no grant may exceed a limit that is committed, or one that is proposed and may still be
+//! committed (promise 1).
 
 use super::{RETRY_AFTER, View, observed::Observed};
 use crate::controller::effects::{Effects, Proposal};

@@ -1,8 +1,20 @@
 //! Membership: which instances may acknowledge writes.
 //!
-//! The log names an instance as a member before the instance follows the primary. The log drops a
-//! member only after the primary has detached it. By then every remaining in-sync member has all
-//! that the dropped one may have acknowledged.
+//! Under the policy `never`, a write is acknowledged once it is on the primary and on `write_acks`
+//! other instances. To keep promise 3, the leader must know which instances those can be, so a
+//! service's assignment in the log names two sets. The instances in `in_sync` have every write that
+//! was acknowledged before the set was committed. Those in `syncing` may acknowledge new writes,
+//! but may lack older ones.
+//!
+//! | Change | Allowed when |
+//! |---|---|
+//! | A new instance joins `syncing`. | It is running, and does not replicate from the primary yet. |
+//! | An instance moves from `syncing` to `in_sync`. | It has reached a position that the primary reported after the latest change of the sets, and a granted lease covers the primary's earlier pledges. |
+//! | An instance leaves both sets. | The primary has detached it, and all other in-sync instances have what the primary had at that time. |
+//!
+//! If a new policy makes writes wait for more replicas, or an instance is removed, only the primary
+//! stays in sync. The other instances count again once the primary waits for that many, and they
+//! have caught up with it.
 
 use super::proposal::{Fate, OpenProposal};
 use super::{View, observed::Observed};

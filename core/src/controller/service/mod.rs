@@ -12,6 +12,10 @@
 //! A new era begins with the stage RollCall, which ends in Steady.
 //!
 //! Every change of stage is in this file. [`start`] decides whether a change of primary begins.
+//!
+//! A service without data uses the same protocol, which then amounts to leader election. Because
+//! all its instances count as equally complete, the leader picks the first primary by itself. Each
+//! lease has its own epoch, even when the same node receives the next lease.
 
 mod assessment;
 mod candidates;

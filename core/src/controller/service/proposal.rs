@@ -1,6 +1,7 @@
 //! A proposal that changes the assignment, for as long as the log may still commit it.
 //!
-//! A proposal without an outcome may be committed at any later time, so no timeout ends it. It is
+//! Raft can commit a proposal at any later time, for example when the servers' disks stall while
+//! their heartbeats succeed, so no timeout ends it. Such a proposal, `Promote` or `SetMembers`, is
 //! conditional on the assignment's revision, and stays open until the state shows another revision
 //! or the log rejects it. Until then, the leader must keep its evidence true: the old primary stays
 //! fenced, and a member that is to be dropped stays detached.

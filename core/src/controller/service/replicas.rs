@@ -1,10 +1,12 @@
 //! Evaluates each replica, and keeps acknowledged writes from being stranded on one that must not
 //! take over.
 //!
-//! Such a replica follows as a *reader*, which acknowledges nothing. Where the store cannot do
-//! that, it stays a member. If it alone has the latest writes after a failure, it becomes an
-//! *interim primary*: it refuses all writes, and hands over as soon as another instance has caught
-//! up from it.
+//! An acknowledgement is useless if no failover can get the write from that replica, so the driver
+//! says what such a replica can do instead (`AckControl`). In MySQL the replica stops being a
+//! member, and follows as a *reader* that acknowledges nothing. Redis cannot do that, so there the
+//! replica stays a member. If it alone has the latest writes after a failure, it becomes an
+//! *interim primary*, which refuses all writes until another instance has caught up from it. A
+//! switchover with the cause `caught_up` then moves the role there.
 
 use super::{View, observed::Observed};
 use crate::decision::{PassedOver, Replica, ReplicaState};

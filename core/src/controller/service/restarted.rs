@@ -1,4 +1,13 @@
 //! A primary whose process has restarted: whether it has kept its data.
+//!
+//! When the primary has restarted, the leader prefers a replica that is proven complete, because
+//! the others can follow it without a copy. Otherwise the primary resumes in a new epoch if its
+//! driver proves that the restart has lost nothing (`core/src/agent/restart.rs`), and the receipt
+//! then has the completeness `kept`. `Restarted::has_kept_all` has the further conditions.
+//!
+//! Without that proof, the primary resumes only if the policy allows the loss, or if an operator
+//! chooses its data with `tenure service reseed`. That command can also name a replica. Its receipt
+//! has the evidence `Reseeded`, for which `apply` accepts a loss under any policy.
 
 use super::View;
 use crate::{InstanceStatus, Member, NodeId};

@@ -1,4 +1,10 @@
 //! The conditions that block an automatic failover although the evidence is complete.
+//!
+//! A pause, a pin and the anti-flap window each block a failover, and so does a leader's lack of a
+//! quorum. The anti-flap window still permits one failover without a known loss for each node whose
+//! store was seen to exit. After many nodes of one zone have been lost, the leader makes only those
+//! failovers that provably lose nothing. A program that keeps crashing is started at ever longer
+//! intervals.
 
 use super::choice::choose_automatically;
 use super::flapping::{anti_flap, window_left};

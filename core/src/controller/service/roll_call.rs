@@ -9,6 +9,9 @@
 //!    none has made a change that all of them missed.
 //! 4. One entry adopts that membership record. If its primary does not serve, an ordinary failover
 //!    follows.
+//!
+//! If no agent can prove its record with a signature, as with a new CA, the roll call needs answers
+//! from all, and most of their records must agree.
 
 use super::{RETRY_AFTER, View};
 use crate::controller::OperatorRequest;

@@ -1,13 +1,22 @@
-//! Switchover: moves a primary that works.
+//! Switchover: a planned change of primary, in which the old primary cooperates.
 //!
-//! The leader waits until the candidate is close behind the primary, and checks that the log can
-//! commit. Then the primary holds its writes back while the candidate catches up. The leader fences
-//! the primary, and checks that the candidate has every write from before the fence. Last, it
-//! commits the change. If the budget runs out before that is proposed, the leader cancels the
-//! switchover and the old primary keeps its role. Afterwards, only the log can end the pause.
+//! 1. The leader waits until the candidate has nearly caught up, and commits an empty entry to see
+//!    that the log works. Only then does it have the primary pause its writes.
+//! 2. The leader polls the candidate's position until it has reached the primary's.
+//! 3. The leader fences the primary, whose replicas stay attached. In Redis this fence is an
+//!    indefinite pause, so that writers see no error.
+//! 4. The leader asks for the candidate's position again, and compares it with the primary's
+//!    position after the fence.
+//! 5. The leader proposes `Promote`.
 //!
-//! A program has no data. It is asked to stop, and its lease is renewed until it has, for at most
-//! `stop_timeout`.
+//! If writes are paused for longer than the setting `switchover` allows, the leader cancels the
+//! switchover, and the old primary resumes. Once `Promote` is proposed, however, only the log can
+//! end the pause, and the health is CRITICAL when that time is over.
+//!
+//! A program has no data, so there is nothing to catch up. The leader asks the program to stop, and
+//! goes on renewing its lease until it has. The node itself ends the renewals after `stop_timeout`,
+//! and reports whether the program has let go, so that the receipt can tell a handover from a lease
+//! that ran out.
 
 use super::{
     View,

@@ -1,4 +1,6 @@
 //! Gathers the evidence for the health of `Admin.Status`. The core judges it.
+//!
+//! All callers that are waiting share one round of questions to the other servers.
 
 use crate::api::{parse, read::Reads, refusal};
 use crate::consensus::{Consensus, PeerStatus};

@@ -2,6 +2,10 @@
 //! `proc-receive` hook, as Praefect and Spokes decide in theirs. Git has then read the wire and
 //! checked the objects, but has changed no ref. See githooks(5).
 //!
+//! Tenure therefore never parses a push. The scratch repository borrows the objects of this storage
+//! node's copy, and the hook hands the changes to the storage node, which writes them through its
+//! gateway.
+//!
 //! Every function here blocks.
 
 use super::{Exchange, PACKS, RefChange, forward, git, run};
