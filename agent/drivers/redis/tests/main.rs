@@ -13,7 +13,6 @@ mod fenced;
 mod fences;
 mod keeps;
 mod maintenance;
-mod measured;
 mod old_clients;
 mod permits;
 mod probes;
