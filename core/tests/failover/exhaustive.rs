@@ -194,53 +194,51 @@ fn heal(world: &mut World) {
 }
 
 /// Checks that the service recovers with every acknowledged write. A blocker for unproven
-/// completeness is allowed too: an operator must then accept the loss.
-fn ends_well(mut world: World) -> Result<(), String> {
-    heal(&mut world);
-    let whole = world.comes(HEALS_WITHIN, World::is_whole);
-    if !whole {
-        let blocked = world.blocked().map(|blocked| blocked.to_string());
-        if world.gap().is_none() {
-            return Err(format!("not recovered within {HEALS_WITHIN}: {blocked:?}"));
-        }
-        return Ok(());
+/// completeness is allowed too: an operator must then accept the loss. In both cases, the world
+/// panics if a promise breaks during the healing.
+fn ends_well(world: &mut World) {
+    heal(world);
+    if world.comes(HEALS_WITHIN, World::is_whole) {
+        world.run(Millis(300));
+        let lost = world.lost();
+        assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
+    } else {
+        assert!(
+            world.gap().is_some(),
+            "not recovered within {HEALS_WITHIN}: {:?}",
+            world.blocked()
+        );
     }
-    world.run(Millis(300));
-    let lost = world.lost();
-    if !lost.is_empty() {
-        return Err(format!("acknowledged and lost: {lost:?}"));
-    }
-    world.checks.broken.first().cloned().map_or(Ok(()), Err)
 }
 
-/// Extends the sequence by every fault and every pause, recursively.
+/// Extends the sequence by one fault and each pause, and then by every further fault. After a
+/// panic, `path` is the sequence that has caused it.
 fn explore(
-    world: &World,
-    (left, spans): (usize, &[u64]),
+    mut world: World,
+    letter: usize,
+    scope: &Scope,
     path: &mut Vec<(usize, u64)>,
     reached: &mut Reached,
-) -> Result<(), Broken> {
-    if left == 0 {
-        reached.sequences += 1;
-        return ends_well(world.clone()).map_err(|what| message(path, &what));
-    }
-    for (letter, (_, happen)) in LETTERS.iter().enumerate() {
-        let mut after = world.clone();
-        happen(&mut after);
-        let mut passed = 0;
-        for span in spans {
-            after.run(Millis(span - passed));
-            passed = *span;
-            path.push((letter, *span));
-            reached.shapes.insert(shape(&after));
-            if let Some(what) = after.checks.broken.first() {
-                return Err(message(path, what));
-            }
-            explore(&after, (left - 1, spans), path, reached)?;
-            path.pop();
+) {
+    let mut passed = 0;
+    for span in scope.spans {
+        path.push((letter, *span));
+        if passed == 0 {
+            (LETTERS[letter].1)(&mut world);
         }
+        world.run(Millis(span - passed));
+        passed = *span;
+        reached.shapes.insert(shape(&world));
+        if path.len() < scope.length {
+            for next in 0..LETTERS.len() {
+                explore(world.clone(), next, scope, path, reached);
+            }
+        } else {
+            reached.sequences += 1;
+            ends_well(&mut world.clone());
+        }
+        path.pop();
     }
-    Ok(())
 }
 
 /// Worlds of two and three nodes. Without servers, the primary fences or asks for pledges.
@@ -268,21 +266,14 @@ fn worlds() -> Vec<World> {
 fn piece(number: u64, scope: &Scope) -> Result<Reached, Broken> {
     let letters = LETTERS.len() as u64;
     let worlds = worlds();
-    let mut world = worlds[usize::try_from(number / letters).expect("in range")].clone();
+    let world = worlds[usize::try_from(number / letters).expect("in range")].clone();
     let letter = usize::try_from(number % letters).expect("in range");
     let (mut reached, mut path) = (Reached::default(), Vec::new());
-    (LETTERS[letter].1)(&mut world);
-    let mut passed = 0;
-    for span in scope.spans {
-        world.run(Millis(span - passed));
-        passed = *span;
-        path.push((letter, *span));
-        reached.shapes.insert(shape(&world));
-        let left = (scope.length - 1, scope.spans);
-        explore(&world, left, &mut path, &mut reached)?;
-        path.pop();
+    let search = AssertUnwindSafe(|| explore(world, letter, scope, &mut path, &mut reached));
+    match keep_quiet(|| catch_unwind(search)) {
+        Ok(()) => Ok(reached),
+        Err(panic) => Err(message(&path, &words(&*panic))),
     }
-    Ok(reached)
 }
 
 impl at_once::Sum for Reached {
@@ -297,10 +288,7 @@ impl at_once::Sum for Reached {
 fn a_small_world_recovers_from_every_fault_sequence() {
     let scope = scope();
     let pieces = (scope.worlds * LETTERS.len()) as u64;
-    let one = |number| {
-        let tried = || catch_unwind(AssertUnwindSafe(|| piece(number, &scope)));
-        keep_quiet(tried).unwrap_or_else(|panic| Err(words(&*panic)))
-    };
+    let one = |number| piece(number, &scope);
     let (reached, broken) = at_once::all(Box::new(0..pieces), at_once::threads(), &one);
     if let Some(broken) = broken {
         panic!("{broken}");
@@ -314,4 +302,20 @@ fn a_small_world_recovers_from_every_fault_sequence() {
         (LETTERS.len() * scope.spans.len()).pow(u32::try_from(scope.length).expect("in range"));
     assert_eq!(sequences, (scope.worlds * all) as u64);
     assert!(states > 300, "too few states were reached: {states}");
+}
+
+#[test]
+#[ignore = "slow"]
+#[should_panic(expected = "the incarnation of n2 went from")]
+fn a_promise_that_breaks_while_a_blocked_service_heals_is_found() {
+    let mut world = worlds().remove(0);
+    world.power_off(1);
+    world.power_off(2);
+    let mut healed = world.clone();
+    ends_well(&mut healed);
+    assert!(healed.gap().is_some(), "the service stays blocked");
+
+    // The healing boots this node, whose incarnation then seems to go back.
+    world.node_mut(2).incarnation += 10;
+    ends_well(&mut world);
 }

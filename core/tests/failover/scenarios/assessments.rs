@@ -409,12 +409,10 @@ fn servers_that_were_set_back_give_no_epoch_out_twice() {
     world.power_off(1);
     world.run_until(Millis(3_000), |world| world.moved_to(2));
     world.run(Millis(500));
-    world
-        .state
-        .put(tenure_core::Record::Assignment(backup.into()));
-    world
-        .state
-        .delete(&tenure_core::Key::Receipt(service(), Epoch(2)));
+    world.edit_state(|state| {
+        state.put(tenure_core::Record::Assignment(backup.into()));
+        state.delete(&tenure_core::Key::Receipt(service(), Epoch(2)));
+    });
     (2..=3).for_each(|node| world.power_off(node));
     world.wipe(1);
     (1..=3)

@@ -60,7 +60,6 @@ fn a_bound_is_kept_and_the_receipt_says_how_much() {
     );
     assert_eq!(world.assignment().loss.0, 1);
     assert_eq!(world.assignment().in_sync, [NodeId(3)].into());
-    assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
 #[test]
@@ -183,7 +182,6 @@ fn a_primary_that_comes_back_empty_does_not_wipe_the_others() {
         world.run_until(Millis(1_000), |world| world.moved_to(2));
         world.run_until(Millis(3_000), World::is_whole);
         assert_eq!(lost(&world), 0, "{loss}");
-        assert_eq!(world.checks.broken, Vec::<String>::new());
     }
 }
 
@@ -198,7 +196,6 @@ fn a_primary_that_restarts_with_less_resumes_if_no_replica_has_more() {
     // It waits for the agent's grace first, because both replicas were in sync and may be booting.
     world.run_until(Millis(13_000), World::serves);
     assert_eq!(world.primary(), 1);
-    assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
 /// A world after a power cut. Node 1 was dead for a whole epoch before it, and only its store runs

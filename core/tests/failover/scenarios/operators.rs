@@ -270,7 +270,6 @@ fn an_operator_vouches_for_a_node_that_is_off() {
     assert_eq!(world.receipt().account.fence, FenceProof::Operator);
     assert!(world.assignment().loss.0 == 1, "it was not in sync");
     world.run_until(Millis(500), World::serves);
-    assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
 /// Vouching wrongly costs one lease of waiting. The successor gets no lease while the old primary

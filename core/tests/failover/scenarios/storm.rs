@@ -50,7 +50,6 @@ fn ten_services_lost_together_all_move() {
         assert_eq!(receipts.len(), 1, "{name}");
         assert!(receipts[0].account.completeness.is_lossless(), "{name}");
     }
-    assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
 /// The survivors can prove completeness for `sure`. `unsure` has no proof although all its replicas
@@ -76,7 +75,6 @@ fn within_the_storm_budget_the_policy_alone_decides() {
     world.run_until(Millis(3_000), |world| world.serves_as(1));
     let unsure = world.services[1].clone();
     assert_eq!(world.assignment_of(&unsure).loss.0, 1);
-    assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
 #[test]
@@ -93,7 +91,6 @@ fn over_the_storm_budget_only_proven_failovers_happen() {
     assert_eq!(blocked.kind(), BlockerKind::Storm, "{blocked}");
     // After the storm, the service fails over as its policy allows.
     world.run_until(Millis(10_000), |world| world.serves_as(1));
-    assert_eq!(world.checks.broken, Vec::<String>::new());
 }
 
 /// During a storm, an operator can still fail over and accept the loss.

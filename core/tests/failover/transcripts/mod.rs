@@ -41,7 +41,6 @@ fn transcript(case: &Case) -> String {
     (case.happens)(&mut world);
     // A gap in the writes is measured only at the next acknowledgement.
     world.run(Millis(100));
-    assert_eq!(world.checks.broken, Vec::<String>::new(), "{}", case.name);
     let lost = world.lost();
     assert_eq!(
         lost,

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::world::World;
 use std::{
+    any::Any,
     ops::RangeInclusive,
     panic::{AssertUnwindSafe, catch_unwind},
 };
@@ -49,27 +50,31 @@ pub fn run(plan: &Plan, trace: &Trace, noting: bool, tally: &mut Tally) -> Resul
         let mut act = || steps(&mut world, plan, trace, &mut at);
         catch_unwind(AssertUnwindSafe(&mut act))
     };
-    let what = match whole {
-        Ok(()) => world.checks.broken.first().cloned(),
-        Err(panic) => Some(words(&*panic)),
-    };
-    let Some(what) = what else {
+    let Err(panic) = whole else {
         tally.take(&world);
         return Ok(());
     };
-    let picture = catch_unwind(AssertUnwindSafe(|| world.describe()));
+    // The check may have failed in a copy of the world, which only the panic describes.
+    let picture = match text_of(&*panic).split_once(World::DESCRIPTION) {
+        Some((_, described)) => described.to_owned(),
+        None => catch_unwind(AssertUnwindSafe(|| world.describe())).unwrap_or_default(),
+    };
     Err(Finding {
         step: at,
-        what,
-        picture: picture.unwrap_or_default(),
+        what: words(&*panic),
+        picture,
     })
 }
 
-/// The first line of a panic message.
-pub fn words(panic: &(dyn std::any::Any + Send)) -> String {
+fn text_of(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    let first = text.unwrap_or_default().lines().next();
+    text.unwrap_or_default()
+}
+
+/// The first line of a panic message.
+pub fn words(panic: &(dyn Any + Send)) -> String {
+    let first = text_of(panic).lines().next();
     first.unwrap_or_default().chars().take(600).collect()
 }
 
@@ -119,9 +124,6 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
             println!("{}", world.picture());
         }
         shown = world.notes.len();
-        if !world.checks.broken.is_empty() {
-            return;
-        }
     }
     *at += 1;
     world.dice = plan.dice(u64::MAX);

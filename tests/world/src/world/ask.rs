@@ -266,11 +266,13 @@ impl World {
         self.state.nodes()[&NodeId(node)].modified
     }
 
-    /// The notes, the current state and the broken checks, for debugging.
+    /// The first line of [`Self::describe`].
+    pub const DESCRIPTION: &str = "What has happened:";
+
+    /// The notes and the current state, for debugging.
     pub fn describe(&self) -> String {
         let notes = self.notes.join("\n");
-        let broken = &self.checks.broken;
-        format!("{notes}\n{}broken: {broken:#?}", self.picture())
+        format!("{}\n{notes}\n{}", Self::DESCRIPTION, self.picture())
     }
 
     /// The current state of all servers and nodes.

@@ -42,9 +42,9 @@ impl World {
         let ends = copy.comes(within, has_ended)
             || (copy.overrule_other_restore() && copy.comes(within, has_ended));
         if !ends {
-            let (blocked, picture) = (copy.blocked(), copy.picture());
-            self.broken(&format!(
-                "it could serve, but does not within {within}: {blocked:?}\n{picture}"
+            let blocked = copy.blocked();
+            copy.broken(&format!(
+                "it could serve, but does not within {within}: {blocked:?}"
             ));
         }
         match copy.excuse() {

@@ -34,8 +34,6 @@ pub struct Ack {
 
 #[derive(Clone, Default)]
 pub struct Checks {
-    /// The checks that failed.
-    pub broken: Vec<String>,
     /// The acknowledged writes, by the index of the service.
     pub acked: BTreeMap<usize, Vec<Ack>>,
     /// The place of the latest acknowledged write of each service.
@@ -92,11 +90,10 @@ impl World {
         }
     }
 
-    pub fn broken(&mut self, what: &str) {
-        if self.checks.broken.len() < 10 {
-            let at = self.now.0 / 1_000;
-            self.checks.broken.push(format!("at {at}: {what}"));
-        }
+    /// Fails the test at once. A list of broken promises would be lost with every copy of the
+    /// world, and in every test that forgot to read it.
+    pub fn broken(&self, what: &str) -> ! {
+        panic!("at {}: {what}\n{}", self.now.0 / 1_000, self.describe());
     }
 
     /// Promise 1, checked after each input to an agent: no two members believe that they may take

@@ -180,9 +180,6 @@ impl World {
             self.step(event);
         }
         self.now = end;
-        if let Some(wrong) = self.prober.wrong.take() {
-            panic!("{wrong}\n{}", self.describe());
-        }
     }
 
     /// Runs until `holds` is true, for at most `within`. Returns whether it became true.

@@ -1,7 +1,7 @@
 //! The oracle of promise 10. A prober looks at the stores themselves, and shares no code with the
 //! health. Every world runs it, so no test has to ask for it.
 
-use super::{Place, World};
+use super::{Place, Weather, World};
 use crate::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
@@ -28,8 +28,6 @@ pub(super) struct Taken {
 #[derive(Clone, Default)]
 pub struct Prober {
     next: Moment,
-    /// A disagreement that has lasted too long. The world panics with it.
-    pub(super) wrong: Option<String>,
     /// Since when the health of a service has disagreed with the prober.
     disagrees: BTreeMap<usize, Moment>,
     /// The writes of each service since its latest promotion.
@@ -65,8 +63,7 @@ impl World {
             let since = *self.prober.disagrees.entry(service).or_insert(self.now);
             if self.now.since(since) > self.settles_within() {
                 let found = self.findings_of(service).unwrap_or_default();
-                let what = format!("{}: {wrong}: {found:?}", self.services[service]);
-                self.prober.wrong.get_or_insert(what);
+                self.broken(&format!("{}: {wrong}: {found:?}", self.services[service]));
             }
         }
     }
@@ -216,7 +213,7 @@ impl World {
     /// show.
     pub fn check_settled(&mut self) {
         let mut copy = self.clone();
-        (copy.net.weather, copy.noting) = Default::default();
+        copy.net.weather = Weather::default();
         copy.release_log();
         // The forecast assumes that linked replicas receive the writes in flight.
         for node in copy.node_ids() {
@@ -288,10 +285,7 @@ impl World {
         };
         self.count("stop tried");
         if !goes_on {
-            self.broken(&format!(
-                "n{node} may stop, but writes end\n{}",
-                copy.picture()
-            ));
+            copy.broken(&format!("n{node} may stop, but writes end"));
         }
     }
 
@@ -314,9 +308,9 @@ impl World {
         let has_tried_again =
             copy.epoch() == epoch && !copy.assignment().syncing.is_subset(&syncing);
         if !survived && !has_tried_again {
-            let (blocked, picture) = (copy.blocked(), copy.picture());
-            self.broken(&format!(
-                "said to survive the loss of n{primary} within {within}, but: {blocked:?}\n{picture}"
+            let blocked = copy.blocked();
+            copy.broken(&format!(
+                "said to survive the loss of n{primary} within {within}, but: {blocked:?}"
             ));
         }
     }

@@ -70,6 +70,16 @@ impl World {
         self.watching.ring.reset(self.state.revision());
     }
 
+    /// Changes the state without an entry of the log. No event can tell the watchers of that, so
+    /// they begin anew.
+    pub fn edit_state(&mut self, edit: impl FnOnce(&mut State)) {
+        edit(&mut self.state);
+        self.restart_ring();
+        for watcher in &mut self.watching.watchers {
+            (watcher.cursor, watcher.copy) = (self.state.revision(), visible(&self.state));
+        }
+    }
+
     fn watch(&mut self, index: usize) {
         let watching = &mut self.watching;
         let watcher = &mut watching.watchers[index];

@@ -65,8 +65,8 @@ impl World {
                 found.push(format!("no node has {item:?}"));
             }
         }
-        for what in found {
-            self.broken(&what);
+        if !found.is_empty() {
+            self.broken(&found.join("; "));
         }
     }
 

@@ -53,7 +53,6 @@ impl Modelled {
     fn tick(&mut self) {
         self.model.tick(&mut self.world);
         self.world.run(TICK);
-        assert_eq!(self.world.checks.broken, [""; 0]);
     }
 
     fn reach(&mut self, node: u64, goal: &Goal, aspect: Aspect) -> Result<Proof, RequestError> {

@@ -70,11 +70,6 @@ impl Modelled {
             }
         }
         self.settle();
-        assert!(
-            self.world.checks.broken.is_empty(),
-            "{:?}",
-            self.world.checks.broken
-        );
         let seen = NODES.map(|node| {
             let steps = self.steps.iter().filter(|(of, _)| *of == node);
             let facts = self.model.instance(at(node)).facts(&self.world, at(node));
