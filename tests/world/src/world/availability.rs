@@ -34,9 +34,6 @@ pub enum Excuse {
 impl World {
     /// Checks that the first service comes back in `copy`, which has settled and does not serve.
     pub(super) fn check_availability(&mut self, mut copy: Self) {
-        if copy.checks.clocks_broken {
-            return;
-        }
         let within = copy.serves_within();
         let has_ended = |world: &World| world.works(0) != Some(false) || world.excuse().is_some();
         let ends = copy.comes(within, has_ended)

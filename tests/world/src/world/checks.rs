@@ -3,7 +3,7 @@
 use super::World;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    Assignment, Epoch, Millis, Moment,
+    Assignment, Epoch, FenceProof, Millis, Moment,
     agent::{AgentInput, WriteRight},
 };
 
@@ -55,7 +55,8 @@ pub struct Checks {
     pub loss_allowed: bool,
     /// The services that allow loss, and whose receipts a restore may have erased.
     pub(super) receipts_erased: BTreeSet<usize>,
-    /// A clock has jumped, so checks that depend on clocks are off.
+    /// A clock has jumped. That turns off the three checks that rest on clocks: that leases do not
+    /// overlap, that a lease has ended when the leader says so, and a receipt's bound in time.
     pub clocks_broken: bool,
 }
 
@@ -77,9 +78,23 @@ impl World {
         );
     }
 
-    /// Promise 2, checked when a promotion is committed: its fence proof is still true.
-    pub(super) fn check_still_fenced(&mut self, service: usize, replaced: &Assignment) {
-        let Some(primary) = replaced.primary.filter(|_| !self.checks.clocks_broken) else {
+    /// Promise 2, checked when a promotion is committed: its fence proof is still true. An
+    /// operator's word may be wrong, and so may the end of a lease once a clock has jumped.
+    pub(super) fn check_still_fenced(
+        &self,
+        service: usize,
+        replaced: &Assignment,
+        fence: FenceProof,
+    ) {
+        let can_be_wrong = match fence {
+            FenceProof::Operator => true,
+            FenceProof::LeaseOver { .. } => self.checks.clocks_broken,
+            FenceProof::Nobody
+            | FenceProof::Confirmed
+            | FenceProof::Exited
+            | FenceProof::LeaseRanOut => false,
+        };
+        let Some(primary) = replaced.primary.filter(|_| !can_be_wrong) else {
             return;
         };
         if self.believes(primary.node.0, service) == Some(replaced.epoch) {
@@ -152,9 +167,7 @@ impl World {
         for service in 0..self.services.len() {
             let agent = self.node(node).agent.as_ref();
             let standing = agent.map(|agent| agent.standing(&self.services[service], now));
-            if !matches!(standing, Some(WriteRight::Expired | WriteRight::Deposed))
-                || self.checks.clocks_broken
-            {
+            if !matches!(standing, Some(WriteRight::Expired | WriteRight::Deposed)) {
                 continue;
             }
             match self.checks.fences.get(&(node, service)) {
@@ -183,7 +196,6 @@ impl World {
             && ack.epoch < latest.epoch
             && ack.number > latest.number
             && ack.waited_for > 0
-            && !self.checks.clocks_broken
             && !self.checks.loss_allowed
             && self.was_proven(service, ack.epoch, latest.epoch)
         {
@@ -196,7 +208,7 @@ impl World {
 
     /// Promise 3: a store that begins to take writes has every acknowledged write.
     pub(super) fn check_promoted(&mut self, node: u64, service: usize) {
-        if self.checks.clocks_broken || self.checks.loss_allowed {
+        if self.checks.loss_allowed {
             return;
         }
         if !self.claims_no_loss(node, service) {

@@ -5,7 +5,7 @@
 use super::{Event, Place, World};
 use std::collections::BTreeMap;
 use tenure_core::{
-    Command, Envelope, FenceProof, LossPolicy, Millis, Moment, Note, Outcome, Policy,
+    Command, Envelope, LossPolicy, Millis, Moment, Note, Outcome, Policy,
     controller::ControllerInput, invariants,
 };
 
@@ -234,11 +234,8 @@ impl World {
         } = &envelope.command
         {
             self.check_promotion_rate(self.index(service), to.node.0);
-            // An operator's word may be wrong.
-            if account.fence != FenceProof::Operator {
-                let replaced = before.assignment(service).expect("it was replaced");
-                self.check_still_fenced(self.index(service), replaced);
-            }
+            let replaced = before.assignment(service).expect("it was replaced");
+            self.check_still_fenced(self.index(service), replaced, account.fence);
         }
         self.note_entry(&envelope.command, &applied.outcome);
         self.tell_entry(&envelope.command, &applied.outcome);

@@ -264,7 +264,7 @@ impl World {
     fn check_may_stop(&mut self, settled: &Self) {
         // The dice must stay as they are, or this check would change the faults of each seed.
         let node = 1 + settled.state.revision().0 % settled.node_ids().end();
-        if settled.may_stop(node) != Some(true) || settled.checks.clocks_broken {
+        if settled.may_stop(node) != Some(true) {
             return self.count("stop refused");
         }
         let mut copy = settled.clone();
@@ -293,7 +293,7 @@ impl World {
     /// is switched off.
     fn check_forecast(&mut self, mut copy: Self) {
         let (primary, epoch) = (copy.primary(), copy.epoch());
-        if !copy.is_said_to_survive() || copy.checks.clocks_broken {
+        if !copy.is_said_to_survive() {
             return;
         }
         let syncing = copy.assignment().syncing.clone();
