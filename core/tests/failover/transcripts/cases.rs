@@ -181,7 +181,6 @@ pub const ALL: &[Case] = &[
             world.run(Millis(4_000));
             blocked(world);
             befalls(world, "an operator accepts a possible loss");
-            world.checks.loss_allowed = true;
             world.failover(None, true, false);
             moves(world, 2_000, 2);
         },
@@ -323,7 +322,6 @@ pub const ALL: &[Case] = &[
             befalls(world, "n1 and n2 lose their power");
             world.power_off(1);
             world.power_off(2);
-            world.checks.loss_allowed = true;
             befalls(
                 world,
                 "an operator vouches that n1 is off, and accepts a possible loss",

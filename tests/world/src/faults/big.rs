@@ -91,11 +91,10 @@ pub fn hand_over(world: &mut World, server: u64) {
     }
 }
 
-/// An operator names the primary in the log, without a proof. Happens only in the worlds reserved
-/// for this, which do not check for lost writes.
+/// An operator names the primary in the log, without a proof. The log must reject that once
+/// agents keep the service. Happens only in the worlds reserved for this.
 pub fn name_primary(world: &mut World, node: u64) {
     if is_named_by_hand(world.seed) && has_leader(world) {
-        world.checks.loss_allowed = true;
         let _ = world.set_primary(node, true);
     }
 }

@@ -181,7 +181,7 @@ fn comes_to_rest(world: &mut World) {
     let whole_items = world.comes(within, World::items_are_whole);
     assert!(whole_items, "items are not repaired within {within}");
     world.run(Millis(300));
-    if whole && strict && !world.checks.loss_allowed {
+    if whole && strict {
         let lost = world.lost();
         assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
     }

@@ -9,7 +9,6 @@ use tenure_core::{LossPolicy, Millis, Outcome};
 /// the first primary is unreachable. The log accepts the command until an agent has reported a
 /// role.
 pub fn named_as_it_begins(world: &mut World) {
-    world.checks.loss_allowed = true;
     let first = world.primary();
     if first == 0 {
         return;

@@ -172,7 +172,6 @@ impl World {
     }
 
     pub fn reseed(&mut self, from: u64) -> u64 {
-        self.checks.loss_allowed = true;
         self.request(OperatorRequest::Reseed {
             service: service(),
             from: NodeRef::Id(NodeId(from)),
@@ -220,7 +219,6 @@ impl World {
 
     /// Changes the loss policy of the first service, as an operator who accepts a loss does.
     pub fn set_loss(&mut self, loss: LossPolicy) {
-        self.checks.loss_allowed |= loss != LossPolicy::Never;
         let outcome = self.try_set_loss(loss);
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
     }

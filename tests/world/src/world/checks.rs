@@ -51,8 +51,6 @@ pub struct Checks {
     pub elections: u64,
     /// By service and node: when the node was promoted, within the last [`PROMOTIONS_WINDOW`].
     promotions: BTreeMap<(usize, u64), Vec<Moment>>,
-    /// An operator accepted that something may be lost.
-    pub loss_allowed: bool,
     /// The services that allow loss, and whose receipts a restore may have erased.
     pub(super) receipts_erased: BTreeSet<usize>,
     /// A clock has jumped. That turns off the three checks that rest on clocks: that leases do not
@@ -196,7 +194,6 @@ impl World {
             && ack.epoch < latest.epoch
             && ack.number > latest.number
             && ack.waited_for > 0
-            && !self.checks.loss_allowed
             && self.was_proven(service, ack.epoch, latest.epoch)
         {
             let what = format!("{ack:?} was acknowledged after {latest:?}");
@@ -208,9 +205,6 @@ impl World {
 
     /// Promise 3: a store that begins to take writes has every acknowledged write.
     pub(super) fn check_promoted(&mut self, node: u64, service: usize) {
-        if self.checks.loss_allowed {
-            return;
-        }
         if !self.claims_no_loss(node, service) {
             self.checks.latest.remove(&service);
             return;
