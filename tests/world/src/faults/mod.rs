@@ -25,13 +25,17 @@ mod stalls;
 mod tally;
 mod timed;
 
-use crate::{store::Flavor, world::MakeDriver};
+use crate::{
+    store::Flavor,
+    world::{MakeDriver, Outages},
+};
 use plan::Plan;
 pub use run::words;
 use run::{Finding, Trace, run};
 use setting::setting;
 use std::{
     cell::Cell,
+    io::{self, Write as _},
     panic,
     sync::Once,
     time::{Duration, Instant},
@@ -192,8 +196,8 @@ pub fn further_seeds() -> Seeds {
 }
 
 /// Runs the seeds, and panics at the first broken promise. Without a real plan, each store applies
-/// a goal in one step.
-pub fn check(mut seeds: Seeds, real: Option<RealPlan>) {
+/// a goal in one step. Returns the outages that the naive oracle has counted.
+pub fn check(mut seeds: Seeds, real: Option<RealPlan>) -> Outages {
     if let Some(real) = real {
         seeds = Box::new(seeds.filter(move |seed| setting::stores(*seed).0 == real.flavor));
     }
@@ -215,4 +219,18 @@ pub fn check(mut seeds: Seeds, real: Option<RealPlan>) {
         missing.is_empty(),
         "never happened, so not tested: {missing:?}"
     );
+    // `cargo test` hides what a test that passes has printed with `println!`.
+    let stores = real.map_or("the model", |real| real.name);
+    let line = format!("{} seeds on {stores}: {}\n", tally.runs, tally.outages);
+    io::stdout()
+        .write_all(line.as_bytes())
+        .expect("the output is open");
+    tally.outages
+}
+
+/// Whether the environment leaves the seeds and their faults as they are fixed in the tests.
+/// `cargo xtask verify planted` does not, so that a bug is never found by a mere change of figures.
+pub fn is_fixed_run() -> bool {
+    let mut names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    !names.any(|name| name.starts_with("TENURE_FAULTS") && name != "TENURE_FAULTS_THREADS")
 }

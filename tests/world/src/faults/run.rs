@@ -144,9 +144,10 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
 /// Checks that everything recovers in time after the faults. If completeness cannot be proven, an
 /// operator must accept the loss first.
 fn comes_to_rest(world: &mut World) {
-    let within = heals_within(world);
+    let (within, before) = (heals_within(world), world.sight());
     let whole = world.comes(within, World::is_whole)
         || (world.overrule_other_restore() && world.comes(within, World::is_whole));
+    world.outages.add(&world.outage_since(before));
     let has_admitted_loss = has_policy_changes(world.seed) && world.assignment().loss.0 > 0;
     let strict = world.is_strict() && !has_admitted_loss;
     if !whole {

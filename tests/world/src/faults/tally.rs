@@ -1,7 +1,7 @@
 //! Counts the events of all runs. An event that never occurred was not tested, so the test fails.
 
 use super::at_once::Sum;
-use crate::world::World;
+use crate::world::{Outages, World};
 use std::{collections::BTreeMap, time::Duration};
 use tenure_core::Completeness;
 
@@ -95,6 +95,7 @@ pub struct Tally {
     /// Simulated time, in milliseconds.
     pub simulated: u64,
     pub faults: u64,
+    pub outages: Outages,
 }
 
 impl Sum for Tally {
@@ -103,6 +104,7 @@ impl Sum for Tally {
         self.acked += other.acked;
         self.simulated += other.simulated;
         self.faults += other.faults;
+        self.outages.add(&other.outages);
         for (what, times) in other.happened {
             self.add(what, times);
         }
@@ -117,6 +119,7 @@ impl Tally {
     /// Adds a run that passed.
     pub fn take(&mut self, world: &World) {
         self.runs += 1;
+        self.outages.add(&world.outages);
         self.simulated += world.now.0 / 1_000;
         for (what, times) in &world.counts {
             self.add(what.clone(), *times);

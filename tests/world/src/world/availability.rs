@@ -1,5 +1,6 @@
 //! The oracle of promise 12: a service that can safely serve, does. It looks at the stores, the
-//! network and the log, and shares no code with the leader's decisions.
+//! network and the log, and shares no code with the leader's decisions. `outages.rs` counts how
+//! often it accepts an excuse.
 
 use super::{Place, World};
 use crate::store::{Flavor, Process, common};
@@ -10,7 +11,7 @@ use tenure_core::{Lifecycle, LossPolicy, Millis, NodeId, PinKind};
 const RETRIES: Millis = Millis(4_000);
 
 /// Why a service may stay down. Each is a line under "Availability" in `docs/reference/limits.md`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Excuse {
     /// The servers have no leader that hears a majority.
     NoQuorum,
@@ -33,7 +34,7 @@ pub enum Excuse {
 
 impl World {
     /// Checks that the first service comes back in `copy`, which has settled and does not serve.
-    pub(super) fn check_availability(&mut self, mut copy: Self) {
+    pub(super) fn check_availability(&mut self, copy: &mut Self) {
         let within = copy.serves_within();
         let has_ended = |world: &World| world.works(0) != Some(false) || world.excuse().is_some();
         let ends = copy.comes(within, has_ended)
@@ -133,7 +134,7 @@ impl World {
     }
 
     /// How many replicas a write needs.
-    fn acks_needed(&self) -> usize {
+    pub(super) fn acks_needed(&self) -> usize {
         let (_, policy) = self.first_policy();
         match policy.loss {
             LossPolicy::Never => policy.write_acks as usize,

@@ -13,6 +13,7 @@ mod narration;
 mod network;
 mod nodes;
 mod non_members;
+mod outages;
 mod prober;
 mod queue;
 mod restores;
@@ -24,6 +25,7 @@ mod watching;
 pub use drivers::{MakeDriver, ONE_STEP, driver_of};
 pub use log::Stall;
 pub use network::{Place, Weather};
+pub use outages::{Outages, Share};
 pub use setup::{Setup, policy, service};
 pub use stores::node_of;
 
@@ -74,6 +76,8 @@ pub struct World {
     pub counts: BTreeMap<String, u64>,
     /// The kinds of observation that the stores have given.
     pub shapes: BTreeSet<Shape>,
+    /// What the naive oracle of availability has counted.
+    pub outages: Outages,
     pub watching: Watching,
     /// By how many milliseconds the wall clock was set forward.
     pub wall_ahead: u64,
@@ -122,6 +126,7 @@ impl World {
             noting: true,
             counts: BTreeMap::new(),
             shapes: BTreeSet::new(),
+            outages: Outages::default(),
             watching: Watching::default(),
             wall_ahead: 0,
             quorum_at: Moment(0),

@@ -1,7 +1,7 @@
 //! The oracle of promise 10. A prober looks at the stores themselves, and shares no code with the
 //! health. Every world runs it, so no test has to ask for it.
 
-use super::{Place, Weather, World};
+use super::{Place, Weather, World, outages::Sight};
 use crate::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
@@ -221,8 +221,11 @@ impl World {
         }
         copy.run(copy.settles_within());
         if copy.works(0) == Some(false) {
-            self.check_availability(copy);
+            self.check_availability(&mut copy);
+            // The outage may have begun only while the copy settled.
+            self.outages.add(&copy.outage_since(Sight::Down));
         } else {
+            self.outages.add(&copy.outage_since(self.sight()));
             if !self.serves() && copy.works(0) == Some(true) {
                 self.count("outage ended by itself");
             }
