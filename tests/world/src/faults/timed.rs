@@ -95,10 +95,13 @@ pub fn outlives_a_cut_that_stays(world: &mut World) {
         world.count("moved off a cut that stays");
         return;
     }
-    let proven = world.gap().is_none();
-    let strict = world.loss() == LossPolicy::Never;
+    let may_be_blocked = match world.loss() {
+        LossPolicy::Never => world.gap().is_some(),
+        LossPolicy::Bounded(_) => true,
+        LossPolicy::Available => false,
+    };
     assert!(
-        !proven || !strict,
+        may_be_blocked,
         "the cut stays, and after {within} no other node serves: {:?}",
         world.blocked()
     );
