@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tenure_client::Client;
 use tenure_core::decision::{Blocker, BlockerKind, Fact};
-use tenure_core::{Health, Millis, NodeName, ServiceName, Severity};
+use tenure_core::{Millis, NodeName, ServiceName, Severity};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -52,14 +52,22 @@ impl Oracle {
         });
         Self { wrong, _task: task }
     }
+
+    /// Whether dropping it would panic.
+    #[must_use]
+    pub fn has_complaint(&self) -> bool {
+        self.wrong.lock().is_some()
+    }
 }
 
 impl Drop for Oracle {
+    #[expect(clippy::print_stderr, reason = "a second panic would abort all tests")]
     fn drop(&mut self) {
-        if let Some(what) = self.wrong.lock().take()
-            && !std::thread::panicking()
-        {
-            panic!("{what}");
+        match self.wrong.lock().take() {
+            // An outage that lasts usually ends its test with a timeout, which says less.
+            Some(what) if std::thread::panicking() => eprintln!("{what}"),
+            Some(what) => panic!("{what}"),
+            None => {}
         }
     }
 }
@@ -99,25 +107,31 @@ async fn first_needless_outage(
     acknowledged: watch::Receiver<u64>,
 ) -> String {
     let (mut sound, mut worked) = (StayedSound::default(), Instant::now());
+    // The first look must come at once. Most tests inject their fault within the first interval,
+    // and the service would never be seen fully redundant.
+    let mut works = true;
     loop {
+        // A slow answer must not count as a lost leader, which excuses the whole outage.
+        if let Ok(Ok((_, explained))) =
+            timeout(SETTLES_WITHIN, client.admin().explain(service)).await
+        {
+            let blocker = explained.decision.as_ref().err();
+            // The leader's word that the service serves counts only if the writers agree.
+            let blocker = blocker.filter(|blocker| works || **blocker != Blocker::Serving);
+            sound.note(sound_instances(&explained.facts), blocker);
+            if sound.could_serve() && worked.elapsed() > SERVES_WITHIN {
+                return format!(
+                    "{sound:?} could serve, but writes have failed for {SERVES_WITHIN:?}: {explained:?}"
+                );
+            }
+        } else {
+            sound = StayedSound::default();
+        }
         let before = *acknowledged.borrow();
         sleep(EVERY).await;
-        let works = *acknowledged.borrow() > before;
-        let Ok(Ok((_, explained))) = timeout(EVERY, client.admin().explain(service)).await else {
-            sound = StayedSound::default();
-            continue;
-        };
+        works = *acknowledged.borrow() > before;
         if works {
             worked = Instant::now();
-        }
-        let blocker = explained.decision.as_ref().err();
-        // The leader's word that the service serves counts only if the writers agree.
-        let blocker = blocker.filter(|blocker| works || **blocker != Blocker::Serving);
-        sound.note(sound_instances(&explained.facts), blocker);
-        if sound.could_serve() && worked.elapsed() > SERVES_WITHIN {
-            return format!(
-                "{sound:?} could serve, but writes have failed for {SERVES_WITHIN:?}: {explained:?}"
-            );
         }
     }
 }
@@ -150,7 +164,8 @@ impl StayedSound {
     }
 }
 
-/// The offset of each instance that is heard and healthy.
+/// The offset of each instance that is heard and answers its clients. A degraded one must count,
+/// because every replica is degraded once it has lost its primary.
 fn sound_instances(facts: &[Fact]) -> BTreeMap<NodeName, u64> {
     let sound = |fact: &Fact| {
         let Fact::Instance {
@@ -163,7 +178,7 @@ fn sound_instances(facts: &[Fact]) -> BTreeMap<NodeName, u64> {
         else {
             return None;
         };
-        let is_sound = *silent < HEARD_WITHIN && *health == Health::Healthy;
+        let is_sound = *silent < HEARD_WITHIN && health.serves();
         Some((node.clone(), offset.filter(|_| is_sound)?))
     };
     facts.iter().filter_map(sound).collect()
