@@ -5,6 +5,7 @@ mod deployment;
 mod fenced;
 mod health;
 mod operators;
+mod planted;
 mod power;
 mod proxied;
 mod recoveries;

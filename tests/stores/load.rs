@@ -67,6 +67,11 @@ impl<S: Kind> Load<S> {
         lasted.await.expect("writes go on");
     }
 
+    /// Whether the oracle has found something, with which it will panic when the writers end.
+    pub fn has_complaint(&self) -> bool {
+        self.2.as_ref().is_some_and(Oracle::has_complaint)
+    }
+
     /// Keeps the full pace from now on.
     pub fn hurry(&self) {
         self.0.hurry();
