@@ -17,6 +17,7 @@ use crate::types::{Entry, LogId, TypeConfig, Vote};
 use crate::wal::disk::{Disk, RealDisk};
 use crate::wal::record::{MAX_RECORD, encode_entry};
 use crate::wal::{self, Append, LogError, LogStats, Op, Shared, WalOptions, WalWriter};
+use crate::work;
 
 mod reader;
 
@@ -28,7 +29,7 @@ const APPEND_BYTES: usize = 1 << 20;
 /// The thread that writes the queued operations: a separate one, or the caller's.
 enum WrittenBy {
     Thread(JoinHandle<()>),
-    Caller(Box<Mutex<WalWriter>>),
+    Caller(Arc<Mutex<WalWriter>>),
 }
 
 impl std::fmt::Debug for WrittenBy {
@@ -107,7 +108,7 @@ impl LogStore {
                 .map_err(|e| DiskError::new("start a thread to write", dir, e))?;
             WrittenBy::Thread(thread)
         } else {
-            WrittenBy::Caller(Box::new(Mutex::new(writer)))
+            WrittenBy::Caller(Arc::new(Mutex::new(writer)))
         };
         Ok(LogStore {
             shared,
@@ -151,7 +152,13 @@ impl LogStore {
             .send(op)
             .map_err(|_| self.shared.check().err().unwrap_or(LogError::Closed))?;
         if let Some(WrittenBy::Caller(writer)) = &self.writer {
-            writer.lock().write_now();
+            // A stall must not keep the files of a closed log open.
+            let writer = Arc::downgrade(writer);
+            work::after_stall(self.shared.dir(), move || {
+                if let Some(writer) = writer.upgrade() {
+                    writer.lock().write_now();
+                }
+            });
         }
         Ok(())
     }
@@ -241,7 +248,12 @@ impl Drop for LogStore {
                     tracing::error!("the thread that writes the Raft log crashed");
                 }
             }
-            Some(WrittenBy::Caller(mut writer)) => writer.get_mut().close(),
+            Some(WrittenBy::Caller(writer)) => {
+                let mut writer = writer.lock();
+                // A stall may have left operations in the queue.
+                writer.write_now();
+                writer.close();
+            }
             None => {}
         }
     }

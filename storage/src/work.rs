@@ -1,14 +1,26 @@
 //! Runs work that waits for a disk, on threads beside those of the runtime.
 //!
 //! In a simulation of the whole system the work runs at once, on the caller's thread. A separate
-//! thread would end at random moments of the simulated time.
+//! thread would end at random moments of the simulated time. A simulation can also
+//! [`stall`] the disk under a log, whose writes then stay in their queue until [`resume`].
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinError, block_in_place, spawn_blocking};
 
 static SIMULATED: AtomicBool = AtomicBool::new(false);
+
+/// The writes that wait for a stalled disk.
+type Waiting = Vec<Box<dyn FnOnce()>>;
+
+thread_local! {
+    /// The directories that the simulation on this thread has stalled.
+    static STALLED: RefCell<BTreeMap<PathBuf, Waiting>> = const { RefCell::new(BTreeMap::new()) };
+}
 
 /// Makes this process run all disk work on the caller's thread from now on. For simulations.
 pub fn simulate() {
@@ -18,6 +30,30 @@ pub fn simulate() {
 /// Whether disk work runs on the caller's thread.
 pub(crate) fn is_simulated() -> bool {
     SIMULATED.load(Ordering::Relaxed)
+}
+
+/// Stalls the log of a data directory, if this thread writes it. For simulations.
+pub fn stall(directory: &Path) {
+    STALLED.with_borrow_mut(|stalled| {
+        stalled.entry(directory.to_owned()).or_default();
+    });
+}
+
+/// Ends a [`stall`], and does the writes that have waited.
+pub fn resume(directory: &Path) {
+    let waiting = STALLED.with_borrow_mut(|stalled| stalled.remove(directory));
+    waiting.into_iter().flatten().for_each(|write| write());
+}
+
+/// Runs `write` at once, or when the stall of the disk under `path` ends.
+pub(crate) fn after_stall(path: &Path, write: impl FnOnce() + 'static) {
+    STALLED.with_borrow_mut(|stalled| {
+        let mut stalled = stalled.iter_mut();
+        match stalled.find(|(directory, _)| path.starts_with(directory)) {
+            Some((_, waiting)) => waiting.push(Box::new(write)),
+            None => write(),
+        }
+    });
 }
 
 /// Runs work that waits for a disk, without blocking the caller's thread. Must be called within a
