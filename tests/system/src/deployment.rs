@@ -1,11 +1,17 @@
 //! The model stores of all nodes: replication, writes, acknowledgements, and the check for lost
 //! writes.
+//!
+//! A client counts a write as acknowledged once the replicas have it for which the store itself
+//! waits, and under a policy that allows a loss the store waits for none. The stores know nothing
+//! of policies, so they report every lost write, and [`crate::receipts`] says which are excused.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Bound;
 
 use tenure_client::store::PresenceSender;
 use tenure_core::store::{Aspect, FenceKind, Goal, Observation, Observed, Proof};
-use tenure_core::{Endpoint, Epoch, Moment, NodeId, Note, Position, Presence, Rejoin};
+use tenure_core::{Endpoint, Epoch, Millis, Moment, NodeId, Note, Position, Presence, Rejoin};
 use tenure_world::store::{Flavor, KnownToFollow, Process, Store, compare};
 
 use crate::hosts::{Apart, NODES, host, node_at};
@@ -16,10 +22,51 @@ const NO_ANSWER: &str = "no answer";
 
 /// A write that was acknowledged.
 #[derive(Clone, Copy, Debug)]
-struct Ack {
+pub struct Ack {
     number: u64,
     at: usize,
-    epoch: Epoch,
+    pub epoch: Epoch,
+}
+
+impl Ack {
+    fn is_in(&self, log: &[u64]) -> bool {
+        log.get(self.at - 1) == Some(&self.number)
+    }
+}
+
+/// An acknowledged write that a later primary lacks.
+pub struct LostWrite {
+    pub write: Ack,
+    /// The node that was promoted, its epoch, and the number of writes that it had then.
+    node: usize,
+    pub by: Epoch,
+    pub inherited: usize,
+}
+
+impl fmt::Display for LostWrite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} was promoted by {:?} with {} writes, and lacks {:?}",
+            host(self.node),
+            self.by,
+            self.inherited,
+            self.write
+        )
+    }
+}
+
+/// The store with which an epoch began, and the writes that it had then.
+struct Promoted {
+    node: usize,
+    log: Vec<u64>,
+}
+
+/// The two ways in which a primary is replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Move {
+    Switchover,
+    Failover,
 }
 
 /// What an agent sends to its store.
@@ -61,11 +108,17 @@ pub struct Deployment {
     /// read that.
     rejoins: [Option<Rejoin>; NODES],
     writes: u64,
-    /// The latest acknowledged write, and the count of them.
+    /// The latest acknowledged write that is not lost yet.
     latest: Option<Ack>,
+    /// The number of writes that were acknowledged before their primary had a successor.
     pub acked: u64,
-    /// The node that was promoted in each epoch.
-    promoted: BTreeMap<Epoch, usize>,
+    promoted: BTreeMap<Epoch, Promoted>,
+    /// The losses that the run has yet to judge.
+    pub lost: Vec<LostWrite>,
+    /// For a drained node, the first epoch in which it is known not to be the primary.
+    pub drained_since: [Option<Epoch>; NODES],
+    /// Set when a store takes the last step before the leader can propose a new primary.
+    pub imminent: Option<Move>,
     /// The promise that was broken first.
     pub broken: Option<String>,
 }
@@ -80,10 +133,15 @@ fn id(node: usize) -> NodeId {
 }
 
 impl Deployment {
-    /// Stores that are empty.
-    pub fn new() -> Self {
+    /// Stores that are empty. As a replica, each gets its writes after its lag.
+    pub fn new(lags: [Millis; NODES]) -> Self {
+        let store = |lag| {
+            let mut store = Store::replica(Flavor::Redis);
+            store.lag = lag;
+            store
+        };
         Self {
-            stores: (0..NODES).map(|_| Store::replica(Flavor::Redis)).collect(),
+            stores: lags.map(store).into(),
             tellers: vec![None; NODES],
             apart: Apart::new(),
             histories: 0,
@@ -94,6 +152,9 @@ impl Deployment {
             latest: None,
             acked: 0,
             promoted: BTreeMap::new(),
+            lost: Vec::new(),
+            drained_since: [None; NODES],
+            imminent: None,
             broken: None,
         }
     }
@@ -101,6 +162,25 @@ impl Deployment {
     /// How often a store became the primary.
     pub fn promotions(&self) -> u64 {
         self.promoted.len() as u64
+    }
+
+    /// The latest epoch in which a store was promoted.
+    pub fn epoch(&self) -> Epoch {
+        self.promoted
+            .keys()
+            .next_back()
+            .copied()
+            .unwrap_or(Epoch(0))
+    }
+
+    /// The node whose store was promoted in an epoch.
+    pub fn promoted_in(&self, epoch: Epoch) -> Option<usize> {
+        self.promoted.get(&epoch).map(|promoted| promoted.node)
+    }
+
+    /// For how many replicas the writes of the primary wait.
+    pub fn acks_needed(&self) -> Option<usize> {
+        self.primary().map(|node| self.stores[node].acks_needed)
     }
 
     /// Registers the channel that tells an agent of its store's exit.
@@ -192,6 +272,12 @@ impl Deployment {
         (0..NODES).all(|other| other == node || self.stores[other].is_provably_complete())
     }
 
+    /// Whether all stores run, and the agents have seen each of them catch up.
+    pub fn are_all_seen_complete(&self) -> bool {
+        let mut stores = self.stores.iter();
+        stores.all(|store| store.process == Process::Running && store.is_provably_complete())
+    }
+
     /// The number of a store's present process.
     pub fn run_of(&self, node: usize) -> u64 {
         self.stores[node].run
@@ -211,7 +297,7 @@ impl Deployment {
         match roll % (3 * UNANSWERED) {
             0 => Delivery::Lost,
             1 => Delivery::AnswerLost,
-            2 => Delivery::Late(now().after(tenure_core::Millis((roll >> 8) % 2_000))),
+            2 => Delivery::Late(now().after(Millis((roll >> 8) % 2_000))),
             _ => Delivery::Answered,
         }
     }
@@ -267,6 +353,9 @@ impl Deployment {
             Change::Fence(kind) => {
                 self.arrive(node)?;
                 self.stores[node].fence(*kind);
+                if *kind == FenceKind::Switchover {
+                    self.imminent = Some(Move::Switchover);
+                }
                 self.detach_anonymous_clients(node);
                 return Ok(());
             }
@@ -287,6 +376,10 @@ impl Deployment {
             }
             (Goal::Replica { primary, .. }, _) => self.follow(node, primary.as_str())?,
             (Goal::Idle, _) => {
+                // A survey detaches the replicas.
+                if self.stores[node].follows.is_some() {
+                    self.imminent = Some(Move::Failover);
+                }
                 self.last_word(node);
                 self.stores[node].detach();
             }
@@ -303,25 +396,30 @@ impl Deployment {
     }
 
     /// Promises 1 and 3: no other node has the epoch, and the store has every acknowledged write.
+    /// Its node must not be drained either.
     fn check_promoted(&mut self, node: usize, epoch: Epoch) {
-        let first = *self.promoted.entry(epoch).or_insert(node);
         let log = &self.stores[node].log;
-        let what = match self.latest {
-            _ if first != node => {
-                format!(
-                    "{} and {} were both promoted by {epoch:?}",
-                    host(first),
-                    host(node)
-                )
-            }
-            Some(latest) if log.get(latest.at - 1) != Some(&latest.number) => format!(
-                "{} was promoted by {epoch:?} with {} writes, and lacks {latest:?}",
-                host(node),
-                log.len()
-            ),
-            Some(_) | None => return,
-        };
-        self.broken.get_or_insert(what);
+        let first = self.promoted.entry(epoch).or_insert_with(|| Promoted {
+            node,
+            log: log.clone(),
+        });
+        if first.node != node {
+            let (first, second) = (host(first.node), host(node));
+            let what = format!("{first} and {second} were both promoted by {epoch:?}");
+            self.broken.get_or_insert(what);
+        }
+        if self.drained_since[node].is_some_and(|since| epoch >= since) {
+            let what = format!("{} is drained, but was promoted by {epoch:?}", host(node));
+            self.broken.get_or_insert(what);
+        }
+        if let Some(write) = self.latest.take_if(|latest| !latest.is_in(log)) {
+            self.lost.push(LostWrite {
+                write,
+                node,
+                by: epoch,
+                inherited: log.len(),
+            });
+        }
     }
 
     fn detach_anonymous_clients(&mut self, primary: usize) {
@@ -392,28 +490,35 @@ impl Deployment {
         replica.receive(now(), primary);
     }
 
-    /// A write is acknowledged once a replica has it, while its primary lives.
+    /// A write is acknowledged once enough replicas have it, while its primary lives.
     fn acknowledge(&mut self, node: usize) {
         let store = &mut self.stores[node];
         if store.process != Process::Running {
             return;
         }
         while let Some((number, at)) = store.pending.front().copied() {
-            if !store.acks.values().any(|has| *has >= at) {
+            if store.acks.values().filter(|has| **has >= at).count() < store.acks_needed {
                 break;
             }
             store.pending.pop_front();
-            let ack = Ack {
-                number,
-                at,
-                epoch: store.epoch,
-            };
-            if let Some(latest) = self.latest.filter(|latest| ack.epoch < latest.epoch) {
-                let what = format!("{ack:?} was acknowledged after {latest:?}");
-                self.broken.get_or_insert(what);
+            let epoch = store.epoch;
+            let write = Ack { number, at, epoch };
+            let mut successors = self
+                .promoted
+                .range((Bound::Excluded(epoch), Bound::Unbounded));
+            if successors.clone().next().is_none() {
+                self.latest = Some(write);
+                self.acked += 1;
+            } else if let Some((by, promoted)) =
+                successors.find(|(_, promoted)| !write.is_in(&promoted.log))
+            {
+                self.lost.push(LostWrite {
+                    write,
+                    node: promoted.node,
+                    by: *by,
+                    inherited: promoted.log.len(),
+                });
             }
-            self.latest = Some(ack);
-            self.acked += 1;
         }
     }
 

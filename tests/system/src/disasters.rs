@@ -91,6 +91,16 @@ pub fn kinds_of(seed: u64) -> Vec<Kind> {
     kinds
 }
 
+/// Whether a run with these kinds may restore a real server.
+pub fn include_restores(kinds: &[Kind]) -> bool {
+    let restores = [
+        Kind::Restores,
+        Kind::OverlappingRestores,
+        Kind::KilledRestores,
+    ];
+    restores.iter().any(|kind| kinds.contains(kind))
+}
+
 /// Whether a run with these kinds must do without checkpoints. [`crate::disks`] explains why.
 pub fn forbid_checkpoints(kinds: &[Kind]) -> bool {
     kinds.contains(&Kind::FullDisks) || kinds.contains(&Kind::HungDisks)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use testkit::power_loss::{Fate, Treatment, chance::Chance};
 
+use crate::deployment::Move;
 use crate::disasters::{self, Disaster, Kind};
 use crate::links::State;
 use crate::nodes::NODES;
@@ -58,8 +59,28 @@ pub enum What {
     HandOver,
     /// An operator makes every server write a checkpoint.
     Checkpoint,
+    /// The disks of all servers stall, and return one after another.
+    Stall(Stall),
     /// A fault that puts backup and recovery to the test.
     Disaster(Disaster),
+}
+
+/// One stall of all disks. [`crate::stalls`] draws them.
+#[derive(Clone, Debug)]
+pub struct Stall {
+    /// The change of primary that it waits for. Without one, it begins at once.
+    pub aim: Option<Move>,
+    /// When the disk of the leader returns, and when those of the servers after it do.
+    pub returns: [Duration; SERVERS],
+    pub other_faults: OtherFaults,
+}
+
+/// What becomes of the ordinary faults that are due during a stall.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OtherFaults {
+    Inflicted,
+    /// Few leaders would otherwise stay in office until the end of a long stall.
+    Skipped,
 }
 
 impl fmt::Display for Fault {

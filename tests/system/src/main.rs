@@ -8,6 +8,7 @@
     reason = "a command-line tool: its output is what it is for"
 )]
 
+mod acts;
 mod backups;
 mod deployment;
 mod disasters;
@@ -21,12 +22,15 @@ mod links;
 mod load;
 mod network;
 mod nodes;
+mod operator;
 mod oracle;
 mod place;
+mod receipts;
 mod restores;
 mod run;
 mod seeds;
 mod servers;
+mod stalls;
 mod tally;
 
 use std::process::ExitCode;

@@ -1,19 +1,22 @@
-//! One run: a cluster forms, works under load and faults, and must recover afterwards.
+//! One run: a cluster forms, works under load, faults and an operator, and must recover afterwards.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tenure_core::{Epoch, Millis};
 use testkit::power_loss::chance::Chance;
 use testkit::watches::picture::Records;
 use turmoil::Sim;
 
+use crate::acts::Act;
 use crate::backups::Backups;
 use crate::deployment::Deployment;
 use crate::disasters::{self, Kind};
-use crate::faults::{self, Fault};
+use crate::faults::{self, Fault, What};
 use crate::kernel;
 use crate::liars::Liars;
 use crate::library::{self, Message};
@@ -21,17 +24,22 @@ use crate::links::Links;
 use crate::load::{self, Shared};
 use crate::network;
 use crate::nodes::{self, NODES, Stores};
+use crate::operator::{self, Desk, Shift};
 use crate::place::Place;
+use crate::receipts::Receipts;
 use crate::servers::{self, Elections, Keeping, Probe, SERVERS, host};
+use crate::stalls;
 use crate::tally::Tally;
 
 mod inflict;
+mod stall;
 mod strike;
 
 use inflict::GoingOn;
+use stall::Disks;
 
 /// The hosts on which clients run.
-const CLIENTS: [&str; 4] = ["c1", "c2", "library", "oracle"];
+const CLIENTS: [&str; 5] = ["c1", "c2", "library", "oracle", "admin"];
 /// The number of hosts that every run has, and at which ordinary faults aim.
 const USUAL_HOSTS: usize = SERVERS + NODES + CLIENTS.len();
 /// The host that fetches backups, and that of the nodes that lie.
@@ -39,6 +47,9 @@ const OPERATOR: &str = "operator";
 const LIARS: &str = "liars";
 /// The server on which drills are held.
 const DRILL: usize = SERVERS;
+/// The lags that a replica may have. Without one, a promotion on old evidence would rarely lose a
+/// write.
+const LAGS: [Millis; 4] = [Millis(0), Millis(0), Millis(20), Millis(60)];
 /// The interval between two steps of the stores.
 const DATA: u128 = 5;
 /// The time limit for forming the cluster and taking the first writes, without faults.
@@ -83,6 +94,11 @@ pub struct Run<'a> {
     message: Arc<Message>,
     nodes: Rc<RefCell<Option<Records>>>,
     stores: Stores,
+    desk: Rc<Desk>,
+    receipts: Receipts,
+    /// The epochs that began with a loss which was excused.
+    lossy_epochs: BTreeSet<Epoch>,
+    disks: Disks,
     going_on: Vec<GoingOn>,
     backups: Rc<RefCell<Backups>>,
     liars: Rc<Liars>,
@@ -104,8 +120,14 @@ pub type Failure = String;
 pub fn run(plan: &Plan) -> Result<Tally, Failure> {
     kernel::begin(plan.seed);
     let mut chance = Chance::new(plan.seed);
-    let mut run = Run::new(plan, &mut chance)?;
-    let faults = faults::draw(&mut chance, &plan.disasters, USUAL_HOSTS, plan.length);
+    // What is drawn from `apart` does not shift the other faults of a seed.
+    let mut apart = Chance::new(plan.seed.rotate_left(32));
+    let lags = [(); NODES].map(|()| LAGS[apart.up_to(LAGS.len() - 1)]);
+    let mut run = Run::new(plan, &mut chance, Deployment::new(lags))?;
+    run.add_operator(apart.number());
+    let mut faults = faults::draw(&mut chance, &plan.disasters, USUAL_HOSTS, plan.length);
+    faults.extend(stalls::draw(&mut apart, plan.length));
+    faults.sort_by_key(|fault| fault.at);
     run.form()?;
     run.suffer(faults)?;
     run.heal()?;
@@ -124,7 +146,7 @@ fn hosts(plan: &Plan) -> Vec<String> {
 }
 
 impl<'a> Run<'a> {
-    fn new(plan: &Plan, chance: &mut Chance) -> Result<Self, Failure> {
+    fn new(plan: &Plan, chance: &mut Chance, stores: Deployment) -> Result<Self, Failure> {
         let latency = faults::millis(chance, 1, 12);
         let sim = turmoil::Builder::new()
             .rng_seed(chance.number())
@@ -146,7 +168,11 @@ impl<'a> Run<'a> {
             shared: Arc::default(),
             message: Arc::default(),
             nodes: Rc::default(),
-            stores: Stores::new(Deployment::new().into()),
+            stores: Stores::new(stores.into()),
+            desk: Rc::default(),
+            receipts: Receipts::default(),
+            lossy_epochs: BTreeSet::new(),
+            disks: Disks::Working,
             going_on: Vec::new(),
             backups: Rc::default(),
             liars: Rc::default(),
@@ -225,6 +251,17 @@ impl<'a> Run<'a> {
         });
     }
 
+    fn add_operator(&mut self, seed: u64) {
+        // A restore may take back a drain or a policy, and the checks could not tell which holds.
+        let acts: &[Act] = if disasters::include_restores(&self.plan.disasters) {
+            &[Act::Switchover, Act::NamedSwitchover]
+        } else {
+            &Act::ALL
+        };
+        let working = operator::work(self.desk.clone(), self.stores.clone(), seed, acts);
+        self.sim.client(CLIENTS[4], working);
+    }
+
     fn step(&mut self) -> Result<bool, Failure> {
         let ended = self.sim.step().map_err(|why| why.to_string())?;
         kernel::set_elapsed(self.sim.elapsed());
@@ -234,9 +271,18 @@ impl<'a> Run<'a> {
         self.elections.look(&self.probes)?;
         self.reap()?;
         self.check_eras()?;
+        self.receipts.look(&self.probes);
+        self.step_disks();
+        for line in self.desk.diary.take() {
+            self.say(&format!("operator: {line}"));
+        }
         let mut stores = self.stores.lock();
         if self.sim.elapsed().as_millis().is_multiple_of(DATA) {
             stores.data();
+        }
+        for lost in stores.lost.drain(..) {
+            self.receipts.excuse(&lost)?;
+            self.lossy_epochs.insert(lost.by);
         }
         let broken = stores.broken.clone();
         drop(stores);
@@ -296,10 +342,14 @@ impl<'a> Run<'a> {
 
     fn suffer(&mut self, faults: Vec<Fault>) -> Result<(), Failure> {
         let began = self.sim.elapsed();
+        self.desk.shift.set(Shift::Working);
         for fault in faults {
             while self.sim.elapsed() < began + fault.at {
                 self.step()?;
                 self.let_go(false)?;
+            }
+            if self.skips_ordinary_faults() && !matches!(fault.what, What::Disaster(_)) {
+                continue;
             }
             self.say(&fault.to_string());
             self.inflict(&fault)?;
@@ -313,12 +363,34 @@ impl<'a> Run<'a> {
 
     fn heal(&mut self) -> Result<(), Failure> {
         self.let_go(true)?;
+        self.resume_disks(Duration::MAX);
+        self.desk.shift.set(Shift::Ending);
         if self.plan.has_disasters() {
             self.sim.crash(LIARS);
         }
         self.say("all faults have ended");
         self.settle_servers()?;
+        self.await_operator()?;
         self.resume_work()
+    }
+
+    /// Waits until the operator has finished, and the primary obeys the last policy.
+    fn await_operator(&mut self) -> Result<(), Failure> {
+        self.until("done with the operator", HEAL_WITHIN, |run| {
+            let is_over = run.desk.shift.get() == Shift::Over;
+            run.stores.lock().is_whole()?;
+            let why = "an act does not succeed, or does not end";
+            is_over.then_some(()).ok_or_else(|| why.to_owned())
+        })?;
+        let Some(policy) = self.desk.policy.get() else {
+            return Ok(());
+        };
+        self.until("under the last policy", HEAL_WITHIN, |run| {
+            match run.stores.lock().acks_needed() {
+                Some(needed) if needed == policy.acks_in_force() as usize => Ok(()),
+                needed => Err(format!("writes wait for {needed:?} under {policy:?}")),
+            }
+        })
     }
 
     /// Waits until exactly one cluster is left, and has a leader. Any of the logs may be the one
@@ -390,7 +462,11 @@ impl<'a> Run<'a> {
         } else {
             self.shared.judge()?
         };
+        self.receipts.check_refused(&self.desk.refused.borrow())?;
         self.count_disasters();
+        self.tally.acts = *self.desk.counts.borrow();
+        self.tally.late_promotions = self.receipts.late();
+        self.tally.excused_losses = self.lossy_epochs.len() as u64;
         self.tally.elections = self.elections.count();
         self.tally.simulated = self.sim.elapsed();
         self.tally.reads = reads;

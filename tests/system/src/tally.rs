@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::acts::{Act, ActCounts};
+
 /// The prefix of a tally line.
 const LINE: &str = "tally: ";
 
@@ -35,6 +37,18 @@ pub struct Tally {
     pub promotions: u64,
     /// Writes to stores that were acknowledged.
     pub acked: u64,
+    /// The operator's acts.
+    pub acts: ActCounts,
+    /// Stalls of the disks that began at a random time.
+    pub unaimed_stalls: u64,
+    /// Stalls that began at the fence of a switchover.
+    pub stalled_switchovers: u64,
+    /// Stalls that began at the survey of a failover.
+    pub stalled_failovers: u64,
+    /// Promotions that the log committed a second or more after they were proposed.
+    pub late_promotions: u64,
+    /// Promotions that lost acknowledged writes, as their policy and their receipt admit.
+    pub excused_losses: u64,
     /// Restores of real servers that ran to their end.
     pub restored: u64,
     /// Times that several servers were to be restored at once.
@@ -68,7 +82,7 @@ impl Tally {
     pub fn line(&self) -> String {
         let millis = self.simulated.as_millis() as u64;
         let mut own = self.clone();
-        let counts = own.counts_mut().map(|count| count.to_string());
+        let counts = Vec::from_iter(own.counts_mut().map(|count| count.to_string()));
         format!("{LINE}{millis} {} {}", self.trace, counts.join(" "))
     }
 
@@ -92,17 +106,15 @@ impl Tally {
     pub fn add(&mut self, other: &Self) {
         self.simulated += other.simulated;
         self.trace = 0;
-        for (sum, more) in self
-            .counts_mut()
-            .into_iter()
-            .zip(other.clone().counts_mut())
-        {
+        for (sum, more) in self.counts_mut().zip(other.clone().counts_mut()) {
             *sum += *more;
         }
     }
 
-    fn counts_mut(&mut self) -> [&mut u64; 21] {
-        [
+    fn counts_mut(&mut self) -> impl Iterator<Item = &mut u64> {
+        let acts = self.acts.iter_mut();
+        let acts = acts.flat_map(|attempts| [&mut attempts.asked, &mut attempts.succeeded]);
+        let others = [
             &mut self.faults,
             &mut self.downs,
             &mut self.lossy,
@@ -123,8 +135,14 @@ impl Tally {
             &mut self.lies,
             &mut self.full_disks,
             &mut self.hung_disks,
+            &mut self.unaimed_stalls,
+            &mut self.stalled_switchovers,
+            &mut self.stalled_failovers,
+            &mut self.late_promotions,
+            &mut self.excused_losses,
             &mut self.bytes,
-        ]
+        ];
+        others.into_iter().chain(acts)
     }
 
     /// The expected events that never occurred.
@@ -140,6 +158,9 @@ impl Tally {
             (self.promotions, "no store became the primary"),
             (self.acked, "no write to a store was acknowledged"),
             (self.made, "no change was made through the client library"),
+            (self.stalled_switchovers, "no stall hit a switchover"),
+            (self.stalled_failovers, "no stall hit a failover"),
+            (self.late_promotions, "no promotion was committed late"),
         ];
         uncounted(&wanted)
     }
@@ -198,6 +219,25 @@ impl fmt::Display for Tally {
             self.acked,
             self.restored,
             self.bytes / 1_000,
+        )?;
+        for (act, attempts) in Act::ALL.iter().zip(self.acts) {
+            write!(
+                f,
+                ", {} of {} {}",
+                attempts.succeeded,
+                attempts.asked,
+                act.plural()
+            )?;
+        }
+        write!(
+            f,
+            ", {} unaimed stalls, {} stalled switchovers, {} stalled failovers, {} late promotions, \
+             {} excused losses",
+            self.unaimed_stalls,
+            self.stalled_switchovers,
+            self.stalled_failovers,
+            self.late_promotions,
+            self.excused_losses,
         )?;
         match self.trace {
             0 => Ok(()),

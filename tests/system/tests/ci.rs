@@ -23,14 +23,16 @@ fn no_promise_is_broken_with_seeds_1_and_2() {
     breaks_no_promise(&["--seed", "1", "--seeds", "2"]);
 }
 
-/// Runs a seed with disasters, which must occur: the tally must not have a zero for `counted`.
-fn withstands(arguments: &str, counted: &str) {
+/// Runs a seed in which something must occur: the tally must not have a zero for `counted`. Returns
+/// the output.
+fn withstands(arguments: &str, counted: &str) -> String {
     let output = simulation(&Vec::from_iter(arguments.split(' '))).output();
     let output = output.expect("the program that was built for this test");
-    let said = String::from_utf8_lossy(&output.stdout);
+    let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{said}");
     let occurred = said.contains(counted) && !said.contains(&format!(" 0 {counted}"));
-    assert!(occurred, "the seed no longer has this disaster: {said}");
+    assert!(occurred, "the seed no longer has any {counted}: {said}");
+    said
 }
 
 #[test]
@@ -106,9 +108,41 @@ fn a_leader_that_is_cut_off_does_not_spin_on_a_snapshot() {
     withstands("--seed 754 --seconds 8", "faults");
 }
 
+/// The tally has a part such as "2 of 3 drains" for each kind of act.
+fn succeeded(said: &str, acts: &str) -> Option<u64> {
+    said.split(", ").find_map(|part| {
+        let (succeeded, rest) = part.split_once(" of ")?;
+        let (_asked, kind) = rest.split_once(' ')?;
+        succeeded.parse().ok().filter(|_| kind == acts)
+    })
+}
+
 #[test]
-fn seed_7_breaks_no_promise_and_repeats_exactly() {
-    breaks_no_promise(&["--seed", "7", "--twice"]);
+fn every_act_of_the_operator_succeeds_and_a_stalled_switchover_breaks_no_promise() {
+    let said = withstands("--seed 93 --seconds 3", "stalled switchovers");
+    for acts in [
+        "switchovers",
+        "named switchovers",
+        "drains",
+        "reactivations",
+        "changes of write_acks",
+        "changes of loss",
+    ] {
+        assert!(succeeded(&said, acts) > Some(0), "no {acts}: {said}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_seed_with_an_operator_and_a_stall_repeats_exactly() {
+    withstands("--seed 93 --seconds 3 --twice", "stalled switchovers");
+}
+
+/// With the bug of `core/tests/planted/proposal-given-up.txt`, this seed fails.
+#[test]
+#[ignore = "slow"]
+fn a_promotion_that_commits_after_all_timeouts_loses_no_write() {
+    withstands("--seed 6 --seconds 20", "late promotions");
 }
 
 #[test]

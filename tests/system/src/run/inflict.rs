@@ -72,6 +72,10 @@ impl Run<'_> {
             What::Cut(one, other, state) => self.cut(vec![(one, other, state)], until),
             What::Late(host, most) => self.cut(self.all_of(host, State::Slow(most)), until),
             What::Disaster(ref disaster) => self.strike(disaster, fault.lasts),
+            What::Stall(ref stall) => {
+                self.aim(stall);
+                Ok(())
+            }
             What::HandOver => self.operate(true),
             What::Checkpoint => self.operate(false),
         }
@@ -104,6 +108,11 @@ impl Run<'_> {
         // Kill a store only while all are healthy. Losing every copy of a write would need an
         // operator's decision.
         if stores.is_whole().is_err() || !stores.are_others_seen_complete(node) {
+            return Ok(());
+        }
+        // The same goes for the death of a primary that is alone in sync, as it is after the policy
+        // has become stricter.
+        if self.desk.is_changing_policy.get() || !self.receipts.has_replica_in_sync() {
             return Ok(());
         }
         stores.kill(node);
