@@ -7,10 +7,10 @@
 // Without TLS, no port limits its connections.
 #![cfg_attr(not(feature = "tls"), expect(dead_code))]
 
+use std::cell::OnceCell;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::OnceLock;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -90,31 +90,43 @@ type Later<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
 #[doc(hidden)]
 pub type Accepted = Pin<Box<dyn Stream<Item = io::Result<Box<dyn Wire>>> + Send>>;
 
-/// A network that takes the place of TCP in this process.
+/// A network that takes the place of TCP on the thread of a simulation.
 #[doc(hidden)]
-pub trait Network: Send + Sync {
+pub trait Network {
     /// Listens at an address; port 0 takes a free one. Returns the bound address.
     fn listen(&self, at: SocketAddr) -> Later<(SocketAddr, Accepted)>;
     /// Opens a connection to `HOST:PORT`.
     fn open(&self, to: &str) -> Later<Box<dyn Wire>>;
 }
 
-static SIMULATED: OnceLock<Box<dyn Network>> = OnceLock::new();
-
-/// Replaces TCP with a simulated network for the rest of this process. Call it before the first
-/// listen or connect. Returns false, and changes nothing, if a network was set before.
-#[cfg(feature = "simulation")]
-pub fn simulate(network: Box<dyn Network>) -> bool {
-    SIMULATED.set(network).is_ok()
+thread_local! {
+    static SIMULATED: OnceCell<Box<dyn Network>> = const { OnceCell::new() };
 }
 
-/// Whether this process is a simulation. If so, every task must stay on the runtime that started
+/// Replaces TCP with a simulated network for the rest of this thread's life. Call it before the
+/// first listen or connect.
+///
+/// # Panics
+/// If this thread has a simulated network already.
+#[cfg(feature = "simulation")]
+pub fn simulate(network: Box<dyn Network>) {
+    let is_first = SIMULATED.with(|simulated| simulated.set(network).is_ok());
+    assert!(is_first, "a thread has only one simulated network");
+}
+
+/// Uses this thread's simulated network, if it has one.
+fn simulated<T>(call: impl FnOnce(&dyn Network) -> T) -> Option<T> {
+    let result = SIMULATED.try_with(|network| network.get().map(|network| call(&**network)));
+    result.ok().flatten()
+}
+
+/// Whether this thread runs a simulation. If so, every task must stay on the runtime that started
 /// it. Simulated time advances only there, so a task must not wait for anything outside that
 /// runtime.
 #[must_use]
 #[doc(hidden)]
 pub fn is_simulated() -> bool {
-    SIMULATED.get().is_some()
+    simulated(|_| ()).is_some()
 }
 
 /// Opens a connection without TLS.
@@ -158,13 +170,28 @@ impl Security {
     /// retry is safe.
     pub fn open(&self, to: &str) -> Later<Box<dyn Wire>> {
         let security = self.clone();
-        let opening = match SIMULATED.get() {
-            Some(network) => network.open(to),
+        let opening = match simulated(|network| network.open(to)) {
+            Some(opening) => opening,
             None => Box::pin(open_tcp(to.to_owned())),
         };
         let to = to.to_owned();
         Box::pin(async move { security.secure(to, opening.await?).await })
     }
+}
+
+/// Opens a connection to a program outside the cluster, such as the receiver of a hook. It has no
+/// time limit. Unlike [`Security::open`], it looks the name up each time, and waits for a slow
+/// network as long as the system does.
+///
+/// # Errors
+/// The system's error. No data were sent; a retry is safe.
+pub async fn open_outside(host: &str, port: u16) -> io::Result<Box<dyn Wire>> {
+    if let Some(opening) = simulated(|network| network.open(&format!("{host}:{port}"))) {
+        return opening.await;
+    }
+    let stream = TcpStream::connect((host, port)).await?;
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
 }
 
 /// The addresses of `HOST:PORT`.
@@ -275,10 +302,10 @@ impl Listener {
     /// The system's error. If another process holds the address, a retry succeeds after that
     /// process exits.
     pub async fn bind(at: SocketAddr) -> io::Result<Self> {
-        match SIMULATED.get() {
+        match simulated(|network| network.listen(at)) {
             None => Ok(Self(Kind::Tcp(listen_tcp(at)?))),
-            Some(network) => {
-                let (at, accepted) = network.listen(at).await?;
+            Some(binding) => {
+                let (at, accepted) = binding.await?;
                 Ok(Self(Kind::Simulated(at, accepted)))
             }
         }

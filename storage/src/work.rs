@@ -4,32 +4,30 @@
 //! thread would end at random moments of the simulated time. A simulation can also
 //! [`stall`] the disk under a log, whose writes then stay in their queue until [`resume`].
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinError, block_in_place, spawn_blocking};
-
-static SIMULATED: AtomicBool = AtomicBool::new(false);
 
 /// The writes that wait for a stalled disk.
 type Waiting = Vec<Box<dyn FnOnce()>>;
 
 thread_local! {
+    static SIMULATED: Cell<bool> = const { Cell::new(false) };
     /// The directories that the simulation on this thread has stalled.
     static STALLED: RefCell<BTreeMap<PathBuf, Waiting>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Makes this process run all disk work on the caller's thread from now on. For simulations.
+/// Makes this thread do its disk work itself from now on. For simulations.
 pub fn simulate() {
-    SIMULATED.store(true, Ordering::Relaxed);
+    SIMULATED.set(true);
 }
 
 /// Whether disk work runs on the caller's thread.
 pub(crate) fn is_simulated() -> bool {
-    SIMULATED.load(Ordering::Relaxed)
+    SIMULATED.get()
 }
 
 /// Stalls the log of a data directory, if this thread writes it. For simulations.

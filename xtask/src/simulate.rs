@@ -115,7 +115,7 @@ fn with_real_plan(package: &str) -> Cargo {
 fn test(named: &str) -> Cargo {
     Cargo::new(&["test", "--locked", "--profile", "simulate"])
         .arg("--package")
-        .arg("tenure-core")
+        .arg("tenure-core-tests")
         .arg("--test")
         .arg("integration")
         .only(named)

@@ -11,7 +11,8 @@ use xtask::{ci, source};
 /// Each directory, and the directories that it may depend on, also for builds and tests. A test
 /// that needs more belongs in `tests`.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
-    ("core", &[WORLD]),
+    ("core", &[DICE]),
+    ("core/tests", &["core", WORLD]),
     ("proto/host", &[]),
     ("proto/identity", &["core", "proto/host", GARBLE]),
     ("proto", &["core", "proto/identity", GARBLE]),
@@ -25,6 +26,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "proto/identity",
             "proto",
             "storage",
+            VIRTUAL_TIME,
             GARBLE,
             PORTS,
         ],
@@ -37,7 +39,15 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("server/web", &["core", "client", "server"]),
     (
         "agent",
-        &["core", "proto/host", "proto", "client", GARBLE, PORTS],
+        &[
+            "core",
+            "proto/host",
+            "proto",
+            "client",
+            VIRTUAL_TIME,
+            GARBLE,
+            PORTS,
+        ],
     ),
     (
         "agent/drivers/redis",
@@ -81,6 +91,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "client",
             "server/web",
             "cli/demo",
+            VIRTUAL_TIME,
             GARBLE,
         ],
     ),
@@ -89,6 +100,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("tests/system", EVERYTHING),
     (WORLD, &["core", DICE]),
     (DICE, &[]),
+    (VIRTUAL_TIME, &["proto", "storage"]),
     (GARBLE, &[]),
     (PORTS, &[]),
     ("benches", EVERYTHING),
@@ -101,6 +113,8 @@ const DICE: &str = "tests/dice";
 const GARBLE: &str = "tests/garble";
 /// The model world, for the simulations of the core and of the stores.
 const WORLD: &str = "tests/world";
+/// The simulated clock, network and processes.
+const VIRTUAL_TIME: &str = "tests/virtual-time";
 /// Ports for tests that start servers.
 const PORTS: &str = "tests/free-ports";
 
@@ -125,6 +139,7 @@ const EVERYTHING: &[&str] = &[
     "tests/system",
     WORLD,
     DICE,
+    VIRTUAL_TIME,
     GARBLE,
     PORTS,
     "benches",
@@ -171,7 +186,7 @@ const OWNED: &[(&str, &[&str])] = &[
 
 /// The only crates that the core may depend on. Its tests may also use [`CORE_IN_TESTS`].
 const CORE: &[&str] = &["humantime", "minicbor", "schemars", "serde"];
-const CORE_IN_TESTS: &[&str] = &["proptest", "serde_json", "tenure-world"];
+const CORE_IN_TESTS: &[&str] = &["tenure-dice"];
 
 /// What `core/src/lib.rs` must deny; `core/clippy.toml` says what is disallowed.
 const CORE_DENIES: &[&str] = &[

@@ -172,7 +172,7 @@ mod tests {
     use super::super::row::Row;
     use super::*;
     use std::collections::BTreeMap;
-    use tenure_world::Dice;
+    use tenure_dice::Dice;
 
     #[test]
     fn names_behave_like_an_ordered_map() {

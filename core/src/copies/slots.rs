@@ -155,7 +155,7 @@ impl SlotSet {
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
-    use tenure_world::Dice;
+    use tenure_dice::Dice;
 
     #[test]
     fn slots_behave_like_an_ordered_set() {

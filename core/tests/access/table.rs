@@ -10,7 +10,7 @@ use tenure_core::{
     Returned, Revision, Scope,
 };
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/access/commands.txt");
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/access/commands.txt");
 const LEGEND: &str = "\
 + allowed   - rejected
 Commands about a node or service name those of \"node\" and \"service\". The join token names \"server\" as its author.

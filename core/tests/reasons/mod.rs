@@ -79,7 +79,7 @@ fn blocker(blocker: &Blocker) -> String {
 }
 
 fn path(name: &str) -> String {
-    format!("{}/tests/reasons/{name}.txt", env!("CARGO_MANIFEST_DIR"))
+    format!("{}/reasons/{name}.txt", env!("CARGO_MANIFEST_DIR"))
 }
 
 fn check<T: Serialize + DeserializeOwned + Debug>(name: &str, describe: impl Fn(&T) -> String) {

@@ -17,7 +17,7 @@ const HEADINGS: [&str; 4] = [
 const WIDTH: usize = 100;
 
 fn docs() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
 }
 
 /// The message in lines that a reader need not scroll.

@@ -54,7 +54,7 @@ impl Connection {
     }
 
     pub(super) fn from_simulated(wire: Box<dyn Wire>) -> Self {
-        Self::new(wire, Some(Ipv4Addr::UNSPECIFIED.into()), None)
+        Self::new(wire, Some(Ipv4Addr::LOCALHOST.into()), None)
     }
 
     pub(super) fn admitted(wire: Box<dyn Wire>, entry: Entry) -> Self {

@@ -1,4 +1,4 @@
-//! Replaces the operating system's clocks and random numbers for the simulation's thread.
+//! Gives each host a wall clock, and replaces the operating system's random numbers.
 //!
 //! This module overrides the C library's functions, so the code under test is the production code.
 //! A thread that never called [`begin`] keeps the real ones.
@@ -7,20 +7,18 @@
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
-use std::ffi::{c_int, c_uint, c_void};
+use std::ffi::{c_uint, c_void};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
-use libc::{clockid_t, size_t, ssize_t, timespec};
+use libc::{size_t, ssize_t};
 use tenure_dice::Dice;
+use tenure_virtual_time::clock;
+pub use tenure_virtual_time::clock::{elapsed, set_elapsed};
 use tokio::runtime::{self, Handle};
 
 use crate::hosts::NODES;
 use crate::servers::SERVERS;
 
-/// The start values of the monotonic clock and the wall clock.
-const BEGIN: Duration = Duration::from_secs(100_000);
-const WALL: Duration = Duration::from_secs(1_800_000_000);
 const YEAR_SECONDS: i64 = 365 * 86_400;
 
 /// The wall clock of a server or a node.
@@ -37,13 +35,17 @@ impl WallClock {
             years_wrong: Cell::new(0),
         }
     }
+
+    /// Lets the host's present process read this clock.
+    fn show(&self) {
+        if let Some(runtime) = self.runtime.get() {
+            clock::set_wall_ahead(runtime, self.years_wrong.get() * YEAR_SECONDS);
+        }
+    }
 }
 
 thread_local! {
     static WALL_CLOCKS: [WallClock; SERVERS + NODES] = const { [const { WallClock::right() }; SERVERS + NODES] };
-    static ELAPSED: Cell<Option<Duration>> = const { Cell::new(None) };
-    static ORIGIN: Cell<Option<Instant>> = const { Cell::new(None) };
-    static LOOKING: Cell<bool> = const { Cell::new(false) };
     static DICE: Cell<Option<Dice>> = const { Cell::new(None) };
 }
 
@@ -55,84 +57,23 @@ pub fn begin(seed: u64) {
     let chance = seed ^ 0x7e17_0e51_0a11_0c8d;
     DICE.set(Some(Dice::new(chance)));
     BESIDE.store(chance | 1, Ordering::Relaxed);
-    ELAPSED.set(Some(Duration::ZERO));
-    ORIGIN.set(Some(Instant::now()));
-}
-
-/// Sets the time that this thread's clocks show outside any host's runtime.
-pub fn set_elapsed(elapsed: Duration) {
-    ELAPSED.set(Some(elapsed));
-}
-
-/// The elapsed simulated time, by the clock of the calling host.
-pub fn elapsed() -> Option<Duration> {
-    let outside = ELAPSED.get()?;
-    let origin = ORIGIN.get()?;
-    if LOOKING.replace(true) {
-        return Some(outside);
-    }
-    // Within a host this is the time of its runtime, which goes on between two steps of the
-    // simulation.
-    let now = tokio::time::Instant::now().into_std();
-    LOOKING.set(false);
-    Some(now.saturating_duration_since(origin))
+    clock::begin();
 }
 
 /// Gives the calling runtime the wall clock of `host`. Each start of a host has a new runtime.
 pub fn boot(host: usize) {
-    WALL_CLOCKS.with(|clocks| clocks[host].runtime.set(Some(Handle::current().id())));
+    WALL_CLOCKS.with(|clocks| {
+        clocks[host].runtime.set(Some(Handle::current().id()));
+        clocks[host].show();
+    });
 }
 
 /// Makes the wall clock of `host` wrong by `years`. Its other clocks are not affected.
 pub fn set_wall_clock(host: usize, years: i64) {
-    WALL_CLOCKS.with(|clocks| clocks[host].years_wrong.set(years));
-}
-
-/// When the run began, by the wall clock of the calling host.
-fn wall_at_begin() -> Duration {
-    let Ok(runtime) = Handle::try_current() else {
-        return WALL;
-    };
-    let years = WALL_CLOCKS.with(|clocks| {
-        let own = clocks
-            .iter()
-            .find(|clock| clock.runtime.get() == Some(runtime.id()));
-        own.map_or(0, |clock| clock.years_wrong.get())
+    WALL_CLOCKS.with(|clocks| {
+        clocks[host].years_wrong.set(years);
+        clocks[host].show();
     });
-    Duration::from_secs(WALL.as_secs().saturating_add_signed(years * YEAR_SECONDS))
-}
-
-fn simulated(clock: clockid_t) -> Option<Duration> {
-    ELAPSED.get()?;
-    match clock {
-        libc::CLOCK_MONOTONIC
-        | libc::CLOCK_MONOTONIC_RAW
-        | libc::CLOCK_MONOTONIC_COARSE
-        | libc::CLOCK_BOOTTIME => Some(BEGIN + since_begin()),
-        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => Some(wall_at_begin() + since_begin()),
-        _ => None,
-    }
-}
-
-fn since_begin() -> Duration {
-    elapsed().or_else(|| ELAPSED.get()).unwrap_or_default()
-}
-
-#[unsafe(no_mangle)]
-unsafe extern "C" fn clock_gettime(clock: clockid_t, into: *mut timespec) -> c_int {
-    match simulated(clock) {
-        Some(time) => {
-            let time = timespec {
-                tv_sec: libc::time_t::try_from(time.as_secs()).unwrap_or(0),
-                tv_nsec: libc::c_long::from(time.subsec_nanos() as i32),
-            };
-            // SAFETY: the caller passes a valid pointer to a `timespec`.
-            unsafe { into.write(time) };
-            0
-        }
-        // SAFETY: the same call, bypassing the C library.
-        None => unsafe { libc::syscall(libc::SYS_clock_gettime, clock, into) as c_int },
-    }
 }
 
 #[unsafe(no_mangle)]

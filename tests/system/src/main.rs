@@ -99,9 +99,6 @@ fn one(arguments: &Arguments) -> ExitCode {
         let log = tracing_subscriber::fmt().with_ansi(false);
         log.with_writer(std::io::stdout).init();
     }
-    tenure_storage::work::simulate();
-    let first = tenure_proto::net::simulate(Box::new(network::Simulated));
-    assert!(first, "there is one simulated network");
     let chosen = arguments.disasters.clone();
     let plan = Plan {
         seed: arguments.seed,
@@ -122,10 +119,14 @@ fn one(arguments: &Arguments) -> ExitCode {
     }
 }
 
-/// Runs a plan on a thread of its own, which has the simulated clocks.
+/// Runs a plan on a thread of its own, which has the simulated clocks and network.
 fn simulated(plan: Plan) -> Result<tally::Tally, String> {
     let thread = std::thread::Builder::new().name("simulation".to_owned());
-    let running = thread.spawn(move || run::run(&plan));
+    let running = thread.spawn(move || {
+        tenure_storage::work::simulate();
+        tenure_proto::net::simulate(Box::new(network::Simulated));
+        run::run(&plan)
+    });
     let running = running.map_err(|why| format!("no thread: {why}"))?;
     match running.join() {
         Ok(ended) => ended,

@@ -82,7 +82,8 @@ impl Checks {
     /// # Errors
     /// When the build fails, for example because a bug does not compile.
     pub fn build(directory: &Path) -> Result<Self, String> {
-        let said = cargo(directory, &["test", "--no-run", "--package", "tenure-core"])?;
+        let packages = ["--package=tenure-core", "--package=tenure-core-tests"];
+        let said = cargo(directory, &[&["test", "--no-run"][..], &packages].concat())?;
         let directory = &directory
             .canonicalize()
             .map_err(|error| error.to_string())?;
@@ -91,7 +92,7 @@ impl Checks {
                 .map(|path| directory.join(path))
                 .ok_or_else(|| format!("cargo did not say where the tests of {of} are:\n{said}"))
         };
-        let integration = program("tests/main.rs")?;
+        let integration = program("main.rs")?;
         let (_, listed) = output(Command::new(&integration).arg("--list"), false)?;
         let names = listed
             .lines()

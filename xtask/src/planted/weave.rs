@@ -138,7 +138,7 @@ mod planted {{
     )
 }
 
-/// The manifest of a workspace with the core alone.
+/// The manifest of a workspace with the core and its tests alone.
 fn alone(manifest: &str) -> String {
     let kept = manifest
         .lines()
@@ -146,7 +146,7 @@ fn alone(manifest: &str) -> String {
     let mut lines: Vec<&str> = Vec::new();
     for line in kept {
         lines.push(if line.starts_with("members") {
-            "members = [\"core\"]"
+            "members = [\"core\", \"core/tests\"]"
         } else {
             line
         });
@@ -236,6 +236,9 @@ mod unit {
     fn the_core_stands_alone() {
         let manifest = "[workspace]\nmembers = [\"core\", \"x\"]\ndefault-members = [\"x\"]\n";
         let alone = alone(manifest);
-        assert!(alone.starts_with("[workspace]\nmembers = [\"core\"]\n\n[profile.test]"));
+        assert!(
+            alone
+                .starts_with("[workspace]\nmembers = [\"core\", \"core/tests\"]\n\n[profile.test]")
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Transcripts of the protocol, stored beside this file. There is one for each row of the evidence
 //! table, and for each way to move or keep a primary.
 //!
-//! `TENURE_TRANSCRIPTS=write cargo test -p tenure-core transcripts` rewrites them. A changed
+//! `TENURE_TRANSCRIPTS=write cargo test -p tenure-core-tests transcripts` rewrites them. A changed
 //! transcript means a changed protocol: read the difference before you commit.
 
 mod cases;
@@ -29,7 +29,7 @@ nN: an agent's action on its instance, and when the instance may take writes. =:
 ";
 
 fn directory() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/failover/transcripts")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("failover/transcripts")
 }
 
 fn transcript(case: &Case) -> String {
