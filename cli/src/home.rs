@@ -37,7 +37,7 @@ impl Home {
     /// for others.
     pub fn find() -> Self {
         if let Some(dir) =
-            std::env::var_os("TENURE_DIR").and_then(|dir| std::path::absolute(dir).ok())
+            crate::surroundings::tenure_dir().and_then(|dir| std::path::absolute(dir).ok())
         {
             return Self {
                 config: dir.clone(),
@@ -89,7 +89,7 @@ impl Home {
     /// Fails if this machine's files belong to root, and the user has none of their own.
     pub fn require_rights(&self) -> Result<(), CommandError> {
         let is_elsewhere =
-            std::env::var_os("TENURE_DIR").is_some() || rustix::process::geteuid().is_root();
+            crate::surroundings::tenure_dir().is_some() || rustix::process::geteuid().is_root();
         if is_elsewhere
             || self.server().exists()
             || self.agent().exists()

@@ -21,13 +21,18 @@ mod pages_tests;
 mod proxy;
 mod run;
 mod signals;
+mod surroundings;
 mod units;
 
 use clap::FromArgMatches;
 use commands::Cli;
 use context::Context;
 use exit::{CommandError, Exit};
+use futures::future::LocalBoxFuture;
+use std::path::PathBuf;
 use std::process::ExitCode;
+#[doc(hidden)]
+pub use surroundings::Printed;
 
 /// Runs the command that the process's arguments name, and returns its exit code.
 #[must_use]
@@ -37,22 +42,49 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(why) => return usage(&why),
     };
+    let out = output::Out::new(cli.global.json);
+    let ended = runtime(cli.threads()).and_then(|runtime| runtime.block_on(execute(cli)));
+    report(out, ended).into()
+}
+
+/// Runs a command on the caller's runtime, for tests in virtual time, and returns its exit code
+/// and its output. `directory` stands in for `TENURE_DIR`, and the global options take no values
+/// from the environment. This does not suit the commands that run until a signal stops them.
+#[doc(hidden)]
+#[must_use]
+pub fn run_embedded(
+    arguments: Vec<String>,
+    directory: PathBuf,
+) -> LocalBoxFuture<'static, (u8, Printed)> {
+    Box::pin(surroundings::replaced(directory, async {
+        let parser = commands::parser().mut_args(|argument| argument.env(None));
+        let matches = parser.no_binary_name(true).try_get_matches_from(arguments);
+        let exit = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+            Ok(cli) => report(output::Out::new(cli.global.json), execute(cli).await),
+            Err(why) => report(
+                output::Out::new(false),
+                Err(CommandError::invalid(why.render())),
+            ),
+        };
+        exit.code()
+    }))
+}
+
+async fn execute(cli: Cli) -> Result<Exit, CommandError> {
     let context = Context::new(cli.global.clone());
-    let threads = cli.threads();
-    let run = async {
-        let ended = commands::run(cli, &context).await;
-        context.finish().await;
-        ended
-    };
-    match runtime(threads).and_then(|runtime| runtime.block_on(run)) {
-        Ok(exit) => exit.into(),
-        Err(failure) => {
-            if failure.exit != Exit::Ok {
-                context.out.failure(&failure);
-            }
-            failure.exit.into()
+    let ended = commands::run(cli, &context).await;
+    context.finish().await;
+    ended
+}
+
+/// Prints why a command has failed, if it has, and returns its exit code.
+fn report(out: output::Out, ended: Result<Exit, CommandError>) -> Exit {
+    ended.unwrap_or_else(|failure| {
+        if failure.exit != Exit::Ok {
+            out.failure(&failure);
         }
-    }
+        failure.exit
+    })
 }
 
 fn runtime(threads: Option<usize>) -> Result<tokio::runtime::Runtime, CommandError> {

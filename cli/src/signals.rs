@@ -40,6 +40,23 @@ impl Stop {
     }
 }
 
+/// Waits for SIGINT or SIGTERM, for a command that must tidy up first. No signal is missed after
+/// this call.
+///
+/// # Errors
+/// When the system refuses; a retry cannot help.
+pub fn interrupt() -> Result<impl Future<Output = ()>, CommandError> {
+    // Within a test, a handler would keep Ctrl-C from ending the whole test program.
+    let is_own_process = !crate::surroundings::are_replaced();
+    let stop = is_own_process.then(|| Stop::new(false)).transpose()?;
+    Ok(async {
+        match stop {
+            Some(mut stop) => _ = stop.next().await,
+            None => std::future::pending().await,
+        }
+    })
+}
+
 /// Receives SIGUSR2: another version of this process takes over. No signal is missed after
 /// [`Upgrade::new`].
 pub struct Upgrade(Signal);

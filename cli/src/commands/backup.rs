@@ -316,12 +316,12 @@ async fn open_source(
 async fn drill(backup: Backup, keys: &KeySource, context: &Context) -> Result<Exit, CommandError> {
     let contents = Contents::of(&backup);
     // The directory gets the CA's key, so it must be deleted after an interrupt too.
-    let mut stop = crate::signals::Stop::new(false)?;
+    let interrupt = crate::signals::interrupt()?;
     let directory = tempfile::TempDir::with_prefix("tenure-drill-").map_err(CommandError::local)?;
     let data = directory.path().join("server");
     let restored = tokio::select! {
         restored = RestorePlan::drill(backup, keys, &data) => restored.map_err(CommandError::fatal)?,
-        _ = stop.next() => return Err(CommandError::fatal("the drill was interrupted, and has changed nothing")),
+        () = interrupt => return Err(CommandError::fatal("the drill was interrupted, and has changed nothing")),
     };
     directory.close().map_err(CommandError::local)?;
     let mut report = what_comes_back(&restored, keys.is_new);

@@ -10,8 +10,9 @@ pub use bar::Bar;
 pub use escape::escape;
 
 use crate::exit::{CommandError, Exit};
+use crate::surroundings;
 use serde::Serialize;
-use std::io::{self, IsTerminal, Write};
+use std::io;
 
 /// Longer lines are hard to read, however wide the terminal is.
 const PARAGRAPH_WIDTH_MAX: usize = 110;
@@ -100,13 +101,13 @@ impl Out {
             format!("error: {}", escape::lines(sentence))
         };
         // If stderr is not writable, the exit code alone reports the failure.
-        let _ = writeln!(io::stderr().lock(), "{text}");
+        let _ = surroundings::print_to_stderr(&text);
     }
 }
 
 /// Prints a line to stderr that is not part of the answer, such as a progress message.
 pub fn remark(text: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", escape(text));
+    let _ = surroundings::print_to_stderr(&escape(text));
 }
 
 /// The text of a cell whose value may be missing.
@@ -135,8 +136,7 @@ pub fn raw(text: &str) -> Result<(), CommandError> {
 }
 
 fn write_line(text: &str) -> Result<(), CommandError> {
-    let mut stdout = io::stdout().lock();
-    match writeln!(stdout, "{text}").and_then(|()| stdout.flush()) {
+    match surroundings::print(text) {
         Ok(()) => Ok(()),
         // The reader has closed the pipe, as `head` does after its last line. That is not an error.
         Err(why) if why.kind() == io::ErrorKind::BrokenPipe => {
@@ -149,10 +149,9 @@ fn write_line(text: &str) -> Result<(), CommandError> {
 }
 
 fn terminal_width() -> Option<u16> {
-    let stdout = io::stdout();
-    if !stdout.is_terminal() {
+    if !surroundings::stdout_is_terminal() {
         return None;
     }
-    let size = rustix::termios::tcgetwinsize(&stdout).ok()?;
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
     (size.ws_col > 0).then_some(size.ws_col)
 }
