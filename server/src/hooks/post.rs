@@ -8,7 +8,6 @@ use std::sync::Arc;
 use hyper::Request;
 use hyper::header::{self, HeaderName, HeaderValue};
 use tenure_proto::net::{self, Wire};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::ring};
@@ -43,14 +42,13 @@ async fn exchange(target: Post, host: &str, body: String) -> Result<(), Failure>
         Ok::<_, Failure>((request(&target, body)?, tls))
     });
     let (request, tls) = prepared.await??;
-    let plain = TcpStream::connect((host, port)).await?;
-    plain.set_nodelay(true)?;
+    let plain = net::open_outside(host, port).await?;
     let stream: Box<dyn Wire> = match tls {
         Some(tls) => Box::new(
             tls.connect(ServerName::try_from(host.to_owned())?, plain)
                 .await?,
         ),
-        None => Box::new(plain),
+        None => plain,
     };
     match net::request(stream, request).await?.status {
         status if status.is_success() => Ok(()),
