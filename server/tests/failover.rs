@@ -1,18 +1,16 @@
 //! Requests about primaries that a server refuses.
 
 use crate::support::{Cluster, eventually};
+use tenure_proto::net::Channel;
 use tenure_proto::refusal::refusal;
 use tenure_proto::v1::{self, admin_client::AdminClient, refusal::Reason};
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 const SERVICE: &str = "redis-server";
 
 async fn admin(cluster: &Cluster, server: u64) -> AdminClient<Channel> {
     let api = cluster.running[&server].api_addr();
-    AdminClient::connect(format!("http://{api}"))
-        .await
-        .expect("an API")
+    AdminClient::new(crate::support::channel(api).await)
 }
 
 /// Retries a call until it gets an answer or a permanent refusal. On a busy machine, leaders change
@@ -77,49 +75,53 @@ async fn receipts(cluster: &Cluster, server: u64) -> Vec<v1::Receipt> {
     answer.expect("receipts").receipts
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_names_the_leader_instead_of_moving_primaries() {
-    let cluster = Cluster::formed(3).await;
-    // Retry, because the leadership may move meanwhile.
-    eventually("a follower names the leader", || async {
-        let leader = cluster.leader().await;
-        let mut other = admin(&cluster, leader % 3 + 1).await;
-        let answers = [
-            other.failover(failover_to(1)).await.map(drop),
-            other.explain(explain()).await.map(drop),
-            other.what_if(lost(1)).await.map(drop),
-        ];
-        let named = |answer: &Result<(), Status>| {
-            let message = answer.as_ref().err().and_then(refusal)?;
-            let leader = message.leader.as_ref().map(|leader| leader.id)?;
-            (message.reason() == Reason::NotLeader).then_some(leader)
-        };
-        let named: Vec<Option<u64>> = answers.iter().map(named).collect();
-        (named == [Some(leader); 3]).then_some(())
-    })
-    .await;
-    cluster.stop_all().await;
+#[test]
+fn a_follower_names_the_leader_instead_of_moving_primaries() {
+    tenure_virtual_time::run(async || {
+        let cluster = Cluster::formed(3).await;
+        // Retry, because the leadership may move meanwhile.
+        eventually("a follower names the leader", || async {
+            let leader = cluster.leader().await;
+            let mut other = admin(&cluster, leader % 3 + 1).await;
+            let answers = [
+                other.failover(failover_to(1)).await.map(drop),
+                other.explain(explain()).await.map(drop),
+                other.what_if(lost(1)).await.map(drop),
+            ];
+            let named = |answer: &Result<(), Status>| {
+                let message = answer.as_ref().err().and_then(refusal)?;
+                let leader = message.leader.as_ref().map(|leader| leader.id)?;
+                (message.reason() == Reason::NotLeader).then_some(leader)
+            };
+            let named: Vec<Option<u64>> = answers.iter().map(named).collect();
+            (named == [Some(leader); 3]).then_some(())
+        })
+        .await;
+        cluster.stop_all().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_names_and_invalid_requests_are_refused() {
-    let cluster = Cluster::formed(1).await;
-    let ask = |mut admin: AdminClient<Channel>| async move { admin.explain(explain()).await };
-    let refused = asked(&cluster, None, ask).await;
-    let refused = refused.expect_err("no such service");
-    assert_eq!(reason(&refused), Reason::NotFound, "{refused}");
-    let ask = |mut admin: AdminClient<Channel>| async move { admin.what_if(lost(99)).await };
-    let refused = asked(&cluster, None, ask).await.expect_err("no such node");
-    assert_eq!(reason(&refused), Reason::NotFound, "{refused}");
-    let ask = |mut admin: AdminClient<Channel>| async move {
-        let long = v1::FailoverRequest {
-            reason: "x".repeat(600),
-            ..failover_to(1)
+#[test]
+fn unknown_names_and_invalid_requests_are_refused() {
+    tenure_virtual_time::run(async || {
+        let cluster = Cluster::formed(1).await;
+        let ask = |mut admin: AdminClient<Channel>| async move { admin.explain(explain()).await };
+        let refused = asked(&cluster, None, ask).await;
+        let refused = refused.expect_err("no such service");
+        assert_eq!(reason(&refused), Reason::NotFound, "{refused}");
+        let ask = |mut admin: AdminClient<Channel>| async move { admin.what_if(lost(99)).await };
+        let refused = asked(&cluster, None, ask).await.expect_err("no such node");
+        assert_eq!(reason(&refused), Reason::NotFound, "{refused}");
+        let ask = |mut admin: AdminClient<Channel>| async move {
+            let long = v1::FailoverRequest {
+                reason: "x".repeat(600),
+                ..failover_to(1)
+            };
+            admin.failover(long).await
         };
-        admin.failover(long).await
-    };
-    let refused = asked(&cluster, None, ask).await.expect_err("too long");
-    assert_eq!(reason(&refused), Reason::Invalid, "{refused}");
-    assert_eq!(receipts(&cluster, 1).await, []);
-    cluster.stop_all().await;
+        let refused = asked(&cluster, None, ask).await.expect_err("too long");
+        assert_eq!(reason(&refused), Reason::Invalid, "{refused}");
+        assert_eq!(receipts(&cluster, 1).await, []);
+        cluster.stop_all().await;
+    });
 }

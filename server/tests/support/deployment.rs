@@ -7,8 +7,8 @@ use tenure_core::{
     Command, CopiesPolicy, Endpoint, Millis, NodeId, NodeRef, Outcome, Policy, RejectCode,
     ServiceName,
 };
+use tenure_proto::net::Channel;
 use tenure_proto::v1::{self, copies_client::CopiesClient};
-use tonic::transport::Channel;
 
 pub const SERVICE: &str = "git-server";
 
@@ -65,9 +65,7 @@ pub async fn deployment(cluster: &Cluster, nodes: u64, policy: Policy) -> Vec<Me
 
 pub async fn copies_at(cluster: &Cluster, server: u64) -> CopiesClient<Channel> {
     let api = cluster.running[&server].api_addr();
-    CopiesClient::connect(format!("http://{api}"))
-        .await
-        .expect("an API")
+    CopiesClient::new(super::channel(api).await)
 }
 
 pub async fn copies(cluster: &Cluster) -> CopiesClient<Channel> {

@@ -46,7 +46,7 @@ impl Session {
     /// Opens a session, or returns the refusal.
     pub async fn open(api: &str, first: v1::MemberMessage) -> Result<Session, Status> {
         let endpoint = Endpoint::from_shared(format!("http://{api}")).expect("an address");
-        let channel = endpoint.connect().await;
+        let channel = tenure_proto::net::connect(&endpoint).await;
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
         let (beats, queued) = mpsc::channel(64);
         beats.try_send(first).expect("room");

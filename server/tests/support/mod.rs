@@ -1,17 +1,20 @@
-//! Servers in one process, over loopback.
+//! Servers within the test. They run in virtual time if the test does.
 #![allow(dead_code, missing_docs)]
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tenure_core::{Command, Envelope, NodeName, Note, Outcome, ServerId, Timestamp};
 use tenure_free_ports::free_port;
-use tenure_server::{Consensus, Peer, Running, Server, ServerConfig};
+use tenure_proto::net::{self, Channel};
+use tenure_server::{Consensus, Peer, Running, Server, ServerConfig, StartError};
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
+use tenure_virtual_time::Process;
 
 pub mod deployment;
 pub mod member;
@@ -34,10 +37,48 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(
     }
 }
 
+/// A running server. Dropping it is a crash.
+pub struct Started {
+    running: Running,
+    /// In virtual time a server has no threads of its own, so this owns its tasks.
+    process: Option<Process>,
+}
+
+impl Started {
+    pub async fn new(config: ServerConfig) -> Result<Self, StartError> {
+        let process = tenure_virtual_time::is_running().then(|| Process::start(None));
+        let running = match &process {
+            Some(process) => process.call(Server::start(config)).await?,
+            None => Server::start(config).await?,
+        };
+        Ok(Self { running, process })
+    }
+
+    pub async fn shutdown(self) {
+        self.running.shutdown().await;
+        drop(self.process);
+    }
+}
+
+impl Deref for Started {
+    type Target = Running;
+
+    fn deref(&self) -> &Running {
+        &self.running
+    }
+}
+
+/// Connects to the API of a server.
+pub async fn channel(api: impl std::fmt::Display) -> Channel {
+    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{api}"));
+    let connected = net::connect(&endpoint.expect("an address")).await;
+    connected.expect("an API")
+}
+
 pub struct Cluster {
     dir: TempDir,
     pub peers: Vec<Peer>,
-    pub running: BTreeMap<u64, Running>,
+    pub running: BTreeMap<u64, Started>,
     pub extra: String,
 }
 
@@ -89,14 +130,14 @@ impl Cluster {
     /// Starts a server of the list.
     pub async fn start(&mut self, id: u64) {
         let me = self.peers[usize::try_from(id - 1).expect("small")].clone();
-        let running = Server::start(self.config(id, &me)).await.expect("starts");
+        let running = Started::new(self.config(id, &me)).await.expect("starts");
         self.running.insert(id, running);
     }
 
     /// Starts a server that waits to be added.
     pub async fn start_joining(&mut self, id: u64) -> Peer {
         let me = peer(id);
-        let running = Server::start(self.config(id, &me)).await.expect("starts");
+        let running = Started::new(self.config(id, &me)).await.expect("starts");
         self.running.insert(id, running);
         me
     }
