@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tenure_client::pledge::{PledgeListener, PledgeSender};
-use tenure_client::runner::{Control, Link, Runner, RunnerParts, SharedState};
+use tenure_client::runner::{Control, Link, Runner, RunnerParts, SharedState, StateSaver};
 use tenure_client::store::Reconciler;
 use tenure_core::agent::{PersistentService, PersistentState, Start};
 use tenure_core::store::{Observation, Observed, StoreRequest};
@@ -105,6 +105,32 @@ impl Link for FakeLink {
     }
 }
 
+/// The agent's writer works on a thread in real time, which virtual time would leave behind. So in
+/// virtual time, each save has succeeded or failed before the runner goes on.
+struct PacedWriter(StateWriter);
+
+impl StateSaver for PacedWriter {
+    fn keep(&mut self, kept: PersistentState) -> u64 {
+        let number = self.0.keep(kept);
+        if tenure_virtual_time::is_running() {
+            self.0.is_kept(number, BOUND);
+        }
+        number
+    }
+
+    fn is_kept(&self, number: u64, within: Duration) -> bool {
+        self.0.is_kept(number, within)
+    }
+
+    fn progress(&mut self) -> impl Future<Output = ()> + Send {
+        self.0.progress()
+    }
+
+    fn error(&self) -> Option<String> {
+        self.0.error()
+    }
+}
+
 fn start(kept: &PersistentState) -> Start {
     Start {
         member: member(1),
@@ -169,7 +195,7 @@ impl Rig {
                 beats: beat,
                 grants: granted,
             },
-            saver: StateWriter::start(write).unwrap(),
+            saver: PacedWriter(StateWriter::start(write).unwrap()),
             reconcilers: [(service(), reconciler)].into(),
             books: BTreeMap::new(),
             questions: setup.questions,
