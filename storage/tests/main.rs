@@ -6,6 +6,5 @@ mod log_crash;
 mod log_damage;
 mod log_garbage;
 mod log_store;
-mod log_suite;
 mod store;
 mod suite;

@@ -26,9 +26,10 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for Sto
 
 #[test]
 fn openraft_suite_passes_on_the_real_store() {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
+    // The suite sleeps for a second after each purge, for stores that purge in the background.
+    tokio::runtime::Builder::new_current_thread()
         .enable_all()
+        .start_paused(true)
         .build()
         .expect("runtime")
         .block_on(Suite::test_all(Stores))
