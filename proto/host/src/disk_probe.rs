@@ -58,8 +58,12 @@ impl DiskProbe {
     /// Why the disk takes no writes now. None if it does. Never waits for the disk.
     #[must_use]
     pub fn error(&self) -> Option<String> {
+        self.error_at(Instant::now())
+    }
+
+    fn error_at(&self, now: Instant) -> Option<String> {
         let progress = self.0.borrow();
-        match progress.began.map(|began| began.elapsed()) {
+        match progress.began.map(|began| now.duration_since(began)) {
             Some(waited) if waited >= HANGS_AFTER => {
                 Some(format!("it has hung for {} s", waited.as_secs()))
             }
@@ -82,10 +86,11 @@ fn write(directory: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn first_error(probe: &DiskProbe) -> String {
+    /// The first error that the probe would report if it were asked `ahead` from now.
+    fn first_error(probe: &DiskProbe, ahead: Duration) -> String {
         let look = |_| {
             std::thread::sleep(Duration::from_millis(50));
-            probe.error()
+            probe.error_at(Instant::now() + ahead)
         };
         (0..1_000).find_map(look).expect("an error")
     }
@@ -96,10 +101,10 @@ mod tests {
         write(directory.path()).unwrap();
         assert_eq!(directory.path().read_dir().unwrap().count(), 0);
         let missing = DiskProbe::start(directory.path().join("missing"));
-        assert!(first_error(&missing).contains("No such file"));
+        assert!(first_error(&missing, Duration::ZERO).contains("No such file"));
 
         let (_release, released) = std::sync::mpsc::channel::<()>();
         let hanging = DiskProbe::with(move || released.recv().map_err(io::Error::other));
-        assert!(first_error(&hanging).contains("hung"));
+        assert!(first_error(&hanging, HANGS_AFTER).contains("hung"));
     }
 }
