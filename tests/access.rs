@@ -1,4 +1,4 @@
-//! Secure clusters of real processes: authentication, authorization, and the reach of stolen keys.
+//! Secure clusters: authentication, authorization, and the reach of stolen keys.
 #![allow(clippy::print_stdout, reason = "figures are read in the tests' output")]
 
 mod crowds;

@@ -18,6 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
+use crate::simulated::simulate;
 use crate::stores::deployment::{Kind as _, Plan, node};
 use crate::stores::memory::{Append, Memory};
 
@@ -89,75 +90,78 @@ async fn the_loss_of_the_leader_moves_no_primary() {
     deployment.finish(load).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
-    let mut deployment = Deployment::unattended(Plan {
-        more_servers: 2,
-        ..Plan::default()
-    })
-    .await;
-    deployment.start_agent(1).await;
-    let ada = deployment
-        .servers
-        .admin
-        .enrol(AccessRole::Operator, "ada", &[])
+#[test]
+fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
+    simulate(async || {
+        let mut deployment = Deployment::unattended(Plan {
+            more_servers: 2,
+            ..Plan::default()
+        })
         .await;
-    let options = Options::default().with_credentials(Some(ada.expect("a credentials file")));
-    let apis = deployment.servers.apis.iter().map(ToString::to_string);
-    let admin = tenure_client::Client::new(apis, options)
-        .expect("a client")
-        .admin();
-    let first = FailoverOptions::default()
-        .with_to(Some(node(1)))
-        .with_reason(Note::new("the first").expect("short"));
-    let choose = async || {
-        admin
-            .failover(&deployment.service, first.clone())
-            .await
-            .ok()
-    };
-    let epoch = deployment.until("the first primary", choose).await.epoch;
-    assert_eq!(deployment.receipt(epoch).await.account.cause, Cause::First);
-    let history = admin.history(0, Consistency::Linearizable).await;
-    let history = history.expect("the history");
-    let mut by_leader = history
-        .iter()
-        .filter(|entry| entry.actor.as_str() == "controller");
-    let is_named =
-        by_leader.any(|entry| entry.reason.as_str() == "user ada from 127.0.0.1: the first");
-    assert!(is_named, "{history:?}");
-
-    // The primary has no replica yet.
-    let refused = deployment.switchover(None).await.expect_err("blocked");
-    assert!(
-        refused
-            .blocked()
-            .is_some_and(|blocked| blocked.code.is_some()),
-        "{refused}"
-    );
-    let (_, forecasts) = admin.what_if_lost(&node(1)).await.expect("a forecast");
-    assert!(
-        matches!(&forecasts[..], [forecast] if forecast.decision.is_err()),
-        "{forecasts:?}"
-    );
-
-    deployment.start_agent(2).await;
-    deployment.in_sync(&[1, 2]).await;
-    let second = deployment.switchover_when_possible(None).await;
-    deployment.receipt(second).await;
-    for api in &deployment.servers.apis {
-        let endpoint = Endpoint::from_shared(format!("http://{api}")).expect("an address");
-        let mut one = AdminClient::new(deployment.servers.admin.security().connect_lazy(&endpoint));
-        let shown = one
-            .receipts(tenure_proto::v1::ReceiptsRequest::default())
+        deployment.start_agent(1).await;
+        let ada = deployment
+            .servers
+            .admin
+            .enrol(AccessRole::Operator, "ada", &[])
             .await;
-        let shown = shown.expect("receipts").into_inner().receipts;
-        assert_eq!(
-            Vec::from_iter(shown.iter().map(|receipt| receipt.epoch)),
-            [2, 1]
+        let options = Options::default().with_credentials(Some(ada.expect("a credentials file")));
+        let apis = deployment.servers.apis.iter().map(ToString::to_string);
+        let admin = tenure_client::Client::new(apis, options)
+            .expect("a client")
+            .admin();
+        let first = FailoverOptions::default()
+            .with_to(Some(node(1)))
+            .with_reason(Note::new("the first").expect("short"));
+        let choose = async || {
+            admin
+                .failover(&deployment.service, first.clone())
+                .await
+                .ok()
+        };
+        let epoch = deployment.until("the first primary", choose).await.epoch;
+        assert_eq!(deployment.receipt(epoch).await.account.cause, Cause::First);
+        let history = admin.history(0, Consistency::Linearizable).await;
+        let history = history.expect("the history");
+        let mut by_leader = history
+            .iter()
+            .filter(|entry| entry.actor.as_str() == "controller");
+        let is_named =
+            by_leader.any(|entry| entry.reason.as_str() == "user ada from 127.0.0.1: the first");
+        assert!(is_named, "{history:?}");
+
+        // The primary has no replica yet.
+        let refused = deployment.switchover(None).await.expect_err("blocked");
+        assert!(
+            refused
+                .blocked()
+                .is_some_and(|blocked| blocked.code.is_some()),
+            "{refused}"
         );
-    }
-    deployment.stop().await;
+        let (_, forecasts) = admin.what_if_lost(&node(1)).await.expect("a forecast");
+        assert!(
+            matches!(&forecasts[..], [forecast] if forecast.decision.is_err()),
+            "{forecasts:?}"
+        );
+
+        deployment.start_agent(2).await;
+        deployment.in_sync(&[1, 2]).await;
+        let second = deployment.switchover_when_possible(None).await;
+        deployment.receipt(second).await;
+        for api in &deployment.servers.apis {
+            let endpoint = Endpoint::from_shared(format!("http://{api}")).expect("an address");
+            let mut one =
+                AdminClient::new(deployment.servers.admin.security().connect_lazy(&endpoint));
+            let shown = one
+                .receipts(tenure_proto::v1::ReceiptsRequest::default())
+                .await;
+            let shown = shown.expect("receipts").into_inner().receipts;
+            assert_eq!(
+                Vec::from_iter(shown.iter().map(|receipt| receipt.epoch)),
+                [2, 1]
+            );
+        }
+        deployment.stop().await;
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,20 +175,23 @@ async fn a_primary_without_servers_and_pledges_stops_in_time() {
     deployment.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_leaves_hands_over_first() {
-    let mut deployment = Deployment::start().await;
-    let (primary, epoch) = deployment.primary().await;
-    assert!(
-        deployment.agent(primary).leave(BOUND).await,
-        "it hands over"
-    );
-    let (next, _) = deployment.serves_after(epoch).await;
-    assert_ne!(next, primary);
-    deployment.stop_agent(primary).await;
-    let takes_it = async || (deployment.write(next).await == Outcome::Acknowledged).then_some(());
-    eventually("a replica follows the successor", takes_it).await;
-    deployment.stop().await;
+#[test]
+fn a_node_that_leaves_hands_over_first() {
+    simulate(async || {
+        let mut deployment = Deployment::start().await;
+        let (primary, epoch) = deployment.primary().await;
+        assert!(
+            deployment.agent(primary).leave(BOUND).await,
+            "it hands over"
+        );
+        let (next, _) = deployment.serves_after(epoch).await;
+        assert_ne!(next, primary);
+        deployment.stop_agent(primary).await;
+        let takes_it =
+            async || (deployment.write(next).await == Outcome::Acknowledged).then_some(());
+        eventually("a replica follows the successor", takes_it).await;
+        deployment.stop().await;
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -228,22 +235,24 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
     deployment.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_agent_sets_the_endpoint_of_its_instance() {
-    let mut deployment = Deployment::start().await;
-    deployment.stop_agent(3).await;
-    let elsewhere = SocketAddr::from(([127, 0, 0, 1], 9));
-    let agent = deployment
-        .other_agent(deployment.agent_config(3), elsewhere)
+#[test]
+fn the_agent_sets_the_endpoint_of_its_instance() {
+    simulate(async || {
+        let mut deployment = Deployment::start().await;
+        deployment.stop_agent(3).await;
+        let elsewhere = SocketAddr::from(([127, 0, 0, 1], 9));
+        let agent = deployment
+            .other_agent(deployment.agent_config(3), elsewhere)
+            .await;
+        eventually("the cluster has the new endpoint", async || {
+            let mut instances = deployment.resolved().await?.instances.into_iter();
+            let own = instances.find(|instance| instance.node.0 == 3)?;
+            (own.endpoint.as_str() == "127.0.0.1:9").then_some(())
+        })
         .await;
-    eventually("the cluster has the new endpoint", async || {
-        let mut instances = deployment.resolved().await?.instances.into_iter();
-        let own = instances.find(|instance| instance.node.0 == 3)?;
-        (own.endpoint.as_str() == "127.0.0.1:9").then_some(())
-    })
-    .await;
-    agent.stop().await.expect("the agent stops");
-    deployment.stop().await;
+        agent.stop().await.expect("the agent stops");
+        deployment.stop().await;
+    });
 }
 
 fn extra_node() -> NodeSpec {
@@ -257,58 +266,62 @@ fn extra_node() -> NodeSpec {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_a_changed_weight_joins_once() {
-    let deployment = Deployment::unattended(Plan::default()).await;
-    let mut spec = extra_node();
-    let first = join(&deployment.client, &spec)
-        .await
-        .expect("it joins")
-        .member;
-    (spec.former, spec.weight) = (Some(first), Some(7));
-    let second = timeout(BOUND, join(&deployment.client, &spec)).await;
-    let second = second.expect("the update is accepted").expect("it joins");
-    assert_eq!(second.member.incarnation, first.incarnation.next());
-    deployment.stop().await;
+#[test]
+fn a_node_with_a_changed_weight_joins_once() {
+    simulate(async || {
+        let deployment = Deployment::unattended(Plan::default()).await;
+        let mut spec = extra_node();
+        let first = join(&deployment.client, &spec)
+            .await
+            .expect("it joins")
+            .member;
+        (spec.former, spec.weight) = (Some(first), Some(7));
+        let second = timeout(BOUND, join(&deployment.client, &spec)).await;
+        let second = second.expect("the update is accepted").expect("it joins");
+        assert_eq!(second.member.incarnation, first.incarnation.next());
+        deployment.stop().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_nodes_incarnation_grows_although_the_servers_have_lost_its_last_join() {
-    let deployment = Deployment::unattended(Plan::default()).await;
-    let (client, ops) = (&deployment.client, deployment.client.ops());
-    let mut spec = extra_node();
-    let mut lost = join(client, &spec).await.expect("it joins").member;
-    lost.incarnation.0 = Era(1).floor() + 5;
-    spec.former = Some(lost);
+#[test]
+fn a_nodes_incarnation_grows_although_the_servers_have_lost_its_last_join() {
+    simulate(async || {
+        let deployment = Deployment::unattended(Plan::default()).await;
+        let (client, ops) = (&deployment.client, deployment.client.ops());
+        let mut spec = extra_node();
+        let mut lost = join(client, &spec).await.expect("it joins").member;
+        lost.incarnation.0 = Era(1).floor() + 5;
+        spec.former = Some(lost);
 
-    let ahead = join(client, &spec).await.expect("it goes on").member;
-    assert_eq!(ahead.incarnation, lost.incarnation.next());
+        let ahead = join(client, &spec).await.expect("it goes on").member;
+        assert_eq!(ahead.incarnation, lost.incarnation.next());
 
-    let registrar = Registrar {
-        client: client.clone(),
-        member: ahead,
-        name: spec.name,
-        instances: Vec::new(),
-        session_states: None,
-        waits_for_placement: false,
-        is_ephemeral: false,
-    };
-    let (publish, mut problems) = tokio::sync::watch::channel(Vec::new());
-    let registering = tokio::spawn(registrar.run(move |found| {
-        publish.send_replace(found.to_vec());
-        match found {
-            [] => ControlFlow::Break(()),
-            _ => ControlFlow::Continue(()),
-        }
-    }));
-    let advice = [RegistrationProblem::JoinedLaterRestore(Era(1))];
-    let advised = timeout(BOUND, problems.wait_for(|problems| *problems == advice)).await;
-    drop(advised.expect("advice").expect("the registrar runs"));
+        let registrar = Registrar {
+            client: client.clone(),
+            member: ahead,
+            name: spec.name,
+            instances: Vec::new(),
+            session_states: None,
+            waits_for_placement: false,
+            is_ephemeral: false,
+        };
+        let (publish, mut problems) = tokio::sync::watch::channel(Vec::new());
+        let registering = tokio::spawn(registrar.run(move |found| {
+            publish.send_replace(found.to_vec());
+            match found {
+                [] => ControlFlow::Break(()),
+                _ => ControlFlow::Continue(()),
+            }
+        }));
+        let advice = [RegistrationProblem::JoinedLaterRestore(Era(1))];
+        let advised = timeout(BOUND, problems.wait_for(|problems| *problems == advice)).await;
+        drop(advised.expect("advice").expect("the registrar runs"));
 
-    ops.confirm_recovery(Some(Era(1))).await.expect("era 2");
-    let registered = timeout(BOUND, registering).await;
-    registered
-        .expect("the servers take it back")
-        .expect("no panic");
-    deployment.stop().await;
+        ops.confirm_recovery(Some(Era(1))).await.expect("era 2");
+        let registered = timeout(BOUND, registering).await;
+        registered
+            .expect("the servers take it back")
+            .expect("no panic");
+        deployment.stop().await;
+    });
 }

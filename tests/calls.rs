@@ -1,5 +1,6 @@
 //! Calls on a stream mean the same as plain calls.
 
+use crate::simulated::simulate;
 use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt};
 use tenure_core::{Command, PeersPolicy, Policy, ServiceName};
@@ -57,62 +58,66 @@ fn reason(status: &Status) -> Option<Reason> {
     refusal(status).map(|refusal| refusal.reason())
 }
 
-#[tokio::test]
-async fn each_call_gets_its_own_answer_also_beyond_the_limits_of_the_stream() {
-    let place = tempfile::tempdir().expect("a directory");
-    let mut servers = Servers::new(Options::servers(1), place.path()).await;
+#[test]
+fn each_call_gets_its_own_answer_also_beyond_the_limits_of_the_stream() {
+    simulate(async || {
+        let place = tempfile::tempdir().expect("a directory");
+        let mut servers = Servers::new(Options::servers(1), place.path()).await;
 
-    let calls = opened(channel(servers.apis[0], &servers.admin.security())).await;
-    let names: Vec<_> = (0..CALLS_MAX + 20).map(|at| format!("s{at}")).collect();
-    for added in join_all(names.iter().map(|name| calls.execute(add(name)))).await {
-        added.expect("added once");
-    }
-    let found = join_all(names.iter().map(|name| calls.resolve(resolve(name)))).await;
-    for (name, found) in names.iter().zip(found) {
-        assert_eq!(
-            &found.expect("found").service.expect("a service").name,
-            name
-        );
-    }
-    let again = calls.execute(add("s0")).await.expect_err("it exists");
-    assert_eq!(reason(&again), Some(Reason::Rejected));
-    let large = calls.resolve(resolve(&"x ".repeat(CALL_BYTES_MAX))).await;
-    assert_eq!(reason(&large.expect_err("no name")), Some(Reason::Invalid));
-    assert!(calls.is_open());
-    servers.stop_all().await;
-    eventually("the end of the stream", async || {
-        (!calls.is_open()).then_some(())
-    })
-    .await;
+        let calls = opened(channel(servers.apis[0], &servers.admin.security())).await;
+        let names: Vec<_> = (0..CALLS_MAX + 20).map(|at| format!("s{at}")).collect();
+        for added in join_all(names.iter().map(|name| calls.execute(add(name)))).await {
+            added.expect("added once");
+        }
+        let found = join_all(names.iter().map(|name| calls.resolve(resolve(name)))).await;
+        for (name, found) in names.iter().zip(found) {
+            assert_eq!(
+                &found.expect("found").service.expect("a service").name,
+                name
+            );
+        }
+        let again = calls.execute(add("s0")).await.expect_err("it exists");
+        assert_eq!(reason(&again), Some(Reason::Rejected));
+        let large = calls.resolve(resolve(&"x ".repeat(CALL_BYTES_MAX))).await;
+        assert_eq!(reason(&large.expect_err("no name")), Some(Reason::Invalid));
+        assert!(calls.is_open());
+        servers.stop_all().await;
+        eventually("the end of the stream", async || {
+            (!calls.is_open()).then_some(())
+        })
+        .await;
+    });
 }
 
-#[tokio::test]
-async fn a_bad_call_fails_alone_and_a_large_one_ends_the_stream() {
-    let place = tempfile::tempdir().expect("a directory");
-    let mut servers = Servers::new(Options::servers(1), place.path()).await;
-    let call = |(method, bytes): (&str, usize)| v1::Call {
-        id: 1,
-        method: format!("/tenure.v1.{method}"),
-        request: vec![0xff; bytes].into(),
-    };
-    let calls = [
-        ("Discovery/Watch", 0),
-        ("Calls/Exchange", 0),
-        ("Admin/Execute", 9),
-        ("Admin/Execute", CALL_BYTES_MAX),
-    ];
-    let mut client = CallsClient::new(channel(servers.apis[0], &servers.admin.security()));
-    let answers = client.exchange(stream::iter(calls.map(call))).await;
-    let mut answers = answers.expect("a stream").into_inner();
-    for _ in 0..3 {
-        let answer = answers.message().await.expect("open").expect("an answer");
-        assert_ne!(answer.code, 0);
-    }
-    assert_eq!(
-        answers.message().await.expect_err("too large").code(),
-        Code::OutOfRange
-    );
-    servers.stop_all().await;
+#[test]
+fn a_bad_call_fails_alone_and_a_large_one_ends_the_stream() {
+    simulate(async || {
+        let place = tempfile::tempdir().expect("a directory");
+        let mut servers = Servers::new(Options::servers(1), place.path()).await;
+        let call = |(method, bytes): (&str, usize)| v1::Call {
+            id: 1,
+            method: format!("/tenure.v1.{method}"),
+            request: vec![0xff; bytes].into(),
+        };
+        let calls = [
+            ("Discovery/Watch", 0),
+            ("Calls/Exchange", 0),
+            ("Admin/Execute", 9),
+            ("Admin/Execute", CALL_BYTES_MAX),
+        ];
+        let mut client = CallsClient::new(channel(servers.apis[0], &servers.admin.security()));
+        let answers = client.exchange(stream::iter(calls.map(call))).await;
+        let mut answers = answers.expect("a stream").into_inner();
+        for _ in 0..3 {
+            let answer = answers.message().await.expect("open").expect("an answer");
+            assert_ne!(answer.code, 0);
+        }
+        assert_eq!(
+            answers.message().await.expect_err("too large").code(),
+            Code::OutOfRange
+        );
+        servers.stop_all().await;
+    });
 }
 
 /// A fake server that ends its stream after the first call. The field is its last message, if any.

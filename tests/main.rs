@@ -1,4 +1,5 @@
-//! Tests that need several crates. Most start servers, and keep time.
+//! Tests that need several crates. Most start servers, either in virtual time (see
+//! `simulated.rs`) or as real processes.
 #![allow(missing_docs)]
 
 mod access;
@@ -10,6 +11,7 @@ mod breakages;
 mod calls;
 mod chaos;
 mod copies;
+mod demo;
 mod linearizable;
 mod logs;
 mod many_services;
@@ -22,6 +24,7 @@ mod operator;
 mod ports;
 mod protos;
 mod redis;
+mod simulated;
 mod stores;
 mod terminal;
 mod watches;

@@ -1,12 +1,11 @@
 //! Machines with a directory and a wall clock of their own, on which the command line runs.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 use tempfile::TempDir;
 use testkit::ports::free_ports;
-use testkit::process::Process;
+use testkit::process::{Process, ProcessError};
 
 use super::identities::{WAIT, tenure};
 
@@ -44,38 +43,39 @@ impl Machine {
         }
     }
 
-    /// The arguments for the program `env` that run `tenure` with this command line on this
-    /// machine.
-    fn command(&self, line: &str) -> Vec<String> {
-        let mut words = vec![
-            "-i".to_owned(),
-            format!("TENURE_DIR={}", self.dir.path().display()),
-        ];
+    /// The whole environment of `tenure` on this machine.
+    fn variables(&self) -> Vec<(&'static str, String)> {
+        let mut variables = vec![("TENURE_DIR", self.dir.path().display().to_string())];
         if self.ahead != 0 || self.sync_ms != 0 {
-            let library = self.dir.path().join("clock.so");
-            if !library.exists() {
-                let source = concat!(env!("CARGO_MANIFEST_DIR"), "/access/clock.c");
-                let built = Command::new("cc")
-                    .args(["-shared", "-fPIC", source, "-o"])
-                    .arg(&library)
-                    .status();
-                assert!(built.expect("a C compiler").success());
+            variables.push(("CLOCK_AHEAD", self.ahead.to_string()));
+            variables.push(("SYNC_MS", self.sync_ms.to_string()));
+            if !tenure_virtual_time::is_running() {
+                variables.push(("LD_PRELOAD", self.clock_library()));
             }
-            words.push(format!("CLOCK_AHEAD={}", self.ahead));
-            words.push(format!("SYNC_MS={}", self.sync_ms));
-            words.push(format!("LD_PRELOAD={}", library.display()));
         }
-        words.push(tenure().display().to_string());
-        words.extend(line.split_whitespace().map(str::to_owned));
-        words
+        variables
+    }
+
+    /// The library that gives a real process this machine's clock and disk.
+    fn clock_library(&self) -> String {
+        let library = self.dir.path().join("clock.so");
+        if !library.exists() {
+            let source = concat!(env!("CARGO_MANIFEST_DIR"), "/access/clock.c");
+            let built = Command::new("cc")
+                .args(["-shared", "-fPIC", source, "-o"])
+                .arg(&library)
+                .status();
+            assert!(built.expect("a C compiler").success());
+        }
+        library.display().to_string()
     }
 
     /// The standard output of a command that succeeds, or all that it printed.
-    pub fn try_run(&self, line: &str) -> Result<String, String> {
-        let output = Command::new("env")
-            .args(self.command(line))
-            .output()
-            .expect("it runs");
+    pub async fn try_run(&self, line: &str) -> Result<String, String> {
+        let mut command = Command::new(tenure());
+        command.env_clear().envs(self.variables());
+        command.args(line.split_whitespace());
+        let output = testkit::process::output(command).await;
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         if output.status.success() {
             return Ok(said);
@@ -83,16 +83,16 @@ impl Machine {
         Err(said + &String::from_utf8_lossy(&output.stderr))
     }
 
-    #[track_caller]
-    pub fn run(&self, line: &str) -> String {
+    pub async fn run(&self, line: &str) -> String {
         self.try_run(line)
+            .await
             .unwrap_or_else(|said| panic!("tenure {line}: {said}"))
     }
 
     /// Waits until a command prints these words, whatever its exit code is.
     pub async fn until(&self, line: &str, words: &str) {
         let check = async || {
-            let said = self.try_run(line).unwrap_or_else(|said| said);
+            let said = self.try_run(line).await.unwrap_or_else(|said| said);
             said.contains(words).then_some(()).ok_or(said)
         };
         let seen = WAIT
@@ -104,7 +104,7 @@ impl Machine {
     }
 
     /// Runs `init` or `join` with ports that are free.
-    pub fn set_up(&self, line: &str) -> String {
+    pub async fn set_up(&self, line: &str) -> String {
         // The command also uses `port + 1`, which is not reserved. A unique address, derived from
         // `port`, prevents a collision.
         let port = free_ports(1).expect("a port")[0];
@@ -113,25 +113,41 @@ impl Machine {
             port / 250,
             port % 250 + 1
         ))
+        .await
     }
 
     /// Starts `server` or `agent`, and replaces this machine's running process.
     pub fn start(&mut self, what: &str) {
         self.daemon = None;
-        let line = format!("{what} --config {}/{what}.toml", self.dir.path().display());
-        let mut daemon = Process::new(
-            what,
-            Path::new("env"),
-            self.command(&line),
-            self.dir.path().join("log"),
-        );
+        let config = self.dir.path().join(format!("{what}.toml"));
+        let words = [what, "--config", &config.to_string_lossy()].map(str::to_owned);
+        let mut daemon = Process::new(what, &tenure(), words.into(), self.dir.path().join("log"))
+            .without_env("")
+            .with_env(self.variables());
         daemon.start().expect("it starts");
         self.daemon = Some(daemon);
     }
 
+    /// Starts the server, which must stop, and returns all that it has logged.
+    pub async fn start_in_vain(&mut self) -> String {
+        self.daemon = None;
+        std::fs::write(self.dir.path().join("log"), "").expect("an empty log");
+        self.start("server");
+        self.wait_for_failure().await
+    }
+
+    /// Waits until the server has stopped with an error, and returns its log.
+    pub async fn wait_for_failure(&mut self) -> String {
+        let daemon = self.daemon.as_mut().expect("a server");
+        let ended = WAIT.eventually("the end of the server", async || daemon.check().err());
+        let ended = ended.await;
+        assert!(matches!(ended, ProcessError::Ended { status, .. } if !status.success()));
+        daemon.log()
+    }
+
     /// Makes this machine a cluster of one.
     pub async fn found(mut self) -> Self {
-        self.set_up("init prod-1");
+        self.set_up("init prod-1").await;
         self.start("server");
         self.until("access who", " valid ").await;
         self

@@ -153,6 +153,7 @@ async fn a_server_an_agent_and_its_storage_nodes_go_on_with_released_files() {
 }
 
 #[tokio::test]
+#[ignore = "starts processes"]
 async fn a_released_backup_is_restored() {
     let restore = r"rm -r server server.toml
         tenure restore cluster.backup --passphrase-file password --address 10.0.0.1 --yes

@@ -20,6 +20,7 @@ use tenure_server::Backup;
 use super::identities::{WAIT, client, endpoint, findings, node_of, refused, says, service};
 use super::machines::Machine;
 use super::raw;
+use crate::simulated::simulate;
 
 const OUT: &str = "is no longer part of the cluster";
 
@@ -40,24 +41,25 @@ impl Machine {
     }
 
     /// Invites and joins a node or a user.
-    fn identity(&self, kind: &str, name: &str, options: &str) -> Credentials {
+    async fn identity(&self, kind: &str, name: &str, options: &str) -> Credentials {
         let (token, file) = (
-            self.run(&format!("invite {kind} {name} {options}")),
+            self.run(&format!("invite {kind} {name} {options}")).await,
             self.path(name),
         );
-        self.run(&format!("join {token} --out {}", file.display()));
+        self.run(&format!("join {token} --out {}", file.display()))
+            .await;
         Credentials::load(file).expect("a file")
     }
 
     /// Takes a backup, and returns the arguments that name it.
-    fn backup(&self) -> String {
+    async fn take_backup(&self) -> String {
         tenure_host::secret::write(&self.path("passphrase"), b"six words").expect("written");
         let source = format!(
             "{} --passphrase-file {}",
             self.path("backup").display(),
             self.path("passphrase").display()
         );
-        self.run(&format!("backup {source}"));
+        self.run(&format!("backup {source}")).await;
         source
     }
 
@@ -77,11 +79,8 @@ impl Machine {
     }
 
     async fn stops_with(&mut self, words: &str) {
-        let daemon = self.daemon.as_mut().expect("a server");
-        WAIT.eventually("the end of the server", async || daemon.check().err())
-            .await;
-        says(fs::read_to_string(self.path("log")).expect("a log"), words);
-        refused(self.try_run("server"), words);
+        says(self.wait_for_failure().await, words);
+        says(self.start_in_vain().await, words);
     }
 }
 
@@ -93,68 +92,77 @@ struct Stolen {
     revoked: Credentials,
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn no_stolen_key_gains_anything_before_during_or_after_a_restore() {
-    let mut server = Machine::new().found().await;
-    add_silent_agent(&server).await;
-    let ann = server.identity("user", "ann", "--role admin");
-    let stolen = Stolen {
-        keys: [
-            server.identity("user", "rita", "--role reader"),
-            server.identity("user", "shop", "--role service"),
-            server.identity("user", "otto", "--role operator"),
-            server.identity("node", "spare-1", ""),
-            server.identity("node", "spare-2", ""),
-        ],
-        forged: forge_successor(&server, &ann),
-        revoked: server.identity("user", "early", "--role admin"),
-    };
-    server.run("access revoke user early");
-    let late = server.identity("user", "late", "--role reader");
-    let token = server.run("invite user friend --role admin");
-    let source = server.backup();
-    server.run("access revoke user late");
-    fs::copy(ann.path(), server.path("old")).expect("a copy");
-    let old = Credentials::load(server.path("old")).expect("a file");
-    for _ in 0..2 {
-        client(&ann).access().renew(true).await.expect("renewed");
-    }
-    gain_nothing(&server, &stolen, Era(0)).await;
-    assert!(!works(&old).await && !works(&late).await);
-    Machine::new().run(&format!("join {token}"));
+#[test]
+fn no_stolen_key_gains_anything_before_during_or_after_a_restore() {
+    simulate(async || {
+        let mut server = Machine::new().found().await;
+        add_silent_agent(&server).await;
+        let ann = server.identity("user", "ann", "--role admin").await;
+        let stolen = Stolen {
+            keys: [
+                server.identity("user", "rita", "--role reader").await,
+                server.identity("user", "shop", "--role service").await,
+                server.identity("user", "otto", "--role operator").await,
+                server.identity("node", "spare-1", "").await,
+                server.identity("node", "spare-2", "").await,
+            ],
+            forged: forge_successor(&server, &ann),
+            revoked: server.identity("user", "early", "--role admin").await,
+        };
+        server.run("access revoke user early").await;
+        let late = server.identity("user", "late", "--role reader").await;
+        let token = server.run("invite user friend --role admin").await;
+        let source = server.take_backup().await;
+        server.run("access revoke user late").await;
+        fs::copy(ann.path(), server.path("old")).expect("a copy");
+        let old = Credentials::load(server.path("old")).expect("a file");
+        for _ in 0..2 {
+            client(&ann).access().renew(true).await.expect("renewed");
+        }
+        gain_nothing(&server, &stolen, Era(0)).await;
+        assert!(!works(&old).await && !works(&late).await);
+        Machine::new().run(&format!("join {token}")).await;
 
-    server.daemon = None;
-    says(
-        server.run(&format!("restore {source} --yes --json")),
-        "user late (reader)",
-    );
-    server.start("server");
-    server.until("status", "[restore-waiting]").await;
-    gain_nothing(&server, &stolen, Era(1)).await;
-    server.until("status", "[restore-waiting]").await;
-    assert!(works(&old).await && works(&late).await);
-    refused(
-        server.try_run(&format!("backup {source} --deadline 1s")),
-        "have not accepted it yet",
-    );
-    server.run("access set user ann role=operator");
-    assert!(works(&ann).await, "the renewed key is readmitted");
-    assert!(!works(&old).await);
-    refused(
-        Machine::new().try_run(&format!("join {token}")),
-        "join token",
-    );
+        server.daemon = None;
+        says(
+            server.run(&format!("restore {source} --yes --json")).await,
+            "user late (reader)",
+        );
+        server.start("server");
+        server.until("status", "[restore-waiting]").await;
+        gain_nothing(&server, &stolen, Era(1)).await;
+        server.until("status", "[restore-waiting]").await;
+        assert!(works(&old).await && works(&late).await);
+        refused(
+            server
+                .try_run(&format!("backup {source} --deadline 1s"))
+                .await,
+            "have not accepted it yet",
+        );
+        server.run("access set user ann role=operator").await;
+        assert!(works(&ann).await, "the renewed key is readmitted");
+        assert!(!works(&old).await);
+        refused(
+            Machine::new().try_run(&format!("join {token}")).await,
+            "join token",
+        );
 
-    server.run("cluster confirm-recovery");
-    goes_away(&server, "[restore-waiting]").await;
-    gain_nothing(&server, &stolen, Era(1)).await;
-    assert!(!works(&old).await && works(&late).await);
-    assert!(Machine::new().try_run(&format!("join {token}")).is_err());
-    for who in ["node spare-1", "node spare-2", "user late"] {
-        server.run(&format!("access revoke {who}"));
-    }
-    assert!(!works(&late).await);
-    goes_away(&server, "[claim-unproven]").await;
+        server.run("cluster confirm-recovery").await;
+        goes_away(&server, "[restore-waiting]").await;
+        gain_nothing(&server, &stolen, Era(1)).await;
+        assert!(!works(&old).await && works(&late).await);
+        assert!(
+            Machine::new()
+                .try_run(&format!("join {token}"))
+                .await
+                .is_err()
+        );
+        for who in ["node spare-1", "node spare-2", "user late"] {
+            server.run(&format!("access revoke {who}")).await;
+        }
+        assert!(!works(&late).await);
+        goes_away(&server, "[claim-unproven]").await;
+    });
 }
 
 async fn works(key: &Credentials) -> bool {
@@ -174,8 +182,8 @@ async fn goes_away(server: &Machine, code: &str) {
 
 /// Adds an instance whose agent never answers, so that a restore has to wait.
 async fn add_silent_agent(server: &Machine) {
-    server.run("service add web kind=peers");
-    let node = node_of(&server.identity("node", "web-1", "--services web"));
+    server.run("service add web kind=peers").await;
+    let node = node_of(&server.identity("node", "web-1", "--services web").await);
     let mut report = Report {
         health: Health::Healthy,
         ..Report::default()
@@ -286,52 +294,64 @@ async fn gain_nothing(server: &Machine, stolen: &Stolen, era: Era) {
     assert_eq!(status.expect("a status").header.revision.era(), era);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_changed_backup_is_refused_with_the_passphrase_and_with_the_key() {
-    let mut server = Machine::new().found().await;
-    let rita = server.identity("user", "rita", "--role reader").principal();
-    let (source, file) = (server.backup(), server.path("backup"));
-    says(
-        server.run(&format!("restore {source} --drill")),
-        "The drill has passed",
-    );
-    refused(
-        server.try_run(&format!("restore {} --drill", file.display())),
-        "You will need a copy of access/ca.pem",
-    );
-    server.run("node add still-alive");
-    server.daemon = None;
-
-    let Backup {
-        mut label,
-        mut state,
-        ..
-    } = Backup::read(&file).expect("a backup");
-    let mut identity = (*state.access().identities[&rita]).clone();
-    identity.rights.role = AccessRole::Admin;
-    state.put(Record::Access(AccessRecord::Identity(identity.into())));
-    for words in ["was changed after it was written", "has no passphrase"] {
-        let forged = label
-            .clone()
-            .encode_backup(state.clone(), |_, _| Ok(()))
-            .expect("encoded");
-        fs::write(&file, forged.concat()).expect("written");
-        for command in ["backup --check", "restore --drill", "restore --yes"] {
-            refused(server.try_run(&format!("{command} {source}")), words);
-        }
-        refused(
-            server.try_run(&format!("restore --yes {}", file.display())),
-            "was not signed",
-        );
+#[test]
+fn a_changed_backup_is_refused_with_the_passphrase_and_with_the_key() {
+    simulate(async || {
+        let mut server = Machine::new().found().await;
+        let rita = server
+            .identity("user", "rita", "--role reader")
+            .await
+            .principal();
+        let (source, file) = (server.take_backup().await, server.path("backup"));
         says(
-            server.run(&format!("backup --check {}", file.display())),
-            "cannot tell",
+            server.run(&format!("restore {source} --drill")).await,
+            "The drill has passed",
         );
-        label.keys.clear();
-    }
+        refused(
+            server
+                .try_run(&format!("restore {} --drill", file.display()))
+                .await,
+            "You will need a copy of access/ca.pem",
+        );
+        server.run("node add still-alive").await;
+        server.daemon = None;
+
+        let Backup {
+            mut label,
+            mut state,
+            ..
+        } = Backup::read(&file).expect("a backup");
+        let mut identity = (*state.access().identities[&rita]).clone();
+        identity.rights.role = AccessRole::Admin;
+        state.put(Record::Access(AccessRecord::Identity(identity.into())));
+        for words in ["was changed after it was written", "has no passphrase"] {
+            let forged = label
+                .clone()
+                .encode_backup(state.clone(), |_, _| Ok(()))
+                .expect("encoded");
+            fs::write(&file, forged.concat()).expect("written");
+            for command in ["backup --check", "restore --drill", "restore --yes"] {
+                refused(server.try_run(&format!("{command} {source}")).await, words);
+            }
+            refused(
+                server
+                    .try_run(&format!("restore --yes {}", file.display()))
+                    .await,
+                "was not signed",
+            );
+            says(
+                server
+                    .run(&format!("backup --check {}", file.display()))
+                    .await,
+                "cannot tell",
+            );
+            label.keys.clear();
+        }
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts processes"]
 async fn a_server_without_its_directory_gives_a_backup_that_restores_all_settings() {
     let mut old = Machine::new().found().await;
     let port = old.spare_port();
@@ -343,14 +363,18 @@ async fn a_server_without_its_directory_gives_a_backup_that_restores_all_setting
     ));
     old.start("server");
     old.until("history", "settings").await;
-    old.run(&format!("join {}", old.run("invite user ann --role admin")));
+    old.run(&format!(
+        "join {}",
+        old.run("invite user ann --role admin").await
+    ))
+    .await;
     fs::remove_dir_all(old.path("server")).expect("deleted");
     let ann = client(&Credentials::load(old.path("credentials.pem")).expect("a file"));
     refused(
         ann.admin().checkpoint(tenure_client::Target::Any).await,
         "the checkpoint was not written",
     );
-    let source = old.backup();
+    let source = old.take_backup().await;
     old.until("status", "[data-directory-lost]").await;
     assert!(
         !String::from_utf8_lossy(&fs::read(old.path("backup")).expect("a file"))
@@ -360,10 +384,12 @@ async fn a_server_without_its_directory_gives_a_backup_that_restores_all_setting
     let _never_written = fs::remove_dir_all(&backups);
 
     let (mut new, mut second) = (Machine::new(), Machine::new());
-    new.set_up(&format!("restore {source} --yes"));
+    new.set_up(&format!("restore {source} --yes")).await;
     new.start("server");
     new.until("access who", " valid ").await;
-    second.set_up(&format!("join {}", new.run("invite server")));
+    second
+        .set_up(&format!("join {}", new.run("invite server").await))
+        .await;
     second.start("server");
     for machine in [&new, &second] {
         WAIT.eventually("the DNS port", async || {
@@ -371,179 +397,210 @@ async fn a_server_without_its_directory_gives_a_backup_that_restores_all_setting
         })
         .await;
     }
-    new.run("pause --cluster --reason test");
+    new.run("pause --cluster --reason test").await;
     WAIT.eventually("the hook and a backup", async || {
         (paged.exists() && backups.exists()).then_some(())
     })
     .await;
 
-    WAIT.eventually("the removal", async || new.try_run("raft remove 102").ok())
-        .await;
+    WAIT.eventually("the removal", async || {
+        new.try_run("raft remove 102").await.ok()
+    })
+    .await;
     second.stops_with(OUT).await;
     refused(
-        second.try_run(&format!("join {}", new.run("invite server"))),
+        second
+            .try_run(&format!("join {}", new.run("invite server").await))
+            .await,
         OUT,
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_server_without_its_key_does_not_start() {
-    let mut server = Machine::new().found().await;
-    server.daemon = None;
-    for file in ["credentials.pem", "ca.pem"] {
-        fs::remove_file(server.path("server/access").join(file)).expect("deleted");
+#[test]
+fn a_server_without_its_key_does_not_start() {
+    simulate(async || {
+        let mut server = Machine::new().found().await;
+        server.daemon = None;
+        for file in ["credentials.pem", "ca.pem"] {
+            fs::remove_file(server.path("server/access").join(file)).expect("deleted");
+            server.start("server");
+            server.stops_with("credentials.pem is missing").await;
+        }
+    });
+}
+
+#[test]
+fn a_lagging_server_replaces_no_newer_backup() {
+    simulate(async || {
+        let server = Machine::new().found().await;
+        server.take_backup().await;
+        let Backup {
+            mut label, state, ..
+        } = Backup::read(&server.path("backup")).expect("a backup");
+        server.run("node add later").await;
+        server.take_backup().await;
+        label.may_be_stale = true;
+        let mut new = tenure_server::NewBackup::create(&server.path("backup")).expect("a file");
+        new.write(
+            &label
+                .encode_backup(state, |_, _| Ok(()))
+                .expect("encoded")
+                .concat(),
+        )
+        .expect("written");
+        refused(new.finish(drop), "The file was kept");
+    });
+}
+
+#[test]
+fn a_new_ca_replaces_the_configured_one_and_the_plan_names_a_way_back_to_the_old_one() {
+    simulate(async || {
+        const WARNING: &str = "This server has the key of a CA that the backup does not know";
+        let mut server = Machine::new().found().await;
+        let (keys, stolen) = (
+            server.path("server/access/ca.pem"),
+            server.path("stolen.pem"),
+        );
+        let source = server.take_backup().await;
+        server.daemon = None;
+        assert!(
+            !server
+                .run(&format!("restore {source} --yes --json"))
+                .await
+                .contains(WARNING)
+        );
+        fs::copy(&keys, &stolen).expect("a copy");
+        server.configure(&format!("access.ca_file = {stolen:?}"));
+        server
+            .run(&format!("restore {source} --new-ca --yes"))
+            .await;
         server.start("server");
-        server.stops_with("credentials.pem is missing").await;
-    }
+        server.until("access who", " valid ").await;
+        let [keys, stolen] = [keys, stolen].map(|path| fs::read_to_string(path).expect("a key"));
+        assert!(!keys.contains(&stolen));
+
+        server.daemon = None;
+        says(
+            server.run(&format!("restore {source} --yes --json")).await,
+            WARNING,
+        );
+    });
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lagging_server_replaces_no_newer_backup() {
-    let server = Machine::new().found().await;
-    server.backup();
-    let Backup {
-        mut label, state, ..
-    } = Backup::read(&server.path("backup")).expect("a backup");
-    server.run("node add later");
-    server.backup();
-    label.may_be_stale = true;
-    let mut new = tenure_server::NewBackup::create(&server.path("backup")).expect("a file");
-    new.write(
-        &label
-            .encode_backup(state, |_, _| Ok(()))
-            .expect("encoded")
-            .concat(),
-    )
-    .expect("written");
-    refused(new.finish(drop), "The file was kept");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_ca_replaces_the_configured_one_and_the_plan_names_a_way_back_to_the_old_one() {
-    const WARNING: &str = "This server has the key of a CA that the backup does not know";
-    let mut server = Machine::new().found().await;
-    let (keys, stolen) = (
-        server.path("server/access/ca.pem"),
-        server.path("stolen.pem"),
-    );
-    let source = server.backup();
-    server.daemon = None;
-    assert!(
-        !server
-            .run(&format!("restore {source} --yes --json"))
-            .contains(WARNING)
-    );
-    fs::copy(&keys, &stolen).expect("a copy");
-    server.configure(&format!("access.ca_file = {stolen:?}"));
-    server.run(&format!("restore {source} --new-ca --yes"));
-    server.start("server");
-    server.until("access who", " valid ").await;
-    let [keys, stolen] = [keys, stolen].map(|path| fs::read_to_string(path).expect("a key"));
-    assert!(!keys.contains(&stolen));
-
-    server.daemon = None;
-    says(
-        server.run(&format!("restore {source} --yes --json")),
-        WARNING,
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_directory_does_not_pass_for_a_backup() {
-    let mut server = Machine::new().found().await;
-    let (source, file) = (server.backup(), server.path("backup"));
-    server.daemon = None;
-    fs::remove_file(&file).expect("deleted");
-    fs::rename(server.path("server"), &file).expect("moved");
-    for command in ["restore --drill", "restore --yes"] {
-        for source in [source.clone(), file.display().to_string()] {
+#[test]
+fn a_directory_does_not_pass_for_a_backup() {
+    simulate(async || {
+        let mut server = Machine::new().found().await;
+        let (source, file) = (server.take_backup().await, server.path("backup"));
+        server.daemon = None;
+        fs::remove_file(&file).expect("deleted");
+        fs::rename(server.path("server"), &file).expect("moved");
+        for command in ["restore --drill", "restore --yes"] {
+            for source in [source.clone(), file.display().to_string()] {
+                refused(
+                    server.try_run(&format!("{command} {source}")).await,
+                    "is a directory, not a backup",
+                );
+            }
             refused(
-                server.try_run(&format!("{command} {source}")),
-                "is a directory, not a backup",
+                server
+                    .try_run(&format!("{command} {source} --directory"))
+                    .await,
+                "the passphrase proves nothing",
             );
         }
-        refused(
-            server.try_run(&format!("{command} {source} --directory")),
-            "the passphrase proves nothing",
-        );
-    }
-    server.run(&format!("restore --yes --directory {}", file.display()));
+        server
+            .run(&format!("restore --yes --directory {}", file.display()))
+            .await;
+    });
+}
+
+#[test]
+fn of_two_backups_to_one_path_neither_takes_the_file_of_the_other() {
+    simulate(async || {
+        let server = Machine::new().found().await;
+        server.take_backup().await;
+        let bytes = fs::read(server.path("backup")).expect("a file");
+        let file = server.path("twice");
+        let [mut first, mut second] =
+            [(); 2].map(|()| tenure_server::NewBackup::create(&file).expect("a file"));
+        first.write(&bytes).expect("written");
+        first
+            .finish(drop)
+            .expect_err("the second attempt has replaced it");
+        second.write(&bytes).expect("written");
+        second
+            .finish(drop)
+            .expect("the first attempt has left it alone");
+    });
+}
+
+#[test]
+fn a_saved_backup_ends_the_warning() {
+    simulate(async || {
+        let mut server = Machine::new().found().await;
+        server.ahead = 2 * 86_400;
+        server.start("server");
+        server.until("status", "has never been backed up").await;
+        server.take_backup().await;
+        goes_away(&server, "[backup-overdue]").await;
+
+        server.run("access ca rotate").await;
+        server.until("status", "older than the rotation").await;
+        server
+            .run(&format!("backup {}", server.path("after").display()))
+            .await;
+        goes_away(&server, "[backup-overdue]").await;
+    });
+}
+
+#[test]
+fn a_backup_that_began_before_a_rotation_does_not_count_as_after_it() {
+    simulate(async || {
+        let server = Machine::new().found().await;
+        let minute_ago = SystemTime::now() - Duration::from_secs(60);
+        let began = minute_ago.duration_since(UNIX_EPOCH).expect("after 1970");
+        server.run("access ca rotate").await;
+        let began = Timestamp(Millis::from(began).0);
+        let confirmed = server.admin().admin().confirm_backup(began).await;
+        confirmed.expect("the server notes it");
+        server.until("status", "older than the rotation").await;
+    });
+}
+
+#[test]
+fn a_scheduled_backup_follows_a_rotation_despite_a_restart() {
+    simulate(async || {
+        let mut server = Machine::new().found().await;
+        let backups = server.path("backups");
+        let has = async |count| {
+            let files = fs::read_dir(&backups).ok()?.flatten();
+            let whole = files.filter(|entry| {
+                entry
+                    .path()
+                    .extension()
+                    .is_some_and(|extension| extension == "backup")
+            });
+            (whole.count() == count).then_some(())
+        };
+        server.configure(&format!("backup.dir = {backups:?}"));
+        server.start("server");
+        WAIT.eventually("the first backup", async || has(1).await)
+            .await;
+        server.run("access ca rotate").await;
+        server.start("server");
+        WAIT.eventually("the second backup", async || has(2).await)
+            .await;
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_backups_to_one_path_neither_takes_the_file_of_the_other() {
-    let server = Machine::new().found().await;
-    server.backup();
-    let bytes = fs::read(server.path("backup")).expect("a file");
-    let file = server.path("twice");
-    let [mut first, mut second] =
-        [(); 2].map(|()| tenure_server::NewBackup::create(&file).expect("a file"));
-    first.write(&bytes).expect("written");
-    first
-        .finish(drop)
-        .expect_err("the second attempt has replaced it");
-    second.write(&bytes).expect("written");
-    second
-        .finish(drop)
-        .expect("the first attempt has left it alone");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_saved_backup_ends_the_warning() {
-    let mut server = Machine::new().found().await;
-    server.ahead = 2 * 86_400;
-    server.start("server");
-    server.until("status", "has never been backed up").await;
-    server.backup();
-    goes_away(&server, "[backup-overdue]").await;
-
-    server.run("access ca rotate");
-    server.until("status", "older than the rotation").await;
-    server.run(&format!("backup {}", server.path("after").display()));
-    goes_away(&server, "[backup-overdue]").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_began_before_a_rotation_does_not_count_as_after_it() {
-    let server = Machine::new().found().await;
-    let minute_ago = SystemTime::now() - Duration::from_secs(60);
-    let began = minute_ago.duration_since(UNIX_EPOCH).expect("after 1970");
-    server.run("access ca rotate");
-    let began = Timestamp(Millis::from(began).0);
-    let confirmed = server.admin().admin().confirm_backup(began).await;
-    confirmed.expect("the server notes it");
-    server.until("status", "older than the rotation").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
-async fn a_scheduled_backup_follows_a_rotation_despite_a_restart() {
-    let mut server = Machine::new().found().await;
-    let backups = server.path("backups");
-    let has = async |count| {
-        let files = fs::read_dir(&backups).ok()?.flatten();
-        let whole = files.filter(|entry| {
-            entry
-                .path()
-                .extension()
-                .is_some_and(|extension| extension == "backup")
-        });
-        (whole.count() == count).then_some(())
-    };
-    server.configure(&format!("backup.dir = {backups:?}"));
-    server.start("server");
-    WAIT.eventually("the first backup", async || has(1).await)
-        .await;
-    server.run("access ca rotate");
-    server.start("server");
-    WAIT.eventually("the second backup", async || has(2).await)
-        .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts processes"]
 async fn a_quorum_that_misses_a_server_and_all_agents_names_no_primary() {
     let (mut server, mut missing) = (Machine::new().found().await, Machine::new());
-    missing.set_up(&format!("join {}", server.run("invite server")));
+    missing
+        .set_up(&format!("join {}", server.run("invite server").await))
+        .await;
     add_silent_agent(&server).await;
     let (dns, backups) = (
         format!("{}:{}", server.api().ip(), server.spare_port()),

@@ -2,6 +2,8 @@
 //! (promise 11).
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use super::identities::WAIT;
 use super::machines::Machine;
@@ -10,6 +12,7 @@ use super::machines::Machine;
 async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
     let refused = Machine::new()
         .try_run("init deployment --address 192.0.2.1")
+        .await
         .expect_err("not its address");
     assert!(refused.contains("cannot listen at 192.0.2.1"), "{refused}");
 
@@ -28,7 +31,9 @@ async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
             .then_some(())
     })
     .await;
-    first.run("status");
+    first.run("status").await;
+    first.run("raft checkpoint 1").await;
+    is_private(&directory);
 
     let entries = fs::read_dir(&directory).expect("a directory").flatten();
     for lost in entries
@@ -40,19 +45,29 @@ async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
             .expect("removed");
     }
     first.until("status", "its data directory is gone").await;
-    let status = first.try_run("status").expect_err("not well");
+    let status = first.try_run("status").await.expect_err("not well");
     assert!(status.starts_with("CRITICAL"), "{status}");
-    first.daemon = None;
-    let ended = first.try_run("server").expect_err("it refuses");
+    let ended = first.start_in_vain().await;
     assert!(ended.contains("will not create a second one"), "{ended}");
 }
 
+/// Checks that only the owner has any right to a directory and to all that is in it.
+fn is_private(path: &Path) {
+    // The server may have removed a temporary file meanwhile.
+    let Ok(found) = path.metadata() else { return };
+    assert_eq!(found.permissions().mode() & 0o077, 0, "{path:?}");
+    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+        is_private(&entry.path());
+    }
+}
+
 #[tokio::test]
+#[ignore = "starts processes"]
 async fn servers_with_slow_disks_elect_a_leader_and_name_the_disks() {
     let mut all = [Machine::new().found().await, Machine::new(), Machine::new()];
-    let line = all[0].run("invite server --uses 2");
+    let line = all[0].run("invite server --uses 2").await;
     for server in &mut all[1..] {
-        server.set_up(&format!("join {line}"));
+        server.set_up(&format!("join {line}")).await;
         server.start("server");
     }
     all[0].until("status", "OK").await;
@@ -67,6 +82,7 @@ async fn servers_with_slow_disks_elect_a_leader_and_name_the_disks() {
 }
 
 #[tokio::test]
+#[ignore = "starts processes"]
 async fn an_agent_leaves_out_a_service_that_other_machines_cannot_reach() {
     let mut machine = Machine::new();
     let file = machine.dir.path().join("agent.toml");

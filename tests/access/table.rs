@@ -21,6 +21,7 @@ use tonic::Code;
 
 use super::identities::{Identities, other_ca, service, start};
 use super::raw;
+use crate::simulated::simulate;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/access/calls.txt");
 const LEGEND: &str = "\
@@ -299,64 +300,66 @@ async fn outcome(channel: tenure_proto::net::Channel, method: &str) -> char {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_call_with_every_identity() {
-    let cluster = start(Options::servers(1)).await;
-    let logins = identities(&cluster).await;
-    let line = JoinToken::parse(
-        &cluster
-            .invite(TokenOptions::new(AccessRole::Reader, "x"))
-            .await,
-    )
-    .expect("a line");
-    let mut callers = vec![
-        ("anonymous_client", Security::Plain),
-        ("anonymous client with TLS", Security::Pinned(line.pin)),
-    ];
-    callers.extend(
-        logins
-            .iter()
-            .map(|(name, credentials)| (*name, unverifying(credentials))),
-    );
-    let agent = Credentials::load(cluster.file("other")).expect("a credentials file");
-    let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), Some(&agent))
-        .await
-        .expect("a port");
-    let (api, pledges) = (cluster.apis()[0], questions.address());
-    tokio::spawn(async move { while questions.next().await.is_some() {} });
-    let raft = cluster
-        .ports()
-        .expect("ports")
-        .into_iter()
-        .find(|port| *port != api)
-        .expect("a port");
-    let methods = methods();
-    let mut rows: Vec<String> = vec![String::new(); methods.len()];
-    let mut table = format!("{LEGEND}\n");
-    for (column, (name, security)) in callers.iter().enumerate() {
-        table += &format!("{}{name}\n", "| ".repeat(column));
-        // Each handshake of an anonymous client waits for its turn, so the calls to the API share a
-        // connection.
-        let shared = raw::channel(api, security);
-        for (row, method) in rows.iter_mut().zip(&methods) {
-            let channel = match method.split_once('/').map(|(service, _)| service) {
-                Some("tenure.raft.v1.Raft") => raw::channel(raft, security),
-                Some("tenure.v1.Pledge") => raw::channel(pledges, security),
-                _ => shared.clone(),
-            };
-            row.extend([outcome(channel, method).await, ' ']);
+#[test]
+fn every_call_with_every_identity() {
+    simulate(async || {
+        let cluster = start(Options::servers(1)).await;
+        let logins = identities(&cluster).await;
+        let line = JoinToken::parse(
+            &cluster
+                .invite(TokenOptions::new(AccessRole::Reader, "x"))
+                .await,
+        )
+        .expect("a line");
+        let mut callers = vec![
+            ("anonymous_client", Security::Plain),
+            ("anonymous client with TLS", Security::Pinned(line.pin)),
+        ];
+        callers.extend(
+            logins
+                .iter()
+                .map(|(name, credentials)| (*name, unverifying(credentials))),
+        );
+        let agent = Credentials::load(cluster.file("other")).expect("a credentials file");
+        let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), Some(&agent))
+            .await
+            .expect("a port");
+        let (api, pledges) = (cluster.apis()[0], questions.address());
+        tokio::spawn(async move { while questions.next().await.is_some() {} });
+        let raft = cluster
+            .ports()
+            .expect("ports")
+            .into_iter()
+            .find(|port| *port != api)
+            .expect("a port");
+        let methods = methods();
+        let mut rows: Vec<String> = vec![String::new(); methods.len()];
+        let mut table = format!("{LEGEND}\n");
+        for (column, (name, security)) in callers.iter().enumerate() {
+            table += &format!("{}{name}\n", "| ".repeat(column));
+            // Each handshake of an anonymous client waits for its turn, so the calls to the API
+            // share a connection.
+            let shared = raw::channel(api, security);
+            for (row, method) in rows.iter_mut().zip(&methods) {
+                let channel = match method.split_once('/').map(|(service, _)| service) {
+                    Some("tenure.raft.v1.Raft") => raw::channel(raft, security),
+                    Some("tenure.v1.Pledge") => raw::channel(pledges, security),
+                    _ => shared.clone(),
+                };
+                row.extend([outcome(channel, method).await, ' ']);
+            }
         }
-    }
-    table.extend(
-        rows.iter()
-            .zip(&methods)
-            .map(|(row, method)| format!("{row}{method}\n")),
-    );
-    if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
-        std::fs::write(FILE, &table).expect("written");
-    }
-    assert!(
-        std::fs::read_to_string(FILE).expect("the table") == table,
-        "the table is now:\n{table}"
-    );
+        table.extend(
+            rows.iter()
+                .zip(&methods)
+                .map(|(row, method)| format!("{row}{method}\n")),
+        );
+        if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
+            std::fs::write(FILE, &table).expect("written");
+        }
+        assert!(
+            std::fs::read_to_string(FILE).expect("the table") == table,
+            "the table is now:\n{table}"
+        );
+    });
 }

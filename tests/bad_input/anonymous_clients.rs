@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tonic::{Code, Status};
 
 use super::wire::connect;
+use crate::simulated::simulate;
 
 const CONNECTIONS: usize = 500;
 const STREAMS: usize = 2_000;
@@ -68,111 +69,115 @@ async fn start(options: Options) -> Cluster {
     cluster
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_caller_that_is_not_a_server_of_the_cluster_is_told_why() {
-    let mut cluster = start(Options::default()).await;
-    let before = cluster.calls(0).raft_status().await.expect("a status");
-    let mut client = RaftClient::new(connect(&cluster, &cluster.forming()[0].raft).await);
-    let wrong = [
-        (None, "did not say which server it is"),
-        (identity("other", 2, 1, 16), "belongs to cluster \"other\""),
-        (
-            identity("test", 2, 3, 16),
-            "looked for server 3 here, but this is server 1",
-        ),
-        (identity("test", 1, 1, 16), "this server's own id 1"),
-        (identity("test", 2, 1, 16), "another data directory"),
-        (identity("test", 2, 1, 3), "did not say which server it is"),
-        (
-            identity(&"x\u{1b}".repeat(1_000), 2, 1, 16),
-            "belongs to cluster",
-        ),
-    ];
-    for (identity, text) in wrong {
-        let status = link(&mut client, identity).await;
-        assert_eq!(status.code(), Code::PermissionDenied, "{status}");
-        assert!(
-            status.message().contains(text),
-            "{text:?} is not in {status}"
+#[test]
+fn a_caller_that_is_not_a_server_of_the_cluster_is_told_why() {
+    simulate(async || {
+        let mut cluster = start(Options::default()).await;
+        let before = cluster.calls(0).raft_status().await.expect("a status");
+        let mut client = RaftClient::new(connect(&cluster, &cluster.forming()[0].raft).await);
+        let wrong = [
+            (None, "did not say which server it is"),
+            (identity("other", 2, 1, 16), "belongs to cluster \"other\""),
+            (
+                identity("test", 2, 3, 16),
+                "looked for server 3 here, but this is server 1",
+            ),
+            (identity("test", 1, 1, 16), "this server's own id 1"),
+            (identity("test", 2, 1, 16), "another data directory"),
+            (identity("test", 2, 1, 3), "did not say which server it is"),
+            (
+                identity(&"x\u{1b}".repeat(1_000), 2, 1, 16),
+                "belongs to cluster",
+            ),
+        ];
+        for (identity, text) in wrong {
+            let status = link(&mut client, identity).await;
+            assert_eq!(status.code(), Code::PermissionDenied, "{status}");
+            assert!(
+                status.message().contains(text),
+                "{text:?} is not in {status}"
+            );
+            assert!(!status.message().contains('\u{1b}'), "{status}");
+        }
+        let nobody = client
+            .hello(pb::HelloRequest { identity: None })
+            .await
+            .expect_err("nobody");
+        assert_eq!(nobody.code(), Code::PermissionDenied, "{nobody}");
+        let after = cluster.calls(0).raft_status().await.expect("a status");
+        assert_eq!(
+            (after.term, after.leader),
+            (before.term, before.leader),
+            "nobody was disturbed"
         );
-        assert!(!status.message().contains('\u{1b}'), "{status}");
-    }
-    let nobody = client
-        .hello(pb::HelloRequest { identity: None })
-        .await
-        .expect_err("nobody");
-    assert_eq!(nobody.code(), Code::PermissionDenied, "{nobody}");
-    let after = cluster.calls(0).raft_status().await.expect("a status");
-    assert_eq!(
-        (after.term, after.leader),
-        (before.term, before.leader),
-        "nobody was disturbed"
-    );
-    cluster
-        .wait_for_equal_digests()
-        .await
-        .expect("equal servers");
-    cluster.stop().await.expect("a clean end");
+        cluster
+            .wait_for_equal_digests()
+            .await
+            .expect("equal servers");
+        cluster.stop().await.expect("a clean end");
+    });
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn snapshots_of_anonymous_clients_are_refused() {
-    let mut cluster = start(Options::default()).await;
-    let before = cluster
-        .wait_for_equal_digests()
-        .await
-        .expect("equal servers");
-    let mut client = RaftClient::new(connect(&cluster, &cluster.forming()[0].raft).await);
-    let data = |bytes: Vec<u8>| pb::SnapshotChunk {
-        body: Some(Chunk::Data(bytes.into())),
-    };
-    let begin = |identity| pb::SnapshotChunk {
-        body: Some(Chunk::Start(Start {
-            identity,
-            vote: Some(pb::Vote {
-                term: 1,
-                server: 9,
-                committed: true,
-            }),
-            last_log: Some(pb::LogId {
-                term: 1,
-                index: 1_000,
-            }),
-            membership_log: None,
-            membership: Some(pb::Membership::default()),
-        })),
-    };
-    let other = || begin(identity("test", 2, 1, 16));
-    let unknown = || begin(identity("test", 9, 1, 16));
-    let sent = [
-        (vec![], "description"),
-        (vec![data(vec![1])], "description"),
-        (vec![other(), data(vec![1; 100])], "another data directory"),
-        (vec![unknown(), data(vec![0xa5; 100_000])], ""),
-        (vec![unknown(), unknown()], ""),
-        (vec![unknown(), data(vec![0; 64 << 20])], ""),
-    ];
-    for (chunks, text) in sent {
-        let status = client
-            .install_snapshot(stream::iter(chunks))
+#[test]
+fn snapshots_of_anonymous_clients_are_refused() {
+    simulate(async || {
+        let mut cluster = start(Options::default()).await;
+        let before = cluster
+            .wait_for_equal_digests()
             .await
-            .expect_err("not taken in");
-        assert!(
-            status.message().contains(text),
-            "{text:?} is not in {status}"
-        );
-        cluster.check().expect("the server goes on");
-    }
-    cluster
-        .execute(&add_node("fine"))
-        .await
-        .expect("the cluster goes on");
-    let after = cluster
-        .wait_for_equal_digests()
-        .await
-        .expect("equal servers");
-    assert!(after.revision > before.revision);
-    cluster.stop().await.expect("a clean end");
+            .expect("equal servers");
+        let mut client = RaftClient::new(connect(&cluster, &cluster.forming()[0].raft).await);
+        let data = |bytes: Vec<u8>| pb::SnapshotChunk {
+            body: Some(Chunk::Data(bytes.into())),
+        };
+        let begin = |identity| pb::SnapshotChunk {
+            body: Some(Chunk::Start(Start {
+                identity,
+                vote: Some(pb::Vote {
+                    term: 1,
+                    server: 9,
+                    committed: true,
+                }),
+                last_log: Some(pb::LogId {
+                    term: 1,
+                    index: 1_000,
+                }),
+                membership_log: None,
+                membership: Some(pb::Membership::default()),
+            })),
+        };
+        let other = || begin(identity("test", 2, 1, 16));
+        let unknown = || begin(identity("test", 9, 1, 16));
+        let sent = [
+            (vec![], "description"),
+            (vec![data(vec![1])], "description"),
+            (vec![other(), data(vec![1; 100])], "another data directory"),
+            (vec![unknown(), data(vec![0xa5; 100_000])], ""),
+            (vec![unknown(), unknown()], ""),
+            (vec![unknown(), data(vec![0; 64 << 20])], ""),
+        ];
+        for (chunks, text) in sent {
+            let status = client
+                .install_snapshot(stream::iter(chunks))
+                .await
+                .expect_err("not taken in");
+            assert!(
+                status.message().contains(text),
+                "{text:?} is not in {status}"
+            );
+            cluster.check().expect("the server goes on");
+        }
+        cluster
+            .execute(&add_node("fine"))
+            .await
+            .expect("the cluster goes on");
+        let after = cluster
+            .wait_for_equal_digests()
+            .await
+            .expect("equal servers");
+        assert!(after.revision > before.revision);
+        cluster.stop().await.expect("a clean end");
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]

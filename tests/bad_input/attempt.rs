@@ -1,86 +1,35 @@
 //! Server starts that must fail, and checks of the files afterwards.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
+use tenure_server::Server;
+use tenure_virtual_time::Process;
 use testkit::cluster::Listed;
-use testkit::cluster::binary::tenure;
 use testkit::cluster::config::ServerConfig;
 use testkit::ports::free_ports;
 
-/// How long a server may take to refuse.
-const BOUND: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(10);
-
-/// Exit code for an invalid configuration.
-pub const INVALID: i32 = 3;
-/// Exit code for a server that cannot start.
-pub const CRITICAL: i32 = 2;
-
-/// The exit of a server that refused to start.
+/// Why a server has refused to start.
 #[derive(Debug)]
-pub struct Refusal {
-    /// The exit code. None if a signal ended the server.
-    pub code: Option<i32>,
-    /// The server's whole output.
-    pub said: String,
-}
+pub struct Refusal(String);
 
 impl Refusal {
-    /// Checks the exit code and that all of these texts were printed, without a panic.
+    /// Checks that the message has all of these texts.
     #[track_caller]
-    pub fn check(&self, code: i32, texts: &[&str]) {
-        assert_eq!(self.code, Some(code), "{}", self.said);
-        assert!(!self.said.contains("panicked"), "{}", self.said);
+    pub fn check(&self, texts: &[&str]) {
         for text in texts {
-            assert!(
-                self.said.contains(text),
-                "{text:?} is not in: {}",
-                self.said
-            );
+            assert!(self.0.contains(text), "{text:?} is not in: {}", self.0);
         }
     }
 }
 
-/// Kills the process when the test ends.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // The process has exited already unless the test failed.
-        let _ended = self.0.kill();
-        let _reaped = self.0.wait();
-    }
-}
-
-/// Runs a server that must refuse to start, until it exits.
-pub fn attempt(config: &Path) -> Refusal {
-    let log = config.with_extension("attempt.log");
-    let output = File::create(&log).expect("a file for the output");
-    let errors = output.try_clone().expect("the same file again");
-    let mut command = Command::new(tenure().expect("the program tenure"));
-    command.arg("server").arg("--config").arg(config);
-    command.stdin(Stdio::null()).stdout(output).stderr(errors);
-    let mut running = Running(command.spawn().expect("tenure can be run"));
-    let began = Instant::now();
-    let status = loop {
-        if let Some(status) = running.0.try_wait().expect("its status") {
-            break status;
-        }
-        assert!(began.elapsed() < BOUND, "it runs: {}", said(&log));
-        std::thread::sleep(POLL);
-    };
-    Refusal {
-        code: status.code(),
-        said: said(&log),
-    }
-}
-
-fn said(log: &Path) -> String {
-    String::from_utf8_lossy(&fs::read(log).expect("the output")).into_owned()
+/// Starts a server whose configuration is valid, and which must refuse to start all the same. It
+/// runs in virtual time.
+pub async fn attempt(config: &Path) -> Refusal {
+    let config = tenure_server::ServerConfig::load(config).expect("a valid configuration");
+    let started = Process::start(None).call(Server::start(config)).await;
+    Refusal(started.err().expect("the server has started").to_string())
 }
 
 /// A single server on its own ports. The caller supplies the data directory.
@@ -151,10 +100,9 @@ pub fn copy(from: &Path, to: &Path) {
 }
 
 /// Starts a server on `directory`. The server must refuse to start, and must change no file.
-#[track_caller]
-pub fn refused(alone: &Alone, directory: &Path, texts: &[&str]) {
+pub async fn refused(alone: &Alone, directory: &Path, texts: &[&str]) {
     let before = contents(directory);
-    attempt(&alone.config(directory)).check(CRITICAL, texts);
+    attempt(&alone.config(directory)).await.check(texts);
     let after = contents(directory);
     for path in before.keys().chain(after.keys()) {
         let same = before.get(path) == after.get(path);

@@ -1,10 +1,13 @@
 //! Invalid configurations. The error names the file, the key, the value and the remedy.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 
-use super::attempt::{Alone, CRITICAL, INVALID, Refusal, attempt};
+use tenure_proto::net::Listener;
+use tenure_server::ServerConfig;
+
+use super::attempt::{Alone, attempt};
+use crate::simulated::simulate;
 
 const GOOD: &str = r#"cluster = "test"
 server = 1
@@ -127,16 +130,21 @@ const WRONG: [(&str, &str, &[&str]); 22] = [
     ),
 ];
 
-fn write(dir: &Path, text: &[u8]) -> Refusal {
+/// Checks that the file is refused, and that the message names it and has all of these texts.
+#[track_caller]
+fn refuses(file: &Path, texts: &[&str]) {
+    let said = ServerConfig::load(file).expect_err("invalid").to_string();
+    for text in texts.iter().chain([&&*file.to_string_lossy()]) {
+        assert!(said.contains(text), "{text:?} is not in: {said}");
+    }
+    assert!(!said.contains('\u{1b}'), "a control character: {said:?}");
+}
+
+#[track_caller]
+fn refuses_text(dir: &Path, text: &[u8], texts: &[&str]) {
     let path = dir.join("server.toml");
     fs::write(&path, text).expect("the configuration is written");
-    let refusal = attempt(&path);
-    assert!(
-        refusal.said.contains("server.toml"),
-        "the file is not named: {}",
-        refusal.said
-    );
-    refusal
+    refuses(&path, texts);
 }
 
 #[test]
@@ -148,53 +156,42 @@ fn contradictions_are_refused_with_key_and_value() {
         let right = right.replace("DATA", &data.display().to_string());
         let text = good.replacen(&right, wrong, 1);
         assert_ne!(text, good, "{right:?} is in the good configuration");
-        let refusal = write(dir.path(), text.as_bytes());
-        refusal.check(INVALID, texts);
-        assert!(
-            !refusal.said.contains('\u{1b}'),
-            "control characters are not printed: {:?}",
-            refusal.said
-        );
+        refuses_text(dir.path(), text.as_bytes(), texts);
     }
-    assert!(!data.exists(), "no data directory was made");
 }
 
 #[test]
 fn an_unreadable_configuration_is_refused() {
     let dir = tempfile::tempdir().expect("a temp directory");
-    write(dir.path(), b"\xff\xfe\x00binary").check(INVALID, &["cannot read the configuration"]);
-    write(dir.path(), b"").check(INVALID, &["missing field"]);
-    write(dir.path(), &[b'['; 200_000]).check(INVALID, &["server.toml"]);
-    let missing = dir.path().join("nowhere.toml");
-    attempt(&missing).check(
-        INVALID,
-        &[
-            "cannot read the configuration",
-            "nowhere.toml",
-            "No such file",
-        ],
+    let unreadable = "cannot read the configuration";
+    refuses_text(dir.path(), b"\xff\xfe\x00binary", &[unreadable]);
+    refuses_text(dir.path(), b"", &["missing field"]);
+    refuses_text(dir.path(), &[b'['; 200_000], &[]);
+    refuses(
+        &dir.path().join("nowhere.toml"),
+        &[unreadable, "No such file"],
     );
     let directory = dir.path().join("directory");
     fs::create_dir(&directory).expect("a directory");
-    attempt(&directory).check(INVALID, &["cannot read the configuration", "directory"]);
+    refuses(&directory, &[unreadable]);
 }
 
 #[test]
 fn a_port_in_use_is_named() {
-    for what in ["raft", "api"] {
-        let dir = tempfile::tempdir().expect("a temp directory");
-        let taken = TcpListener::bind("127.0.0.1:0").expect("some port is free");
-        let address = taken.local_addr().expect("its address").to_string();
-        let mut alone = Alone::new(1);
-        let place = if what == "raft" {
-            &mut alone.own.raft
-        } else {
-            &mut alone.own.api
-        };
-        place.clone_from(&address);
-        let said = format!("cannot listen on {what}.listen = {address}");
-        let config = alone.config(&dir.path().join("data"));
-        attempt(&config).check(CRITICAL, &[&said, "in use"]);
-        drop(taken);
-    }
+    simulate(async || {
+        for what in ["raft", "api"] {
+            let dir = tempfile::tempdir().expect("a temp directory");
+            let alone = Alone::new(1);
+            let address = if what == "raft" {
+                &alone.own.raft
+            } else {
+                &alone.own.api
+            };
+            let taken = Listener::bind(address.parse().expect("an address")).await;
+            let _taken = taken.expect("the port is free");
+            let said = format!("cannot listen on {what}.listen = {address}");
+            let config = alone.config(&dir.path().join("data"));
+            attempt(&config).await.check(&[&said, "in use"]);
+        }
+    });
 }

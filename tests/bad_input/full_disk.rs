@@ -10,7 +10,8 @@ use testkit::watches::content::{add_nodes, list, patient};
 use testkit::watches::picture::Picture;
 use testkit::watches::writers::Writers;
 
-use super::attempt::CRITICAL;
+/// The exit code of a server that cannot go on.
+const CRITICAL: i32 = 2;
 
 const SIZE_MIB: u32 = 64;
 const REGISTERS: usize = 4;

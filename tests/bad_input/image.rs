@@ -7,7 +7,8 @@ use testkit::cluster::registers::add_node;
 use testkit::cluster::{Cluster, Keeping, Options};
 use testkit::watches::content::{execute, list, patient};
 
-use super::attempt::{CRITICAL, attempt, copy};
+use super::attempt::{attempt, copy};
+use crate::simulated::simulate;
 
 /// Enough changes for a checkpoint on every server, with one due every 100 entries.
 const CHANGES: usize = 250;
@@ -66,35 +67,39 @@ async fn a_corrupt_image_is_set_aside_and_rebuilt_from_a_complete_log() {
     cluster.stop().await.expect("a clean end");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_corrupt_image_is_refused_if_the_log_was_purged() {
-    let keeping = Keeping {
-        checkpoint_entries: 100,
-        log_keep_entries: 0,
-        events_max: 1_000,
-    };
-    let mut cluster = with_image(Some(keeping)).await;
-    let client = patient(&cluster).await.expect("a client");
-    let before = list(&client).await.expect("a list");
-    end(&mut cluster).await;
-    let data = cluster.servers()[0].data().to_owned();
-    let spare = cluster.dir().join("spare");
-    copy(&data.join("image"), &spare);
-    ruin(&data);
-    let texts = [
-        "cannot be rebuilt here",
-        "the log starts after",
-        "The log is unchanged",
-        "add it again with an empty",
-    ];
-    attempt(&cluster.dir().join("server-1.toml")).check(CRITICAL, &texts);
+#[test]
+fn a_corrupt_image_is_refused_if_the_log_was_purged() {
+    simulate(async || {
+        let keeping = Keeping {
+            checkpoint_entries: 100,
+            log_keep_entries: 0,
+            events_max: 1_000,
+        };
+        let mut cluster = with_image(Some(keeping)).await;
+        let client = patient(&cluster).await.expect("a client");
+        let before = list(&client).await.expect("a list");
+        end(&mut cluster).await;
+        let data = cluster.servers()[0].data().to_owned();
+        let spare = cluster.dir().join("spare");
+        copy(&data.join("image"), &spare);
+        ruin(&data);
+        let texts = [
+            "cannot be rebuilt here",
+            "the log starts after",
+            "The log is unchanged",
+            "add it again with an empty",
+        ];
+        attempt(&cluster.dir().join("server-1.toml"))
+            .await
+            .check(&texts);
 
-    // The failed start lost nothing: with the intact image, all data are back.
-    fs::remove_dir_all(data.join("image")).expect("the corrupt image is removed");
-    copy(&spare, &data.join("image"));
-    cluster.launch(0).expect("started again");
-    cluster.wait_for_leader().await.expect("it serves");
-    let client = patient(&cluster).await.expect("a client");
-    assert_eq!(list(&client).await.expect("a list"), before);
-    cluster.stop().await.expect("a clean end");
+        // The failed start lost nothing: with the intact image, all data are back.
+        fs::remove_dir_all(data.join("image")).expect("the corrupt image is removed");
+        copy(&spare, &data.join("image"));
+        cluster.launch(0).expect("started again");
+        cluster.wait_for_leader().await.expect("it serves");
+        let client = patient(&cluster).await.expect("a client");
+        assert_eq!(list(&client).await.expect("a list"), before);
+        cluster.stop().await.expect("a clean end");
+    });
 }

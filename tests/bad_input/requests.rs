@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 
 use super::one_server;
 use super::wire::connect;
+use crate::simulated::simulate;
 
 const MANY: usize = 1_000_000;
 
@@ -159,65 +160,67 @@ fn check_invalid(status: &Status, text: &str) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn invalid_commands_are_refused_with_the_field() {
-    let mut cluster = one_server().await;
-    let mut admin = AdminClient::new(connect(&cluster, &cluster.endpoints()[0]).await);
-    for (kind, text) in wrong_nodes()
-        .into_iter()
-        .chain(wrong_fields())
-        .chain(wrong_sizes())
-    {
-        let status = admin.execute(execute(kind)).await.expect_err(text);
-        check_invalid(&status, text);
-    }
-    let open = || execute(Some(Kind::OpenClient(v1::OpenClient {})));
-    let empty = v1::ExecuteRequest::default();
-    check_invalid(
-        &admin.execute(empty).await.expect_err("no command"),
-        "command",
-    );
-    let actor = v1::ExecuteRequest {
-        actor: "me\u{1b}".to_owned(),
-        ..open()
-    };
-    check_invalid(&admin.execute(actor).await.expect_err("an actor"), "actor");
-    let request = v1::ExecuteRequest {
-        request: Some(v1::RequestId::default()),
-        ..open()
-    };
-    check_invalid(
-        &admin.execute(request).await.expect_err("no client 0"),
-        "request",
-    );
-    let large = (0..120).map(|at| {
-        let labels = (0..8)
-            .map(|key| (format!("k{key}"), "v".repeat(1_000)))
-            .collect();
-        Kind::AddNode(v1::AddNode {
-            labels,
-            ..node(&format!("n-{at}"))
-        })
+#[test]
+fn invalid_commands_are_refused_with_the_field() {
+    simulate(async || {
+        let mut cluster = one_server().await;
+        let mut admin = AdminClient::new(connect(&cluster, &cluster.endpoints()[0]).await);
+        for (kind, text) in wrong_nodes()
+            .into_iter()
+            .chain(wrong_fields())
+            .chain(wrong_sizes())
+        {
+            let status = admin.execute(execute(kind)).await.expect_err(text);
+            check_invalid(&status, text);
+        }
+        let open = || execute(Some(Kind::OpenClient(v1::OpenClient {})));
+        let empty = v1::ExecuteRequest::default();
+        check_invalid(
+            &admin.execute(empty).await.expect_err("no command"),
+            "command",
+        );
+        let actor = v1::ExecuteRequest {
+            actor: "me\u{1b}".to_owned(),
+            ..open()
+        };
+        check_invalid(&admin.execute(actor).await.expect_err("an actor"), "actor");
+        let request = v1::ExecuteRequest {
+            request: Some(v1::RequestId::default()),
+            ..open()
+        };
+        check_invalid(
+            &admin.execute(request).await.expect_err("no client 0"),
+            "request",
+        );
+        let large = (0..120).map(|at| {
+            let labels = (0..8)
+                .map(|key| (format!("k{key}"), "v".repeat(1_000)))
+                .collect();
+            Kind::AddNode(v1::AddNode {
+                labels,
+                ..node(&format!("n-{at}"))
+            })
+        });
+        let large = v1::ExecuteRequest {
+            actor: String::new(),
+            ..execute(Some(batch(large.chain(some_more()))))
+        };
+        check_invalid(
+            &admin.execute(large).await.expect_err("too large an entry"),
+            "send it in parts",
+        );
+        let client = patient(&cluster).await.expect("a client");
+        let (_, records) = list(&client).await.expect("a list");
+        let touched = records
+            .keys()
+            .find(|key| matches!(key, Key::Node(_) | Key::Service(_)));
+        assert_eq!(touched, None, "none of them had an effect");
+        cluster
+            .execute(&add_node("fine"))
+            .await
+            .expect("the server goes on");
+        cluster.stop().await.expect("a clean end");
     });
-    let large = v1::ExecuteRequest {
-        actor: String::new(),
-        ..execute(Some(batch(large.chain(some_more()))))
-    };
-    check_invalid(
-        &admin.execute(large).await.expect_err("too large an entry"),
-        "send it in parts",
-    );
-    let client = patient(&cluster).await.expect("a client");
-    let (_, records) = list(&client).await.expect("a list");
-    let touched = records
-        .keys()
-        .find(|key| matches!(key, Key::Node(_) | Key::Service(_)));
-    assert_eq!(touched, None, "none of them had an effect");
-    cluster
-        .execute(&add_node("fine"))
-        .await
-        .expect("the server goes on");
-    cluster.stop().await.expect("a clean end");
 }
 
 /// Filler that makes the batch too large for a log entry, but small enough for a message.
@@ -233,56 +236,58 @@ fn some_more() -> impl Iterator<Item = Kind> {
     })
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn invalid_reads_are_refused_with_the_field() {
-    let cluster = one_server().await;
-    let channel = connect(&cluster, &cluster.endpoints()[0]).await;
-    let mut discovery = DiscoveryClient::new(channel.clone());
-    let kinds = |kinds: Vec<i32>| v1::WatchRequest {
-        kinds,
-        ..v1::WatchRequest::default()
-    };
-    for wrong in [vec![0], vec![3, 99], vec![-1], vec![0; MANY]] {
+#[test]
+fn invalid_reads_are_refused_with_the_field() {
+    simulate(async || {
+        let cluster = one_server().await;
+        let channel = connect(&cluster, &cluster.endpoints()[0]).await;
+        let mut discovery = DiscoveryClient::new(channel.clone());
+        let kinds = |kinds: Vec<i32>| v1::WatchRequest {
+            kinds,
+            ..v1::WatchRequest::default()
+        };
+        for wrong in [vec![0], vec![3, 99], vec![-1], vec![0; MANY]] {
+            let status = discovery
+                .watch(kinds(wrong))
+                .await
+                .expect_err("no such kind");
+            check_invalid(&status, "kinds[");
+        }
+        let names = |services: Vec<String>| v1::ListRequest {
+            services,
+            ..v1::ListRequest::default()
+        };
         let status = discovery
-            .watch(kinds(wrong))
+            .list(names(vec!["a\tb".to_owned()]))
             .await
-            .expect_err("no such kind");
-        check_invalid(&status, "kinds[");
-    }
-    let names = |services: Vec<String>| v1::ListRequest {
-        services,
-        ..v1::ListRequest::default()
-    };
-    let status = discovery
-        .list(names(vec!["a\tb".to_owned()]))
-        .await
-        .expect_err("no name");
-    check_invalid(&status, "services[0]");
-    let status = discovery
-        .list(names(vec![String::new(); MANY]))
-        .await
-        .expect_err("too many names");
-    check_invalid(&status, "has 1000000 names");
-    let resolve = v1::ResolveRequest {
-        service: "\u{85}".to_owned(),
-        consistency: None,
-    };
-    check_invalid(
-        &discovery.resolve(resolve).await.expect_err("no name"),
-        "service",
-    );
-    let get = v1::GetInstanceRequest {
-        service: "web".to_owned(),
-        node: None,
-        consistency: None,
-    };
-    check_invalid(
-        &discovery.get_instance(get).await.expect_err("no node"),
-        "node",
-    );
+            .expect_err("no name");
+        check_invalid(&status, "services[0]");
+        let status = discovery
+            .list(names(vec![String::new(); MANY]))
+            .await
+            .expect_err("too many names");
+        check_invalid(&status, "has 1000000 names");
+        let resolve = v1::ResolveRequest {
+            service: "\u{85}".to_owned(),
+            consistency: None,
+        };
+        check_invalid(
+            &discovery.resolve(resolve).await.expect_err("no name"),
+            "service",
+        );
+        let get = v1::GetInstanceRequest {
+            service: "web".to_owned(),
+            node: None,
+            consistency: None,
+        };
+        check_invalid(
+            &discovery.get_instance(get).await.expect_err("no node"),
+            "node",
+        );
 
-    wrong_servers(channel).await;
-    cluster.stop().await.expect("a clean end");
+        wrong_servers(channel).await;
+        cluster.stop().await.expect("a clean end");
+    });
 }
 
 async fn wrong_servers(channel: Channel) {

@@ -433,6 +433,7 @@ async fn refused_before_its_body(mut wire: Box<dyn Wire>, item: &str) -> String 
 /// A storage node that stops reading at its refusal resets a caller that is still sending, and
 /// `curl` then loses the refusal.
 #[tokio::test]
+#[ignore = "starts processes"]
 async fn a_storage_node_reads_the_rest_of_a_request_that_it_has_refused() {
     let deployment = start(Wanted::THREE).await;
     let at = deployment.stores[0].port(FILES);

@@ -13,54 +13,58 @@ use testkit::tools;
 
 use super::receiver::{Receiver, SILENT, certified};
 use super::scrape::{Monitored as _, WAIT, append, deployment, piped, servers, shows, tenure};
+use crate::simulated::simulate;
 
-#[tokio::test]
-async fn events_arrive_in_order_after_the_death_of_the_leader_and_of_all_servers() {
-    let chat = Receiver::start(None).await;
-    let mut cluster = servers(Options::servers(3), &chat.hook("chat", "added")).await;
-    tenure(&cluster, "node add first").await;
-    tenure(&cluster, "pause --cluster --reason unwanted").await;
-    chat.got("node first", 200).await;
+#[test]
+fn events_arrive_in_order_after_the_death_of_the_leader_and_of_all_servers() {
+    simulate(async || {
+        let chat = Receiver::start(None).await;
+        let mut cluster = servers(Options::servers(3), &chat.hook("chat", "added")).await;
+        tenure(&cluster, "node add first").await;
+        tenure(&cluster, "pause --cluster --reason unwanted").await;
+        chat.got("node first", 200).await;
 
-    chat.answer(SILENT);
-    tenure(&cluster, "node add second").await;
-    let unanswered = chat.got("node second", SILENT).await;
-    let before = chat.all().len();
-    let leader = cluster.wait_for_leader().await.expect("a leader");
-    cluster.kill(leader).expect("killed");
-    chat.answer(200);
-    assert_eq!(chat.got("node second", 200).await.body, unanswered.body);
+        chat.answer(SILENT);
+        tenure(&cluster, "node add second").await;
+        let unanswered = chat.got("node second", SILENT).await;
+        let before = chat.all().len();
+        let leader = cluster.wait_for_leader().await.expect("a leader");
+        cluster.kill(leader).expect("killed");
+        chat.answer(200);
+        assert_eq!(chat.got("node second", 200).await.body, unanswered.body);
 
-    cluster.launch(leader).expect("started");
-    chat.answer(503);
-    tenure(&cluster, "node add third").await;
-    chat.got("node third", 503).await;
-    for id in 1..=3 {
-        tenure(&cluster, &format!("raft checkpoint {id}")).await;
-    }
-    tenure(&cluster, "node add fourth").await;
-    (0..3).for_each(|at| cluster.kill(at).expect("killed"));
-    chat.answer(200);
-    (0..3).for_each(|at| cluster.launch(at).expect("started"));
-    chat.got("node fourth", 200).await;
+        cluster.launch(leader).expect("started");
+        chat.answer(503);
+        tenure(&cluster, "node add third").await;
+        chat.got("node third", 503).await;
+        for id in 1..=3 {
+            tenure(&cluster, &format!("raft checkpoint {id}")).await;
+        }
+        tenure(&cluster, "node add fourth").await;
+        (0..3).for_each(|at| cluster.kill(at).expect("killed"));
+        chat.answer(200);
+        (0..3).for_each(|at| cluster.launch(at).expect("started"));
+        chat.got("node fourth", 200).await;
 
-    let delivered = chat
-        .all()
-        .into_iter()
-        .skip(before)
-        .filter(|request| request.status == 200);
-    let mut texts: Vec<Value> = delivered
-        .map(|request| request.body["text"].clone())
-        .collect();
-    texts.dedup();
-    let expected = ["second", "third", "fourth"].map(|name| format!("test: node {name} was added"));
-    assert_eq!(texts, expected);
-    assert!(
-        chat.all()
-            .iter()
-            .all(|request| request.body["kind"] == "added")
-    );
-    cluster.stop().await.expect("clean logs");
+        let delivered = chat
+            .all()
+            .into_iter()
+            .skip(before)
+            .filter(|request| request.status == 200);
+        let mut texts: Vec<Value> = delivered
+            .map(|request| request.body["text"].clone())
+            .collect();
+        texts.dedup();
+        let expected =
+            ["second", "third", "fourth"].map(|name| format!("test: node {name} was added"));
+        assert_eq!(texts, expected);
+        assert!(
+            chat.all()
+                .iter()
+                .all(|request| request.body["kind"] == "added")
+        );
+        cluster.stop().await.expect("clean logs");
+    });
 }
 
 #[tokio::test]
@@ -114,50 +118,54 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
     deployment.stop_with_clean_logs().await;
 }
 
-#[tokio::test]
-async fn a_new_hook_posts_new_events_only_to_a_trusted_receiver_and_logs_no_secret() {
-    let mut cluster = servers(Options::servers(1), "").await;
-    tenure(&cluster, "service add wanted kind=peers").await;
-    cluster.kill(0).expect("killed");
-    let [right, trusted, headers, file] =
-        ["right", "trusted", "headers", "server-1.toml"].map(|name| cluster.dir().join(name));
-    let pager = Receiver::start(Some(certified(&right))).await;
-    certified(&trusted);
-    fs::write(&headers, "Authorization: Bearer s3cret\n").expect("written");
-    fs::set_permissions(&headers, PermissionsExt::from_mode(0o600)).expect("a secret");
-    let hook = format!(
-        "[[hooks]]\nname = 'pager'\nevents = ['*']\nservices = ['wanted']\nurl = 'https://localhost:{}/s3cret?a=b'\n\
+#[test]
+fn a_new_hook_posts_new_events_only_to_a_trusted_receiver_and_logs_no_secret() {
+    simulate(async || {
+        let mut cluster = servers(Options::servers(1), "").await;
+        tenure(&cluster, "service add wanted kind=peers").await;
+        cluster.kill(0).expect("killed");
+        let [right, trusted, headers, file] =
+            ["right", "trusted", "headers", "server-1.toml"].map(|name| cluster.dir().join(name));
+        let pager = Receiver::start(Some(certified(&right))).await;
+        certified(&trusted);
+        fs::write(&headers, "Authorization: Bearer s3cret\n").expect("written");
+        fs::set_permissions(&headers, PermissionsExt::from_mode(0o600)).expect("a secret");
+        let hook = format!(
+            "[[hooks]]\nname = 'pager'\nevents = ['*']\nservices = ['wanted']\nurl = 'https://localhost:{}/s3cret?a=b'\n\
          ca_file = {trusted:?}\nheaders_file = {headers:?}\n",
-        pager.port
-    );
-    append(&file, &hook);
-    cluster.launch(0).expect("started");
-    tenure(&cluster, "service add other kind=peers").await;
-    tenure(&cluster, "pause wanted --reason work").await;
-    let failing = [
-        r#"hook_attempts_total{hook="pager",outcome="failed"} > 1"#,
-        r#"hook_delay_seconds{hook="pager"} > 0"#,
-    ];
-    shows(&cluster.endpoints()[0], &failing).await;
-    assert!(pager.all().is_empty());
-    let page = shows(&cluster.endpoints()[0], &failing).await;
-    assert!(page.contains(r#"code="hook-failing""#), "{page}");
+            pager.port
+        );
+        append(&file, &hook);
+        cluster.launch(0).expect("started");
+        tenure(&cluster, "service add other kind=peers").await;
+        tenure(&cluster, "pause wanted --reason work").await;
+        let failing = [
+            r#"hook_attempts_total{hook="pager",outcome="failed"} > 1"#,
+            r#"hook_delay_seconds{hook="pager"} > 0"#,
+        ];
+        shows(&cluster.endpoints()[0], &failing).await;
+        assert!(pager.all().is_empty());
+        let page = shows(&cluster.endpoints()[0], &failing).await;
+        assert!(page.contains(r#"code="hook-failing""#), "{page}");
 
-    fs::rename(right, trusted).expect("replaced");
-    let head = pager.got("paused", 200).await.head;
-    assert!(head.starts_with("POST /s3cret?a=b ") && head.contains("authorization: Bearer s3cret"));
-    shows(
-        &cluster.endpoints()[0],
-        &[r#"hook_queue_entries{hook="pager"} = 0"#],
-    )
-    .await;
-    assert_eq!(pager.all().len(), 1);
-    let log = cluster.servers()[0].log();
-    assert!(
-        log.contains("certificate") && !log.contains("s3cret"),
-        "{log}"
-    );
-    cluster.stop().await.expect("clean logs");
+        fs::rename(right, trusted).expect("replaced");
+        let head = pager.got("paused", 200).await.head;
+        assert!(
+            head.starts_with("POST /s3cret?a=b ") && head.contains("authorization: Bearer s3cret")
+        );
+        shows(
+            &cluster.endpoints()[0],
+            &[r#"hook_queue_entries{hook="pager"} = 0"#],
+        )
+        .await;
+        assert_eq!(pager.all().len(), 1);
+        let log = cluster.servers()[0].log();
+        assert!(
+            log.contains("certificate") && !log.contains("s3cret"),
+            "{log}"
+        );
+        cluster.stop().await.expect("clean logs");
+    });
 }
 
 fn refusal(tables: &str) -> Option<String> {

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use futures::StreamExt;
 use serde_json::Value;
+use tenure_proto::net::Listener;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
@@ -40,7 +42,7 @@ pub fn certified(file: &Path) -> TlsAcceptor {
 impl Receiver {
     /// The receiver ends with the test's runtime.
     pub async fn start(tls: Option<TlsAcceptor>) -> Receiver {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into())
             .await
             .expect("a port");
         let receiver = Receiver {
@@ -49,7 +51,8 @@ impl Receiver {
         };
         let serving = receiver.clone();
         tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
+            let mut incoming = listener.incoming();
+            while let Some(Ok(stream)) = incoming.next().await {
                 let (serving, tls) = (serving.clone(), tls.clone());
                 tokio::spawn(async move {
                     match tls {

@@ -15,7 +15,6 @@ use testkit::cluster::{Cluster, Options, Timing};
 use testkit::deployment::{operator, processes};
 use testkit::redis::Redis;
 use testkit::wait::Wait;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 pub const WAIT: Wait = Wait::seconds(90).every_ms(100);
 
@@ -48,11 +47,11 @@ pub async fn tenure(cluster: &Cluster, line: &str) {
         .admin()
         .credentials_for(AccessRole::Operator, "operator", &[])
         .await;
-    let command = cluster.command(credentials.expect("a credentials file").as_ref());
-    let mut command = tokio::process::Command::from(command);
-    command.args(line.split(' '));
+    let credentials = credentials.expect("a credentials file");
     let taken = WAIT.until(line, async || {
-        let output = command.output().await.expect("it starts");
+        let mut command = cluster.command(credentials.as_ref());
+        command.args(line.split(' '));
+        let output = testkit::process::output(command).await;
         output
             .status
             .success()
@@ -78,17 +77,10 @@ pub fn piped(command: &mut Command, input: &str) -> String {
 
 /// The body of an answer with status 200.
 pub async fn get(address: impl Display, path: &str) -> Result<String, String> {
-    let mut answer = String::new();
-    let exchange = async {
-        let mut stream = tokio::net::TcpStream::connect(address.to_string()).await?;
-        let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
-        stream.write_all(request.as_bytes()).await?;
-        stream.read_to_string(&mut answer).await
-    };
-    exchange.await.map_err(|error| error.to_string())?;
-    match answer.split_once("\r\n\r\n") {
-        Some((head, body)) if head.contains(" 200 ") => Ok(body.to_owned()),
-        _ => Err(answer),
+    match testkit::http::get(address, path).await {
+        Ok(answer) if answer.status() == 200 => Ok(answer.into_body()),
+        Ok(answer) => Err(format!("HTTP {} {}", answer.status(), answer.body())),
+        Err(error) => Err(error.to_string()),
     }
 }
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tenure_client::{Client, Lease, Node, NodeError, Role};
 use tenure_core::{Millis, Note, Policy, ServiceKind, access};
-use testkit::failover::network::Host;
 
 use testkit::cluster::{Cluster, Options};
 
 use super::programs::{Programs as _, WAIT, name, says, soon, start};
+use crate::simulated::in_process;
 
 pub async fn join(cluster: &Cluster, node: &str) -> Node {
     let client = cluster.node_client(node, "cron").await;
@@ -34,58 +34,63 @@ async fn lengthen_leases(cluster: &Cluster) {
     changed.await.expect("the settings are taken");
 }
 
-#[tokio::test]
-async fn a_dropped_lease_or_node_hands_over_and_each_lease_has_a_new_epoch() {
-    let cluster = start(Options::servers(1)).await;
-    lengthen_leases(&cluster).await;
-    let a = join(&cluster, "a").await;
-    let first = lease_of(&a).await;
-    let (handle, epoch) = (first.validity(), first.epoch());
-    drop(first);
-    assert!(!handle.is_valid());
-    let second = lease_of(&a).await;
-    assert_eq!(
-        second.epoch(),
-        epoch.next(),
-        "a lone instance goes on in a new epoch"
-    );
+#[test]
+fn a_dropped_lease_or_node_hands_over_and_each_lease_has_a_new_epoch() {
+    in_process(async || {
+        let cluster = start(Options::servers(1)).await;
+        lengthen_leases(&cluster).await;
+        let a = join(&cluster, "a").await;
+        let first = lease_of(&a).await;
+        let (handle, epoch) = (first.validity(), first.epoch());
+        drop(first);
+        assert!(!handle.is_valid());
+        let second = lease_of(&a).await;
+        assert_eq!(
+            second.epoch(),
+            epoch.next(),
+            "a lone instance goes on in a new epoch"
+        );
 
-    let b = join(&cluster, "b").await;
-    cluster.settled("cron", 2).await;
-    assert!(matches!(
-        b.next_role("cron").await,
-        Ok(Role::Replica { .. })
-    ));
-    drop(second);
-    let third = lease_of(&b).await;
-    assert!(third.epoch() > epoch.next());
-    tokio::join!(b.leave(), async move { third.lost().await });
-    assert!(lease_of(&a).await.is_valid());
-    assert!(
-        !cluster.findings().await.contains("failed over"),
-        "a handover is no fault"
-    );
-    drop(join(&cluster, "b").await);
+        let b = join(&cluster, "b").await;
+        cluster.settled("cron", 2).await;
+        assert!(matches!(
+            b.next_role("cron").await,
+            Ok(Role::Replica { .. })
+        ));
+        drop(second);
+        let third = lease_of(&b).await;
+        assert!(third.epoch() > epoch.next());
+        tokio::join!(b.leave(), async move { third.lost().await });
+        assert!(lease_of(&a).await.is_valid());
+        assert!(
+            !cluster.findings().await.contains("failed over"),
+            "a handover is no fault"
+        );
+        drop(join(&cluster, "b").await);
+    });
 }
 
-#[tokio::test]
-async fn a_successor_begins_only_after_the_holder_has_dropped_its_lease() {
-    let cluster = start(Options::servers(1)).await;
-    lengthen_leases(&cluster).await;
-    let a = join(&cluster, "a").await;
-    let held = lease_of(&a).await;
-    let b = join(&cluster, "b").await;
-    cluster.settled("cron", 2).await;
-    let (admin, cron) = (cluster.client().admin(), name("cron"));
-    let hand_over = async {
-        soon("the request to stop", held.lost()).await;
-        let early = tokio::time::timeout(Duration::from_millis(300), b.next_lease("cron")).await;
-        assert!(early.is_err() && !held.remaining().is_zero());
-        drop(held);
-        lease_of(&b).await
-    };
-    let (moved, next) = tokio::join!(admin.switchover(&cron, None, Note::default()), hand_over);
-    assert_eq!(moved.expect("it moves").epoch, next.epoch());
+#[test]
+fn a_successor_begins_only_after_the_holder_has_dropped_its_lease() {
+    in_process(async || {
+        let cluster = start(Options::servers(1)).await;
+        lengthen_leases(&cluster).await;
+        let a = join(&cluster, "a").await;
+        let held = lease_of(&a).await;
+        let b = join(&cluster, "b").await;
+        cluster.settled("cron", 2).await;
+        let (admin, cron) = (cluster.client().admin(), name("cron"));
+        let hand_over = async {
+            soon("the request to stop", held.lost()).await;
+            let early =
+                tokio::time::timeout(Duration::from_millis(300), b.next_lease("cron")).await;
+            assert!(early.is_err() && !held.remaining().is_zero());
+            drop(held);
+            lease_of(&b).await
+        };
+        let (moved, next) = tokio::join!(admin.switchover(&cron, None, Note::default()), hand_over);
+        assert_eq!(moved.expect("it moves").epoch, next.epoch());
+    });
 }
 
 #[tokio::test]
@@ -218,47 +223,43 @@ async fn each_mistake_of_a_join_is_told_with_what_to_do() {
     assert!(held.is_valid());
 }
 
-#[tokio::test]
-async fn a_peer_is_picked_until_it_fails_and_ends_with_its_node() {
-    let cluster = start(Options::servers(1)).await;
-    cluster
-        .add_service("web", Policy::default_for(ServiceKind::Peers))
-        .await;
-    let peer = cluster
-        .node_client("w", "web")
-        .await
-        .node("w")
-        .instance_at("web", "127.0.0.1:80")
-        .join()
-        .await
-        .expect("it joins");
-    assert!(matches!(peer.next_role("web").await, Ok(Role::Peer)));
-    let balance = cluster
-        .client()
-        .balance("web", Default::default())
-        .await
-        .expect("a balance");
-    WAIT.eventually("a peer", async || balance.pick()).await;
-    peer.set_failing("web", Some("overloaded"))
-        .expect("it has that instance");
-    WAIT.eventually("no peer", async || balance.pick().is_none().then_some(()))
-        .await;
-    let removal =
-        "$0 node drain w && $0 service instance remove web w && $0 node remove w --reason sold";
-    let tenure = cluster.program().display().to_string();
-    let operator = cluster
-        .admin()
-        .credentials_for(access::AccessRole::Operator, "operator", &[])
-        .await;
-    let _removal = cluster.spawn(
-        &Host::LOOPBACK,
-        "remove",
-        operator.expect("a credentials file"),
-        "sh".as_ref(),
-        &["-c", removal, &tenure],
-    );
-    assert!(matches!(
-        soon("its end", peer.ended()).await,
-        NodeError::Removed { .. }
-    ));
+#[test]
+fn a_peer_is_picked_until_it_fails_and_ends_with_its_node() {
+    in_process(async || {
+        let cluster = start(Options::servers(1)).await;
+        cluster
+            .add_service("web", Policy::default_for(ServiceKind::Peers))
+            .await;
+        let peer = cluster
+            .node_client("w", "web")
+            .await
+            .node("w")
+            .instance_at("web", "127.0.0.1:80")
+            .join()
+            .await
+            .expect("it joins");
+        assert!(matches!(peer.next_role("web").await, Ok(Role::Peer)));
+        let balance = cluster
+            .client()
+            .balance("web", Default::default())
+            .await
+            .expect("a balance");
+        WAIT.eventually("a peer", async || balance.pick()).await;
+        peer.set_failing("web", Some("overloaded"))
+            .expect("it has that instance");
+        WAIT.eventually("no peer", async || balance.pick().is_none().then_some(()))
+            .await;
+        for line in [
+            "node drain w",
+            "service instance remove web w",
+            "node remove w --reason sold",
+        ] {
+            let said = cluster.tenure(line).await;
+            assert!(!said.contains("error"), "{said}");
+        }
+        assert!(matches!(
+            soon("its end", peer.ended()).await,
+            NodeError::Removed { .. }
+        ));
+    });
 }

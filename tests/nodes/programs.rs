@@ -174,12 +174,9 @@ impl Programs for Cluster {
     }
 
     async fn tenure(&self, words: &str) -> String {
-        let mut command = tokio::process::Command::from(self.command(self.client().credentials()));
-        let output = command
-            .args(words.split(' '))
-            .output()
-            .await
-            .expect("it runs");
+        let mut command = self.command(self.client().credentials());
+        command.args(words.split(' '));
+        let output = testkit::process::output(command).await;
         let text = [output.stdout, output.stderr].concat();
         Vec::from_iter(String::from_utf8_lossy(&text).split_whitespace()).join(" ")
     }

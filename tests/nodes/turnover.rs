@@ -6,6 +6,7 @@ use testkit::cluster::{Cluster, Options, Timing};
 
 use super::library::{join, lease_of};
 use super::programs::{Programs as _, WAIT, says, soon, start};
+use crate::simulated::in_process;
 
 /// Waits until only the lone server is worth a warning.
 async fn is_calm(cluster: &Cluster) {
@@ -31,23 +32,25 @@ async fn shared_client(cluster: &Cluster) -> Client {
     Client::new(cluster.endpoints(), options).expect("a client")
 }
 
-#[tokio::test]
-async fn a_clean_exit_is_recorded_and_leaves_no_warning() {
-    let cluster = start(Options::servers(1)).await;
-    let a = join(&cluster, "a").await;
-    let _held = lease_of(&a).await;
-    let (_b, c) = (join(&cluster, "b").await, join(&cluster, "c").await);
-    cluster.settled("cron", 3).await;
-    c.leave().await;
-    let is_recorded = async || {
-        cluster
-            .tenure("history")
-            .await
-            .contains("node c left after a clean exit")
-            .then_some(())
-    };
-    WAIT.eventually("the entry", is_recorded).await;
-    is_calm(&cluster).await;
+#[test]
+fn a_clean_exit_is_recorded_and_leaves_no_warning() {
+    in_process(async || {
+        let cluster = start(Options::servers(1)).await;
+        let a = join(&cluster, "a").await;
+        let _held = lease_of(&a).await;
+        let (_b, c) = (join(&cluster, "b").await, join(&cluster, "c").await);
+        cluster.settled("cron", 3).await;
+        c.leave().await;
+        let is_recorded = async || {
+            cluster
+                .tenure("history")
+                .await
+                .contains("node c left after a clean exit")
+                .then_some(())
+        };
+        WAIT.eventually("the entry", is_recorded).await;
+        is_calm(&cluster).await;
+    });
 }
 
 #[tokio::test]

@@ -147,6 +147,7 @@ async fn a_program_that_got_sigterm_is_killed_although_the_lease_is_renewed() {
 }
 
 #[tokio::test]
+#[ignore = "starts processes"]
 async fn a_service_can_be_removed_once_its_program_has_ended() {
     let cluster = start(Options::servers(1)).await;
     let mut a = cluster
@@ -180,6 +181,7 @@ async fn a_service_can_be_removed_once_its_program_has_ended() {
 }
 
 #[tokio::test]
+#[ignore = "starts processes"]
 async fn a_log_that_nobody_reads_and_blocked_signals_stop_nothing() {
     let cluster = start(Options::servers(1)).await;
     let script = r#"mkfifo "$1" && exec 2<> "$1" && { timeout 0.2 yes >&2; exec env --block-signal "$0" run "$1" -- touch begun; }"#;
@@ -202,6 +204,7 @@ async fn a_log_that_nobody_reads_and_blocked_signals_stop_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "starts processes"]
 async fn a_program_serves_only_while_its_endpoint_accepts_connections() {
     let cluster = start(Options::servers(1)).await;
     let endpoint = Host::LOOPBACK.free_address().expect("a port");

@@ -9,6 +9,7 @@ use testkit::cluster::Options;
 use testkit::tools;
 
 use super::rig::{ADDRESS, Raw, Rig, plain, shows};
+use crate::simulated::in_process;
 
 const SUBSCRIBERS: usize = 5_000;
 
@@ -18,31 +19,33 @@ fn file(text: &str) -> NamedTempFile {
     file
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_anonymous_client_learns_nothing_without_the_current_password() {
-    let passwords = file("old\n\nnew\n");
-    let rig = Rig::start(
-        Options::servers(1),
-        &format!("password_file = {:?}", passwords.path()),
-    )
-    .await;
-    let open = || Raw::open(rig.sentinels[0]);
-    let mut client = open();
-    for login in [
-        "AUTH wrong",
-        "AUTH ",
-        "AUTH other old",
-        "HELLO 3 AUTH default wrong",
-    ] {
-        assert!(client.ask(login).starts_with("-WRONGPASS"), "{login}");
-    }
-    for request in ["PING", "HELLO 3", "INFO", "ROLE", "PSUBSCRIBE *", ADDRESS] {
-        assert!(client.ask(request).starts_with("-NOAUTH"), "{request}");
-    }
-    assert_eq!(client.ask("AUTH old") + &client.ask("PING"), "+OK +PONG ");
-    std::fs::write(&passwords, "new").expect("written");
-    shows("-WRONGPASS", || open().ask("AUTH old")).await;
-    assert!(open().ask("HELLO 3 AUTH default new").starts_with("%6"));
+#[test]
+fn a_anonymous_client_learns_nothing_without_the_current_password() {
+    in_process(async || {
+        let passwords = file("old\n\nnew\n");
+        let rig = Rig::start(
+            Options::servers(1),
+            &format!("password_file = {:?}", passwords.path()),
+        )
+        .await;
+        let open = || Raw::open(rig.sentinels[0]);
+        let mut client = open();
+        for login in [
+            "AUTH wrong",
+            "AUTH ",
+            "AUTH other old",
+            "HELLO 3 AUTH default wrong",
+        ] {
+            assert!(client.ask(login).starts_with("-WRONGPASS"), "{login}");
+        }
+        for request in ["PING", "HELLO 3", "INFO", "ROLE", "PSUBSCRIBE *", ADDRESS] {
+            assert!(client.ask(request).starts_with("-NOAUTH"), "{request}");
+        }
+        assert_eq!(client.ask("AUTH old") + &client.ask("PING"), "+OK +PONG ");
+        std::fs::write(&passwords, "new").expect("written");
+        shows("-WRONGPASS", || open().ask("AUTH old")).await;
+        assert!(open().ask("HELLO 3 AUTH default new").starts_with("%6"));
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,6 +10,7 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Request, Streaming};
 
 use super::rig::{Raw, Rig, WAIT, shows};
+use crate::simulated::in_process;
 
 const METHOD: &str = "/envoy.service.endpoint.v3.EndpointDiscoveryService/StreamEndpoints";
 
@@ -71,15 +72,17 @@ async fn next(answers: &mut Streaming<Discovery>) -> Result<String, Code> {
     Ok(hosts.collect::<Vec<String>>().join("|"))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_change_is_sent_once() {
-    let mut rig = Rig::start(with_public_endpoints(1), "").await;
-    rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2", "10.0.0.3:3"])
-        .await;
-    let mut answers = watch(rig.cluster.apis()[0], "").await.expect("a stream");
-    assert_eq!(next(&mut answers).await, Ok("1|23|".into()));
-    rig.promote(2).await;
-    assert_eq!(next(&mut answers).await, Ok("2|13|".into()));
+#[test]
+fn each_change_is_sent_once() {
+    in_process(async || {
+        let mut rig = Rig::start(with_public_endpoints(1), "").await;
+        rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2", "10.0.0.3:3"])
+            .await;
+        let mut answers = watch(rig.cluster.apis()[0], "").await.expect("a stream");
+        assert_eq!(next(&mut answers).await, Ok("1|23|".into()));
+        rig.promote(2).await;
+        assert_eq!(next(&mut answers).await, Ok("2|13|".into()));
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,11 +102,13 @@ async fn a_server_without_a_quorum_answers_but_never_with_older_endpoints() {
     assert_eq!(next(&mut ahead).await, Err(Code::Unavailable));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_secure_cluster_gives_a_anonymous_client_no_endpoints() {
-    let rig = Rig::start(Options::servers(1), "").await;
-    assert_eq!(
-        watch(rig.cluster.apis()[0], "").await.err(),
-        Some(Code::Unauthenticated)
-    );
+#[test]
+fn a_secure_cluster_gives_a_anonymous_client_no_endpoints() {
+    in_process(async || {
+        let rig = Rig::start(Options::servers(1), "").await;
+        assert_eq!(
+            watch(rig.cluster.apis()[0], "").await.err(),
+            Some(Code::Unauthenticated)
+        );
+    });
 }

@@ -11,6 +11,7 @@ use testkit::redis::{PROGRAM, Redis};
 use testkit::store::Store as _;
 
 use super::rig::{ADDRESS, Raw, Rig, SERVICE, WAIT, dig, free, plain, shows};
+use crate::simulated::in_process;
 
 const REQUESTS: &str = "PING|ping x|PING a b|ROLE|ROLE x|AUTH x|AUTH default x|AUTH u x|AUTH a b c|AUTH|HELLO|HELLO 4|\
     HELLO x|HELLO 2 FOO|CLIENT|CLIENT GETNAME|CLIENT SETNAME app|CLIENT GETNAME|CLIENT SETNAME|\
@@ -129,43 +130,46 @@ async fn the_answers_are_those_of_a_real_sentinel_and_go_on_without_a_quorum() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_use_sentinels_format_and_follow_the_answers() {
-    let mut rig = Rig::start(Options::servers(1), "").await;
-    rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2", "[fd00::3]:3"])
-        .await;
-    let [mut events, mut asks] = [(); 2].map(|()| Raw::open(rig.sentinels[0]));
-    events.ask("HELLO 3");
-    events.ask("PSUBSCRIBE *");
-    // Events of the set-up may still come in between.
-    for (health, event) in [(Health::Failing, "+sdown"), (Health::Healthy, "-sdown")] {
-        rig.report(SERVICE, 1, health).await;
-        shows(&format!("{event} master mymaster 10.0.0.1 1"), || {
-            plain(&events.reply())
-        })
-        .await;
-    }
-    let mut next = |wanted: &str| assert_eq!(plain(&events.reply()), format!("pmessage {wanted}"));
-    next("-odown master mymaster 10.0.0.1 1");
-    rig.report(SERVICE, 1, Health::Failing).await;
-    next("+sdown master mymaster 10.0.0.1 1");
-    next("+odown master mymaster 10.0.0.1 1 #quorum 1/1");
-    assert!(plain(&asks.ask("SENTINEL MASTERS")).contains("flags s_down,o_down,master"));
-    assert_eq!(plain(&asks.ask(ADDRESS)), "10.0.0.1 1");
+#[test]
+fn events_use_sentinels_format_and_follow_the_answers() {
+    in_process(async || {
+        let mut rig = Rig::start(Options::servers(1), "").await;
+        rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2", "[fd00::3]:3"])
+            .await;
+        let [mut events, mut asks] = [(); 2].map(|()| Raw::open(rig.sentinels[0]));
+        events.ask("HELLO 3");
+        events.ask("PSUBSCRIBE *");
+        // Events of the set-up may still come in between.
+        for (health, event) in [(Health::Failing, "+sdown"), (Health::Healthy, "-sdown")] {
+            rig.report(SERVICE, 1, health).await;
+            shows(&format!("{event} master mymaster 10.0.0.1 1"), || {
+                plain(&events.reply())
+            })
+            .await;
+        }
+        let mut next =
+            |wanted: &str| assert_eq!(plain(&events.reply()), format!("pmessage {wanted}"));
+        next("-odown master mymaster 10.0.0.1 1");
+        rig.report(SERVICE, 1, Health::Failing).await;
+        next("+sdown master mymaster 10.0.0.1 1");
+        next("+odown master mymaster 10.0.0.1 1 #quorum 1/1");
+        assert!(plain(&asks.ask("SENTINEL MASTERS")).contains("flags s_down,o_down,master"));
+        assert_eq!(plain(&asks.ask(ADDRESS)), "10.0.0.1 1");
 
-    rig.promote(2).await;
-    next("+switch-master mymaster 10.0.0.1 1 10.0.0.2 2");
-    assert_eq!(plain(&asks.ask(ADDRESS)), "10.0.0.2 2");
-    next("+slave slave 10.0.0.1:1 10.0.0.1 1 @ mymaster 10.0.0.2 2");
-    next("+slave slave [fd00::3]:3 fd00::3 3 @ mymaster 10.0.0.2 2");
-    next("+sdown slave 10.0.0.1:1 10.0.0.1 1 @ mymaster 10.0.0.2 2");
-    assert_eq!(
-        asks.ask("SENTINEL REPLICAS mymaster")
-            .matches("s-down-time")
-            .count(),
-        1
-    );
+        rig.promote(2).await;
+        next("+switch-master mymaster 10.0.0.1 1 10.0.0.2 2");
+        assert_eq!(plain(&asks.ask(ADDRESS)), "10.0.0.2 2");
+        next("+slave slave 10.0.0.1:1 10.0.0.1 1 @ mymaster 10.0.0.2 2");
+        next("+slave slave [fd00::3]:3 fd00::3 3 @ mymaster 10.0.0.2 2");
+        next("+sdown slave 10.0.0.1:1 10.0.0.1 1 @ mymaster 10.0.0.2 2");
+        assert_eq!(
+            asks.ask("SENTINEL REPLICAS mymaster")
+                .matches("s-down-time")
+                .count(),
+            1
+        );
 
-    rig.report(SERVICE, 1, Health::Healthy).await;
-    next("-sdown slave 10.0.0.1:1 10.0.0.1 1 @ mymaster 10.0.0.2 2");
+        rig.report(SERVICE, 1, Health::Healthy).await;
+        next("-sdown slave 10.0.0.1:1 10.0.0.1 1 @ mymaster 10.0.0.2 2");
+    });
 }

@@ -3,7 +3,7 @@
 //!
 //! | harness | runs |
 //! |---|---|
-//! | [`cluster::Cluster`] | servers as processes; it also starts agents and commands, and hands out their credentials files |
+//! | [`cluster::Cluster`] | servers as real or [simulated](simulator) processes; it also starts agents and commands, and hands out their credentials files |
 //! | [`deployment::processes::Deployment`] | a cluster, and three nodes with an agent and a store each, on loopback or in namespaces |
 //! | [`deployment::storage_nodes::Deployment`] | a cluster, and storage nodes for files and repositories |
 //! | [`cluster::in_process::Servers`] | servers inside the test's process; `tests/stores/deployment.rs` adds agents and stores |
@@ -31,6 +31,7 @@ pub mod redis;
 pub mod deployment;
 pub mod seeded;
 pub mod shapes;
+pub mod simulator;
 pub mod small_disk;
 pub mod store;
 pub mod tools;

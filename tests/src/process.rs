@@ -4,10 +4,12 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+
+use crate::simulator::{self, Child};
 
 /// The time from SIGTERM to SIGKILL.
 const STOP_BOUND: Duration = Duration::from_secs(5);
@@ -34,14 +36,12 @@ pub enum ProcessError {
         source: io::Error,
     },
     /// The system refused a signal or a wait.
-    #[error("cannot {what} {name} (pid {pid}): {source}")]
+    #[error("cannot {what} {name}: {source}")]
     Signal {
         /// The operation that the system refused.
         what: &'static str,
         /// The process's name.
         name: String,
-        /// Its process id.
-        pid: u32,
         /// The system's error.
         source: io::Error,
     },
@@ -64,9 +64,10 @@ pub struct Process {
     program: PathBuf,
     args: Vec<String>,
     drop_env_prefix: Option<&'static str>,
+    variables: Vec<(&'static str, String)>,
     group: Option<i32>,
     log: PathBuf,
-    child: Option<Child>,
+    child: Option<Box<dyn Child>>,
 }
 
 /// A frozen process. Dropping this resumes it.
@@ -89,6 +90,7 @@ impl Process {
             program: program.to_path_buf(),
             args,
             drop_env_prefix: None,
+            variables: Vec::new(),
             group: None,
             log,
             child: None,
@@ -100,6 +102,13 @@ impl Process {
     #[must_use]
     pub fn without_env(mut self, prefix: &'static str) -> Self {
         self.drop_env_prefix = Some(prefix);
+        self
+    }
+
+    /// Sets environment variables, also ones that [`without_env`](Self::without_env) would hide.
+    #[must_use]
+    pub fn with_env(mut self, variables: Vec<(&'static str, String)>) -> Self {
+        self.variables = variables;
         self
     }
 
@@ -120,10 +129,8 @@ impl Process {
             return Ok(());
         }
         let log = self.open_log()?;
-        let errors = log.try_clone().map_err(|source| self.log_error(source))?;
         let mut command = Command::new(&self.program);
         command.args(&self.args).stdin(Stdio::null());
-        command.stdout(log).stderr(errors);
         if let Some(prefix) = self.drop_env_prefix {
             for (key, _value) in std::env::vars_os() {
                 if key.to_string_lossy().starts_with(prefix) {
@@ -131,6 +138,13 @@ impl Process {
                 }
             }
         }
+        command.envs(self.variables.iter().cloned());
+        if let Some(simulator) = simulator::installed() {
+            self.child = Some(simulator.start(&command, log));
+            return Ok(());
+        }
+        let errors = log.try_clone().map_err(|source| self.log_error(source))?;
+        command.stdout(log).stderr(errors);
         if let Some(group) = self.group {
             command.process_group(group);
         }
@@ -138,7 +152,7 @@ impl Process {
             program: self.program.clone(),
             source,
         })?;
-        self.child = Some(child);
+        self.child = Some(Box::new(child));
         Ok(())
     }
 
@@ -172,8 +186,7 @@ impl Process {
         let Some(mut child) = self.child.take() else {
             return Ok(());
         };
-        let ended = child.kill().and_then(|()| child.wait());
-        match ended {
+        match child.kill() {
             Ok(status) if status.signal() == Some(Signal::KILL.as_raw()) => Ok(()),
             Ok(status) => Err(ProcessError::Ended {
                 name: self.name.clone(),
@@ -183,7 +196,6 @@ impl Process {
             Err(source) => Err(ProcessError::Signal {
                 what: "kill",
                 name: self.name.clone(),
-                pid: child.id(),
                 source,
             }),
         }
@@ -219,25 +231,17 @@ impl Process {
     /// # Errors
     /// The system refused the signal.
     pub fn freeze(&self) -> Result<(), ProcessError> {
-        self.signal("freeze", Signal::STOP)?;
-        let Some(child) = self.child.as_ref() else {
-            return Ok(());
-        };
-        // One thread receives the signal. Until that one gets a core, the others go on answering
-        // requests.
-        let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        rustix::io::retry_on_intr(|| waitid(WaitId::Pid(Pid::from_child(child)), stopped))
-            .map(drop)
-            .map_err(|source| self.signal_error("wait for", source.into()))
+        self.signal("freeze", Signal::STOP)
     }
 
-    /// Freezes the process until the result is dropped.
+    /// Freezes a real process until the result is dropped.
     ///
     /// # Errors
     /// The system refused the signal.
     pub fn freeze_for_now(&self) -> Result<Frozen, ProcessError> {
         self.freeze()?;
-        Ok(Frozen(self.child.as_ref().map(Pid::from_child)))
+        let pid = self.pid().map(u32::cast_signed);
+        Ok(Frozen(pid.and_then(Pid::from_raw)))
     }
 
     /// Resumes a frozen process (SIGCONT).
@@ -248,18 +252,24 @@ impl Process {
         self.signal("thaw", Signal::CONT)
     }
 
-    /// Its process id while it runs.
+    /// Whether the process was started, and has not been seen to end.
+    #[must_use]
+    pub fn is_started(&self) -> bool {
+        self.child.is_some()
+    }
+
+    /// Its process id while it runs. A simulated process has none.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
-        self.child.as_ref().map(Child::id)
+        self.child.as_ref()?.pid()
     }
 
     fn signal(&self, what: &'static str, signal: Signal) -> Result<(), ProcessError> {
         let Some(child) = self.child.as_ref() else {
             return Ok(());
         };
-        kill_process(Pid::from_child(child), signal)
-            .map_err(|source| self.signal_error(what, source.into()))
+        let sent = child.signal(signal);
+        sent.map_err(|source| self.signal_error(what, source))
     }
 
     /// Waits for the exit after [`terminate`](Self::terminate). Sends SIGKILL after five seconds.
@@ -312,8 +322,50 @@ impl Process {
         ProcessError::Signal {
             what,
             name: self.name.clone(),
-            pid: self.child.as_ref().map_or(0, Child::id),
             source,
+        }
+    }
+}
+
+impl Child for std::process::Child {
+    fn pid(&self) -> Option<u32> {
+        Some(self.id())
+    }
+
+    fn signal(&self, signal: Signal) -> io::Result<()> {
+        let pid = Pid::from_child(self);
+        kill_process(pid, signal)?;
+        if signal == Signal::STOP {
+            // One thread receives the signal. Until that one gets a core, the others go on
+            // answering requests.
+            let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), stopped))?;
+        }
+        Ok(())
+    }
+
+    fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
+        Self::try_wait(self)
+    }
+
+    fn kill(&mut self) -> io::Result<ExitStatus> {
+        Self::kill(self)?;
+        self.wait()
+    }
+}
+
+/// Runs a command of `tenure` to its end, and returns what it has printed.
+///
+/// # Panics
+/// If the program cannot be started.
+pub async fn output(command: Command) -> Output {
+    let simulated = simulator::installed().map(|simulator| simulator.output(&command));
+    match simulated {
+        Some(running) => running.await,
+        None => {
+            let mut command = tokio::process::Command::from(command);
+            let output = command.stdin(Stdio::null()).output().await;
+            output.expect("the program can be started")
         }
     }
 }
@@ -336,7 +388,6 @@ impl Drop for Process {
         if let Some(mut child) = self.child.take() {
             // An error means that the process has exited already.
             let _already_gone = child.kill();
-            let _already_reaped = child.wait();
         }
     }
 }
@@ -363,7 +414,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temp directory");
         let mut process = sleeper(dir.path());
         process.start().expect("sleep starts");
-        let pid = Pid::from_child(process.child.as_ref().expect("started"));
+        let pid = Pid::from_raw(process.pid().expect("started").cast_signed()).expect("an id");
         assert!(alive(pid));
         drop(process);
         assert!(!alive(pid));

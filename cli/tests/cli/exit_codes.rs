@@ -8,60 +8,12 @@ fn message(output: &Output) -> String {
 }
 
 #[test]
-fn an_unreachable_cluster_gives_exit_code_3() {
-    let output = run(&["--server", "127.0.0.1:1", "--deadline", "1s", "status"]);
-    assert_eq!(output.status.code(), Some(3), "{}", message(&output));
-    assert!(message(&output).starts_with("error: no server could be reached at 127.0.0.1:1"));
-    assert!(output.stdout.is_empty());
-}
-
-#[test]
-fn errors_are_json_for_programs() {
-    let output = run(&[
-        "--server",
-        "127.0.0.1:1",
-        "--json",
-        "primary",
-        "redis-server",
-    ]);
-    let error: serde_json::Value = serde_json::from_str(&message(&output)).unwrap();
-    assert_eq!(output.status.code(), Some(3));
-    assert_eq!(error["error"], "unreachable", "{error}");
-    let error = serde_json::from_str::<serde_json::Value>(&message(&run(&["stauts", "--json"])));
-    assert_eq!(error.unwrap()["error"], "invalid");
-}
-
-#[test]
 fn a_usage_error_gives_exit_code_3() {
     assert_eq!(run(&["stauts"]).status.code(), Some(3));
+    let error = serde_json::from_str::<serde_json::Value>(&message(&run(&["stauts", "--json"])));
+    assert_eq!(error.unwrap()["error"], "invalid");
     assert_eq!(run(&["--help"]).status.code(), Some(0));
     assert_eq!(run(&["--version"]).status.code(), Some(0));
-}
-
-#[test]
-fn every_shell_gets_its_completion() {
-    for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
-        let output = run(&["--completion", shell]);
-        assert_eq!(output.status.code(), Some(0), "{shell}");
-        assert!(
-            String::from_utf8_lossy(&output.stdout).contains("switchover"),
-            "{shell}"
-        );
-    }
-}
-
-#[test]
-fn an_invalid_topology_file_is_reported_before_any_request() {
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("t.toml");
-    std::fs::write(&file, "[services.s]\nkind = \"primry\"\n").unwrap();
-    let path = file.to_str().unwrap();
-    let output = run(&["--server", "127.0.0.1:1", "cluster", "plan", path]);
-    assert_eq!(output.status.code(), Some(3));
-    let sentence = format!(
-        "error: {path}: in [services.s], kind=primry is invalid. A service needs the kind primary, peers or copies\n"
-    );
-    assert_eq!(message(&output), sentence);
 }
 
 fn server(config: &Path) -> Output {
@@ -145,27 +97,5 @@ fn an_agent_that_cannot_start_says_why() {
         message(&refused).contains("letter.txt"),
         "{}",
         message(&refused)
-    );
-}
-
-#[test]
-fn an_end_time_in_the_past_is_reported_before_any_request() {
-    let line = [
-        "--server",
-        "127.0.0.1:1",
-        "pause",
-        "--cluster",
-        "--until",
-        "2000-02-29T00:00:00Z",
-        "--reason",
-        "x",
-    ];
-    let output = run(&line);
-    assert_eq!(output.status.code(), Some(3));
-    let sentence = "error: the end time 2000-02-29T00:00:00Z is in the past. It is now ";
-    assert!(
-        message(&output).starts_with(sentence),
-        "{}",
-        message(&output)
     );
 }

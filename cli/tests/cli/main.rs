@@ -1,5 +1,5 @@
-//! Tests that run the `tenure` binary as a user would.
+//! The exit codes and the errors of `tenure`, without a cluster.
 
-mod demo;
+mod embedded;
 mod exit_codes;
 mod launch;

@@ -17,6 +17,10 @@ const BUILT_BY_CI: &str = "TENURE_BUILT";
 /// # Errors
 /// When the build fails. The message has the compiler's output.
 pub fn tenure() -> Result<PathBuf, ClusterError> {
+    if crate::simulator::installed().is_some() {
+        // Such a test must not start the real program, so this path leads nowhere.
+        return Ok("/simulated/tenure".into());
+    }
     if let Some(named) = std::env::var_os(PROGRAM) {
         return Ok(named.into());
     }

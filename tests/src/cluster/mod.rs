@@ -1,5 +1,5 @@
-//! A cluster of real server processes, which tests and benchmarks can kill, freeze and restart. No
-//! process outlives it.
+//! A cluster of server processes, real or [simulated](crate::simulator), which tests and benchmarks
+//! can kill, freeze and restart. No process outlives it.
 //!
 //! Everything that runs `tenure server` or `tenure agent` as a child process starts here, so that
 //! it is [secure](Access) and has [relaxed timing](Timing) unless it asks otherwise.

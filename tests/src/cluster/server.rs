@@ -61,10 +61,10 @@ impl Server {
     /// Whether the server's process runs, is frozen or is down.
     #[must_use]
     pub fn doing(&self) -> Doing {
-        match self.process.pid() {
-            None => Doing::Down,
-            Some(_) if self.is_frozen => Doing::Frozen,
-            Some(_) => Doing::Running,
+        match self.process.is_started() {
+            false => Doing::Down,
+            true if self.is_frozen => Doing::Frozen,
+            true => Doing::Running,
         }
     }
 

@@ -50,7 +50,8 @@ impl AgentFile {
             state_dir: dir.join(format!("agent-{number}")),
             node: node_name(number),
             zone: None,
-            checks: Some(any),
+            // The checks need a real socket.
+            checks: Some(any).filter(|_| !tenure_proto::net::is_simulated()),
             pledges: any,
         }
     }

@@ -69,7 +69,7 @@ impl Example {
         };
         wait.until("the example's nodes", async || join(&client, &text).await)
             .await?;
-        example.apply(&text)?;
+        example.apply(&text).await?;
         let real = (stores == Stores::Redis).then_some(Redis::SERVICE);
         wait.until("the example's reports", async || {
             report(&client, real).await
@@ -81,20 +81,18 @@ impl Example {
     }
 
     /// Runs a command of `tenure`.
-    #[must_use]
-    pub fn ask(&self, words: &[&str]) -> Output {
-        self.deployment
-            .cluster
-            .command(self.credentials.as_ref())
-            .args(words)
-            .output()
-            .expect("the program that runs the servers can be started")
+    pub async fn ask(&self, words: &[&str]) -> Output {
+        let mut command = self.deployment.cluster.command(self.credentials.as_ref());
+        command.args(words);
+        crate::process::output(command).await
     }
 
-    fn apply(&self, text: &str) -> Result<(), Error> {
+    async fn apply(&self, text: &str) -> Result<(), Error> {
         let file = self.deployment.cluster.dir().join("topology.toml");
         std::fs::write(&file, text).map_err(Error::file("write", &file))?;
-        let applied = self.ask(&["cluster", "apply", &file.to_string_lossy(), "--yes"]);
+        let applied = self
+            .ask(&["cluster", "apply", &file.to_string_lossy(), "--yes"])
+            .await;
         match applied.status.success() {
             true => Ok(()),
             false => Err(Error::Refused(format!("the example: {applied:?}"))),

@@ -1,6 +1,5 @@
 //! `tenure dev` as a person uses it: these tests read its output, and follow it.
 
-use crate::launch::tenure;
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     io::{BufRead, BufReader, Write},
@@ -25,7 +24,13 @@ struct Demo {
 impl Demo {
     fn start(adjust: impl FnOnce(&mut Command) -> &mut Command) -> Self {
         let temporary = tempfile::tempdir().expect("a directory");
-        let mut command = tenure();
+        let mut command = Command::new(testkit::cluster::binary::tenure().expect("the program"));
+        for variable in ["TENURE_SERVERS", "TENURE_ACTOR", "TENURE_CREDENTIALS"] {
+            command.env_remove(variable);
+        }
+        command
+            .env("TENURE_DIR", "/nonexistent")
+            .stdin(Stdio::null());
         adjust(command.args(["dev", "--free-ports"]));
         command.env("TMPDIR", temporary.path());
         let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
@@ -186,6 +191,7 @@ fn with_redis_a_real_one_fails_over_and_ctrl_c_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "starts processes"]
 fn a_killed_demo_leaves_nothing_even_if_a_process_is_frozen() {
     let mut demo = Demo::start(|command| command.arg("--no-redis"));
     demo.wait_for(&["crash Tenure's leader"]);
@@ -201,6 +207,7 @@ fn a_killed_demo_leaves_nothing_even_if_a_process_is_frozen() {
 }
 
 #[test]
+#[ignore = "starts processes"]
 fn a_store_that_does_not_start_ends_the_demo_with_its_log() {
     let path = tempfile::tempdir().expect("a directory");
     let source = path.path().join("script.txt");
