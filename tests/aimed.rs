@@ -17,13 +17,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenure_core::Epoch;
+use tenure_dice::Dice;
 use testkit::cluster::{Cluster, Options};
 use testkit::deployment::{NODES, processes::Deployment};
 use testkit::failover::network::Host;
 use testkit::failover::relay::{LinkFault, Links};
 use testkit::failover::{follower::Follower, writers::Writers};
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
-use testkit::power_loss::chance::Chance;
 use testkit::redis::Redis;
 use testkit::seeded::Seeded;
 use testkit::shapes;
@@ -45,7 +45,7 @@ struct Run<S> {
     links: Links,
     /// One writer at each node's proxy.
     writers: Vec<Writers>,
-    chance: Chance,
+    dice: Dice,
     oracle: Oracle,
     /// The epoch in which a disk was replaced last.
     emptied_in: Option<Epoch>,
@@ -81,7 +81,7 @@ impl<S: Target> Run<S> {
             writers: (0..NODES).map(writer).collect(),
             deployment,
             links,
-            chance: Chance::new(seed),
+            dice: Dice::new(seed),
             oracle: Oracle::after(epoch),
             emptied_in: None,
             counts: BTreeMap::new(),

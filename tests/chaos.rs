@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tenure_client::{Client, Consistency, Error, Options as ClientOptions};
 use tenure_core::{LogIndex, NodeName, State};
+use tenure_dice::Dice;
 use testkit::chaos::schedule::{Done, Schedule, heal};
 use testkit::chaos::{Counts, Work, oracle};
 use testkit::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};
-use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
 use tokio::task::JoinSet;
 
@@ -38,7 +38,7 @@ async fn nothing_acknowledged_is_lost_and_nothing_is_applied_twice() {
     };
     let mut cluster = Cluster::start(options).await.expect("a cluster");
     let mut schedule = Schedule::new(seed);
-    let work = Work::start(&mut cluster, &mut Chance::new(!seed))
+    let work = Work::start(&mut cluster, &mut Dice::new(!seed))
         .await
         .expect("writers");
     for round in 1..=rounds {

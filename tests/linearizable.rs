@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
+use tenure_dice::Dice;
 use testkit::cluster::load::{Load, Recorded};
 use testkit::cluster::registers::Register;
 use testkit::cluster::{Cluster, Options, SETTLE_BOUND, until};
 use testkit::linearizability::{Op, Operation, check};
-use testkit::power_loss::chance::Chance;
 
 mod local;
 
@@ -49,14 +49,14 @@ async fn reads_and_conditional_writes_are_linearizable_through_changes_of_leader
         .make_registers("registers", REGISTERS)
         .await
         .expect("registers");
-    let mut chance = Chance::new(0x11_ea12);
+    let mut dice = Dice::new(0x11_ea12);
     let before = term(&mut cluster).await;
     let load = Load::start(&cluster, &registers, CLIENTS, 7, PAUSE);
     for fault in FAULTS {
         load.progress(ANSWERS_BETWEEN)
             .await
             .expect("progress before a fault");
-        inflict(&mut cluster, &load, &mut chance, fault).await;
+        inflict(&mut cluster, &load, &mut dice, fault).await;
     }
     load.progress(ANSWERS_BETWEEN)
         .await
@@ -95,12 +95,12 @@ async fn term(cluster: &mut Cluster) -> u64 {
         .term
 }
 
-async fn inflict(cluster: &mut Cluster, load: &Load, chance: &mut Chance, fault: Fault) {
+async fn inflict(cluster: &mut Cluster, load: &Load, dice: &mut Dice, fault: Fault) {
     let leader = cluster
         .wait_for_leader()
         .await
         .expect("a leader before the fault");
-    let follower = (leader + 1 + chance.up_to(1)) % 3;
+    let follower = (leader + 1 + dice.up_to(1)) % 3;
     match fault {
         Fault::KillLeader => kill(cluster, load, leader).await,
         Fault::KillFollower => kill(cluster, load, follower).await,

@@ -52,12 +52,12 @@ enum Second {
 
 impl<S: Target> Run<S> {
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.chance.up_to(choices.len() - 1)]
+        choices[self.dice.up_to(choices.len() - 1)]
     }
 
     /// Injects both faults. Returns false if the event of the second one has not come.
     pub async fn two_faults(&mut self, primary: usize) -> bool {
-        let lagging = (primary + 1 + self.chance.up_to(1)) % NODES;
+        let lagging = (primary + 1 + self.dice.up_to(1)) % NODES;
         self.slow_down(lagging).await;
         let first = self.pick(&[
             First::Switchover,
@@ -108,7 +108,7 @@ impl<S: Target> Run<S> {
         };
         // After 300 ms the leader has heard the new primary's position, and the lagging replica may
         // still be far behind.
-        let delay = Duration::from_millis(self.pick(&[0, 300]) + self.chance.below(40));
+        let delay = Duration::from_millis(self.pick(&[0, 300]) + self.dice.below(40));
         tokio::time::sleep(delay).await;
         self.second_fault(second, primary, lagging).await;
         self.count(format!("second faults at {event:?}"), 1);
@@ -246,7 +246,7 @@ impl<S: Target> Run<S> {
     /// Shuts all stores down, beginning with any of them, and starts them again. Returns the
     /// primary's node.
     pub async fn restart_all_in_order(&mut self) -> usize {
-        let first = self.chance.up_to(NODES - 1);
+        let first = self.dice.up_to(NODES - 1);
         println!("all stores restart in order, beginning with {first}");
         for node in (first..NODES).chain(0..first) {
             self.deployment.store(node).store.shut_down().await;

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tenure_dice::Dice;
 use testkit::cluster::Options;
 use testkit::deployment::storage_nodes::{Application, Deployment, FILES, GIT, Wanted};
 use testkit::failover::network::{Network, enter_new};
-use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
 use tokio::sync::RwLock;
 
@@ -351,16 +351,16 @@ async fn trial(run: &Seeded) {
         );
     }
     goes_on(&deployment, &journal, 4 * ITEMS).await;
-    let (kinds, mut chance) = (
+    let (kinds, mut dice) = (
         [Kill, Freeze, Cut, NewDisk, Snapshot, Rot, Drain, Leader],
-        Chance::new(run.seed),
+        Dice::new(run.seed),
     );
     for step in 0..run.steps as usize {
         // A restore leaves one server, so it comes late. The first steps have each other kind once.
         let usual = kinds
             .get(step)
             .copied()
-            .unwrap_or(kinds[chance.up_to(kinds.len() - 1)]);
+            .unwrap_or(kinds[dice.up_to(kinds.len() - 1)]);
         let is_late = step >= run.steps as usize * 9 / 10;
         let (fault, at) = (
             if is_late && (step + 1 == run.steps as usize || step % 10 == 0) {
@@ -368,7 +368,7 @@ async fn trial(run: &Seeded) {
             } else {
                 usual
             },
-            chance.up_to(NODES - 1),
+            dice.up_to(NODES - 1),
         );
         println!("step {step}: {fault:?} at node {at}");
         strike(&mut deployment, &journal, fault, at).await;

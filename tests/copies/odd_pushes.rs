@@ -14,8 +14,8 @@ mod kinds;
 mod repository;
 mod wire;
 
+use tenure_dice::Dice;
 use testkit::deployment::storage_nodes::{GIT, Wanted};
-use testkit::power_loss::chance::Chance;
 use testkit::seeded::number;
 
 use draft::{Draft, shuffle};
@@ -34,22 +34,22 @@ async fn run(at_least: usize) {
     let seed = number("TENURE_PUSHES_SEED").unwrap_or(1);
     let batch = number("TENURE_PUSHES_BATCH").unwrap_or(BATCH);
     let only = std::env::var("TENURE_PUSHES_ONLY").unwrap_or_default();
-    let (mut chance, mut kinds) = (Chance::new(seed), kinds::all());
+    let (mut dice, mut kinds) = (Dice::new(seed), kinds::all());
     kinds.retain(|kind| kind.name.contains(&only));
     assert!(!kinds.is_empty(), "no kind has {only:?} in its name");
 
     let (mut outcomes, mut failures) = (Vec::new(), Vec::new());
     let mut repository = Repository::create(&deployment, 0).await;
     while outcomes.len() < at_least {
-        shuffle(&mut chance, &mut kinds);
+        shuffle(&mut dice, &mut kinds);
         for kind in &kinds {
             if repository.has_diverged || repository.pushes >= batch {
                 failures.extend(repository.check().await.err());
                 repository = Repository::create(&deployment, outcomes.len()).await;
             }
-            let mut draft = Draft::new(chance.number(), repository.main);
+            let mut draft = Draft::new(dice.number(), repository.main);
             (kind.build)(&mut draft);
-            let mut route = Chance::new(chance.number());
+            let mut route = Dice::new(dice.number());
             for push in draft.finish() {
                 let outcome = repository.push(&kind.name, &push, &mut route).await;
                 outcomes.push(outcome.clone().ok());

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tenure_dice::Dice;
 use testkit::failover::moment::Moment;
-use testkit::power_loss::chance::Chance;
 use testkit::process::Process;
 use testkit::seeded::number;
 
@@ -28,14 +28,14 @@ fn busy_cores_and_stalls_of_leader_and_agents_move_nothing() {
         let traffic = Traffic::start(&trial, &service).await;
         let seed = number(SEED).unwrap_or(1);
         println!("{SEED}={seed}");
-        let mut chance = Chance::new(seed);
+        let mut dice = Dice::new(seed);
         let length = Duration::from_secs(number(STRESS).unwrap_or(STRESS_S));
         let dir = tempfile::tempdir().expect("a directory");
         let busy = occupy(dir.path());
         let begun = Moment::now();
         let mut stalls = 0;
         while Moment::now() < begun.plus(length) {
-            stall(&trial, &mut chance).await;
+            stall(&trial, &mut dice).await;
             stalls += 1;
             tokio::time::sleep(BETWEEN_STALLS).await;
             traffic.acknowledged(1).await;
@@ -58,9 +58,9 @@ fn busy_cores_and_stalls_of_leader_and_agents_move_nothing() {
 }
 
 /// Stops the leader or one of the agents for half a second.
-async fn stall(trial: &Trial, chance: &mut Chance) {
+async fn stall(trial: &Trial, dice: &mut Dice) {
     let leader = trial.leader().await;
-    let process = match chance.up_to(NODES) {
+    let process = match dice.up_to(NODES) {
         0 => trial.cluster.servers()[leader].process(),
         agent => &trial.nodes[agent - 1].agent,
     };

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tenure_core::Note;
+use tenure_dice::Dice;
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::{Network, Place, enter_new};
-use testkit::power_loss::chance::Chance;
 use testkit::process::Process;
 use testkit::seeded::number;
 
@@ -252,20 +252,20 @@ async fn trial(network: Network) {
         cluster,
         network,
     };
-    let (mut chance, mut faults) = (Chance::new(seed), 0);
+    let (mut dice, mut faults) = (Dice::new(seed), 0);
     for (step, fault) in (0..steps).zip(FAULTS.iter().cycle()) {
         // The outcome says that it serves. So a program must be running.
         let epoch = trial.heal().await;
         let holder = trial.request(epoch).await;
-        let second = FAULTS[usize::try_from(chance.below(19)).expect("small")];
-        let second = (step >= 19 && chance.below(2) == 0).then_some(second);
+        let second = FAULTS[usize::try_from(dice.below(19)).expect("small")];
+        let second = (step >= 19 && dice.below(2) == 0).then_some(second);
         println!(
             "step {step} of seed {seed}, epoch {}: {fault:?}, {second:?}",
             holder[0]
         );
         trial.inflict(*fault, holder).await;
         // A fault lasts for a random time, so that its end meets each phase of a failover.
-        let mut pause = || tokio::time::sleep(Duration::from_millis(chance.below(1_500)));
+        let mut pause = || tokio::time::sleep(Duration::from_millis(dice.below(1_500)));
         match second {
             None if fault.moves_the_role() => drop(trial.request(holder[0] + 1).await),
             None => pause().await,

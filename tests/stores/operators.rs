@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use tenure_core::{Command, Note, Policy, PrimaryPolicy, Scope, ServerId, Severity};
-use testkit::power_loss::chance::Chance;
+use tenure_dice::Dice;
 use testkit::seeded::Seeded;
 
 use super::deployment::{ALL, Deployment, Kind, node};
@@ -160,7 +160,7 @@ pub async fn run<S: Kind, A: Act<S>>(
 ) {
     use Any::*;
     let run = Seeded::from_env("TENURE_OPERATORS", by_default, repeat);
-    let mut chance = Chance::new(run.seed);
+    let mut dice = Dice::new(run.seed);
     let mut acts = vec![RestartReplica, RestartAgent, RestartAgents, RestartServers];
     acts.extend([
         ShortFreeze,
@@ -173,9 +173,9 @@ pub async fn run<S: Kind, A: Act<S>>(
     acts.extend(A::ALL.iter().copied().map(Own));
     let load = deployment.busy().await;
     for step in 1..=run.steps {
-        let act = acts[chance.up_to(acts.len() - 1)];
+        let act = acts[dice.up_to(acts.len() - 1)];
         let (primary, epoch) = deployment.primary().await;
-        let replica = (primary + chance.below(2)) % 3 + 1;
+        let replica = (primary + dice.below(2)) % 3 + 1;
         println!("step {step}: {act:?}, primary db-{primary}, epoch {epoch}");
         match act {
             RestartReplica => deployment.restart_store(replica),

@@ -1,6 +1,6 @@
 //! Builds the pushes of one case.
 
-use testkit::power_loss::chance::Chance;
+use tenure_dice::Dice;
 
 use super::wire::{self, Id, Push, ZERO, tree_entry};
 
@@ -9,7 +9,7 @@ pub const PERSON: &str = "A <a@example.com> 1700000000 +0000";
 
 /// Collects objects and commands, until [`send`](Self::send) makes a push of them.
 pub struct Draft {
-    pub chance: Chance,
+    pub dice: Dice,
     /// The tip of the default branch.
     pub main: Id,
     /// A word that no other case uses.
@@ -23,7 +23,7 @@ pub struct Draft {
 impl Draft {
     pub fn new(seed: u64, main: Id) -> Self {
         Self {
-            chance: Chance::new(seed),
+            dice: Dice::new(seed),
             main,
             word: format!("w{seed:x}"),
             entries: Vec::new(),
@@ -34,7 +34,7 @@ impl Draft {
 
     /// A text that no object has yet.
     pub fn text(&mut self) -> String {
-        format!("{:016x}", self.chance.number())
+        format!("{:016x}", self.dice.number())
     }
 
     pub fn object(&mut self, kind: &str, data: impl AsRef<[u8]>) -> Id {
@@ -119,7 +119,7 @@ impl Draft {
     /// Creates a branch that has this tree, at its tip or in its history.
     pub fn branch_with_tree(&mut self, tree: Id) {
         let mut tip = self.commit_of(tree, &[self.main]);
-        if self.chance.one_in(3) {
+        if self.dice.one_in(3) {
             tip = self.child_of(&[tip]);
         }
         self.branch(tip);
@@ -133,17 +133,17 @@ impl Draft {
     /// Ends a push. Returns its pack, which the caller may still damage.
     pub fn send(&mut self) -> &mut Vec<u8> {
         // An ordinary branch beside the odd one shows whether a push is applied as a whole.
-        if self.chance.one_in(4) {
+        if self.dice.one_in(4) {
             let tip = self.commit();
             self.branch(tip);
         }
         // From 100 objects on, git checks a pack with another program.
-        if !self.entries.is_empty() && self.chance.one_in(5) {
+        if !self.entries.is_empty() && self.dice.one_in(5) {
             for _ in 0..100 {
                 self.blob();
             }
         }
-        shuffle(&mut self.chance, &mut self.entries);
+        shuffle(&mut self.dice, &mut self.entries);
         let deletes = |command: &Vec<u8>| command[41..].starts_with(ZERO.to_string().as_bytes());
         if !self.next.commands.iter().all(deletes) {
             self.next.pack = wire::pack(&std::mem::take(&mut self.entries));
@@ -160,8 +160,8 @@ impl Draft {
     }
 }
 
-pub fn shuffle<T>(chance: &mut Chance, all: &mut [T]) {
+pub fn shuffle<T>(dice: &mut Dice, all: &mut [T]) {
     for at in 1..all.len() {
-        all.swap(at, chance.up_to(at));
+        all.swap(at, dice.up_to(at));
     }
 }

@@ -99,7 +99,7 @@ fn odd_tree(draft: &mut Draft, labels: &[u8]) {
         entries.extend(tree_entry(label, id));
     }
     let mut tree = draft.object("tree", entries);
-    for _ in 0..draft.chance.below(3) {
+    for _ in 0..draft.dice.below(3) {
         tree = draft.tree_of("40000 below", tree);
     }
     draft.branch_with_tree(tree);
@@ -108,7 +108,7 @@ fn odd_tree(draft: &mut Draft, labels: &[u8]) {
 /// The pack of an ordinary push, and a place in it.
 fn ordinary_pack(draft: &mut Draft) -> (&mut Vec<u8>, usize) {
     draft.create(BRANCH);
-    let number = draft.chance.number() as usize;
+    let number = draft.dice.number() as usize;
     let pack = draft.send();
     let at = number % pack.len();
     (pack, at)
@@ -233,7 +233,7 @@ const OBJECTS: &[Recipe] = &[
     }),
     ("nested tags", |draft| {
         let mut tag = draft.filled_in("tag", TAGS[0]);
-        for _ in 0..=draft.chance.below(20) {
+        for _ in 0..=draft.dice.below(20) {
             tag = draft.filled_in(
                 "tag",
                 &format!("object {tag}\ntype tag\ntag t\ntagger $person\n\n"),

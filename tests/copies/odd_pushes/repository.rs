@@ -5,8 +5,8 @@ use std::process::Output;
 
 use tenure_client::Consistency;
 use tenure_client::copies::CopiesStatus;
+use tenure_dice::Dice;
 use testkit::deployment::storage_nodes::{Deployment, GIT};
-use testkit::power_loss::chance::Chance;
 
 use super::draft::Draft;
 use super::kinds::{DECIDED_BY_A_RACE, MAY_BE_REFUSED};
@@ -50,7 +50,7 @@ impl<'a> Repository<'a> {
             repairs_before: repairs(&status(deployment).await),
         };
         let first = new
-            .push("first", &draft.finish()[0], &mut Chance::new(0))
+            .push("first", &draft.finish()[0], &mut Dice::new(0))
             .await;
         assert_eq!(first, Ok(Outcome::Accepted), "{}", deployment.story());
         Self { pushes: 0, ..new }
@@ -61,7 +61,7 @@ impl<'a> Repository<'a> {
         &mut self,
         kind: &str,
         push: &Push,
-        route: &mut Chance,
+        route: &mut Dice,
     ) -> Result<Outcome, String> {
         self.pushes += 1;
         self.has_diverged = true;

@@ -9,7 +9,7 @@ use tenure_core::{Command, Epoch, LossPolicy, NodeRef, Policy, PrimaryPolicy, Se
 use super::Shared;
 use crate::cluster::calls::note;
 use crate::cluster::{Cluster, ClusterError};
-use crate::power_loss::chance::Chance;
+use tenure_dice::Dice;
 
 const INSTANCES: usize = 3;
 
@@ -66,11 +66,11 @@ pub(super) async fn run(
     shared: Arc<Shared>,
     client: Client,
     service: ServiceName,
-    mut chance: Chance,
+    mut dice: Dice,
 ) -> Account {
     let mut account = Account::default();
     while shared.goes_on() {
-        change(&shared, &client, &service, &mut chance, &mut account).await;
+        change(&shared, &client, &service, &mut dice, &mut account).await;
         shared.pause().await;
     }
     account
@@ -80,7 +80,7 @@ async fn change(
     shared: &Shared,
     client: &Client,
     service: &ServiceName,
-    chance: &mut Chance,
+    dice: &mut Dice,
     account: &mut Account,
 ) {
     let Ok(now) = client
@@ -100,7 +100,7 @@ async fn change(
         .iter()
         .filter(|i| Some(i.node) != primary)
         .collect();
-    let to = NodeRef::Id(others[chance.up_to(others.len() - 1)].node);
+    let to = NodeRef::Id(others[dice.up_to(others.len() - 1)].node);
     let invoked = shared.origin.elapsed();
     let ended = client
         .admin()

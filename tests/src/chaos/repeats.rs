@@ -12,7 +12,7 @@ use super::Shared;
 use super::nodes::{self, Account, NODES_PER_WRITER};
 use crate::cluster::registers::add_node;
 use crate::cluster::{CallError, Calls};
-use crate::power_loss::chance::Chance;
+use tenure_dice::Dice;
 
 /// The time limit for an answer, including all faults meanwhile.
 const ANSWER_BOUND: Duration = Duration::from_secs(120);
@@ -22,21 +22,21 @@ struct Sender {
     servers: Vec<Calls>,
     /// The server that is asked next.
     at: usize,
-    chance: Chance,
+    dice: Dice,
 }
 
 pub(super) async fn run(
     shared: Arc<Shared>,
     servers: Vec<Calls>,
     writer: usize,
-    chance: Chance,
+    dice: Dice,
 ) -> Account {
     let mut account = Account::default();
     let mut sender = Sender {
         shared: shared.clone(),
         servers,
         at: 0,
-        chance,
+        dice,
     };
     let Some(Created::Client(client)) = sender.settle(&Command::OpenClient, None).await else {
         shared.violated("a registration of a client was not answered with its id".to_owned());
@@ -59,7 +59,7 @@ pub(super) async fn run(
         };
         shared.counts.acknowledged.fetch_add(1, Ordering::Relaxed);
         account.acknowledged.insert(name.clone(), NodeId(id));
-        if sender.chance.one_in(3) {
+        if sender.dice.one_in(3) {
             shared.counts.retries.fetch_add(1, Ordering::Relaxed);
             let again = sender.settle(&command, Some(request)).await;
             if again != first {
@@ -105,7 +105,7 @@ impl Sender {
             .leader_hint()
             .and_then(leads)
             .filter(|at| *at != self.at);
-        self.at = hint.unwrap_or_else(|| self.chance.up_to(self.servers.len() - 1));
+        self.at = hint.unwrap_or_else(|| self.dice.up_to(self.servers.len() - 1));
         // A server that is down refuses at once, so this loop would spin without a pause.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::Work;
 use crate::cluster::{Cluster, ClusterError, Doing};
-use crate::power_loss::chance::Chance;
+use tenure_dice::Dice;
 
 /// The number of acknowledged writes between two faults, so that each fault hits under load.
 const WRITES_BETWEEN: u64 = 40;
@@ -82,7 +82,7 @@ impl fmt::Display for Done {
 /// The faults of one run.
 #[derive(Debug)]
 pub struct Schedule {
-    chance: Chance,
+    dice: Dice,
     round: u32,
     /// Counts of the faults so far.
     pub done: Done,
@@ -93,7 +93,7 @@ impl Schedule {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
-            chance: Chance::new(seed),
+            dice: Dice::new(seed),
             round: 0,
             done: Done::default(),
         }
@@ -105,7 +105,7 @@ impl Schedule {
         match self.round {
             1 => Fault::KillLeader,
             2 => Fault::FreezeLeader,
-            _ => WEIGHTED[self.chance.up_to(WEIGHTED.len() - 1)],
+            _ => WEIGHTED[self.dice.up_to(WEIGHTED.len() - 1)],
         }
     }
 
@@ -125,7 +125,7 @@ impl Schedule {
         let others: Vec<usize> = (0..cluster.servers().len())
             .filter(|at| *at != leader)
             .collect();
-        let follower = others[self.chance.up_to(others.len() - 1)];
+        let follower = others[self.dice.up_to(others.len() - 1)];
         match fault {
             Fault::KillLeader => {
                 self.done.leaders_killed += 1;
@@ -165,7 +165,7 @@ impl Schedule {
         }
         heal(cluster)?;
         // One time in three the next fault comes before the healed ones have caught up.
-        if !self.chance.one_in(3) {
+        if !self.dice.one_in(3) {
             go_on(cluster, work).await?;
         }
         Ok(())

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::{chains, epochs, nodes, repeats};
 use crate::cluster::registers::Register;
 use crate::cluster::{Calls, Cluster, ClusterError, SETTLE_BOUND, until};
-use crate::power_loss::chance::Chance;
+use tenure_dice::Dice;
 
 const CLIENTS: usize = 3;
 /// The pause between two writes of one writer, so that the writers take turns.
@@ -114,7 +114,7 @@ impl Work {
     ///
     /// # Errors
     /// [`ClusterError`] when their records cannot be created.
-    pub async fn start(cluster: &mut Cluster, chance: &mut Chance) -> Result<Self, ClusterError> {
+    pub async fn start(cluster: &mut Cluster, dice: &mut Dice) -> Result<Self, ClusterError> {
         let chains = cluster.make_registers("chains", 2 * CLIENTS).await?;
         let service = epochs::prepare(cluster).await?;
         let mut work = Self {
@@ -135,12 +135,11 @@ impl Work {
                 .with_attempt(Duration::from_millis(500));
             let client = cluster.connect(options).await?;
             let own = &chains[2 * at..2 * at + 2];
-            work.add_client(at, &client, own, &service, chance);
+            work.add_client(at, &client, own, &service, dice);
             let shared = work.shared.clone();
             let servers: Vec<Calls> = cluster.all_calls();
-            let chance = Chance::new(chance.number());
-            work.repeats
-                .spawn(repeats::run(shared, servers, at, chance));
+            let dice = Dice::new(dice.number());
+            work.repeats.spawn(repeats::run(shared, servers, at, dice));
         }
         Ok(work)
     }
@@ -151,7 +150,7 @@ impl Work {
         client: &Client,
         chains: &[Register],
         service: &ServiceName,
-        chance: &mut Chance,
+        dice: &mut Dice,
     ) {
         let shared = &self.shared;
         self.nodes
@@ -161,12 +160,12 @@ impl Work {
             self.chains
                 .spawn(chains::run(shared.clone(), client.clone(), register));
         }
-        let chance = Chance::new(chance.number());
+        let dice = Dice::new(dice.number());
         self.epochs.spawn(epochs::run(
             shared.clone(),
             client.clone(),
             service.clone(),
-            chance,
+            dice,
         ));
     }
 

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use super::registers::{Register, Written};
 use super::{Calls, Cluster, ClusterError, SETTLE_BOUND, until};
 use crate::linearizability::{Op, Operation};
-use crate::power_loss::chance::Chance;
+use tenure_dice::Dice;
 
 /// The timeout after which a client leaves a possibly frozen server for another.
 const TIME_LIMIT: Duration = Duration::from_millis(400);
@@ -70,7 +70,7 @@ impl Load {
             tasks.spawn(run(
                 shared.clone(),
                 client,
-                Chance::new(seed ^ (client << 32)),
+                Dice::new(seed ^ (client << 32)),
             ));
         }
         Self {
@@ -121,7 +121,7 @@ impl Load {
     }
 }
 
-async fn run(shared: Arc<Shared>, client: u64, mut chance: Chance) -> Vec<Recorded> {
+async fn run(shared: Arc<Shared>, client: u64, mut dice: Dice) -> Vec<Recorded> {
     let mut recorded = vec![];
     let mut known: Vec<u64> = shared
         .registers
@@ -130,11 +130,11 @@ async fn run(shared: Arc<Shared>, client: u64, mut chance: Chance) -> Vec<Record
         .collect();
     let mut value = client << 32;
     while !shared.stop.load(Ordering::Relaxed) {
-        let at = chance.up_to(shared.registers.len() - 1);
-        let server = chance.up_to(shared.servers.len() - 1);
+        let at = dice.up_to(shared.registers.len() - 1);
+        let server = dice.up_to(shared.servers.len() - 1);
         value += 1;
         let invoked = shared.nanos();
-        let op = if chance.one_in(2) {
+        let op = if dice.one_in(2) {
             shared.read(at, server, &mut known[at]).await
         } else {
             shared.write(at, server, &mut known[at], value).await

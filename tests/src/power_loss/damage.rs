@@ -4,12 +4,12 @@
 use std::{fmt, io, thread};
 
 use super::{
-    chance::Chance,
     image::Image,
     pages::{PAGE, Pages},
     sweep::{self, Opened, Subject},
     trace::{Kind, Record},
 };
+use tenure_dice::Dice;
 
 /// A damaged directory.
 #[derive(Clone, Debug)]
@@ -143,7 +143,7 @@ fn tail(trace: &[Record]) -> Option<(&[u8], u64)> {
 /// `within`.
 #[must_use]
 pub fn flips(image: &Image, trace: &[Record], within: &str, count: usize) -> Vec<Damaged> {
-    let mut chance = Chance::new(count as u64);
+    let mut dice = Dice::new(count as u64);
     let mut places = Vec::new();
     for (path, pages) in image.0.iter().filter(|(path, _)| path.starts_with(within)) {
         let runs = pages.iter().flat_map(Pages::runs);
@@ -153,8 +153,8 @@ pub fn flips(image: &Image, trace: &[Record], within: &str, count: usize) -> Vec
     }
     let mut damaged = Vec::new();
     while damaged.len() < count && !places.is_empty() {
-        let (path, offset) = places.swap_remove(chance.up_to(places.len() - 1));
-        let bit = chance.below(8);
+        let (path, offset) = places.swap_remove(dice.up_to(places.len() - 1));
+        let bit = dice.below(8);
         let mut image = image.clone();
         if let Some(Some(pages)) = image.0.get_mut(path) {
             let byte = pages.read(offset..offset + 1)[0] ^ (1 << bit);

@@ -13,7 +13,6 @@
 //! An unsynced page, or a 512-byte sector of a torn page, may survive in any version that it had.
 //! Unsynced changes of names reach the disk in program order.
 
-pub mod chance;
 pub mod damage;
 pub mod disk;
 pub mod image;

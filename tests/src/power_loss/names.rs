@@ -6,7 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Fate, chance::Chance};
+use super::Fate;
+use tenure_dice::Dice;
 
 /// A directory, whatever its name is at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -179,7 +180,7 @@ impl Names {
         let kept = match fate {
             Fate::Dropped => 0,
             Fate::Kept => self.changes.len(),
-            Fate::Partial(seed) => Chance::new(seed).up_to(self.changes.len()),
+            Fate::Partial(seed) => Dice::new(seed).up_to(self.changes.len()),
         };
         let mut tree = self.synced.clone();
         for change in &self.changes[..kept] {

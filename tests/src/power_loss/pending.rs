@@ -2,9 +2,9 @@
 
 use super::{
     Fate,
-    chance::Chance,
     pages::{PAGE, Pages},
 };
+use tenure_dice::Dice;
 
 const SECTOR: u64 = 512;
 
@@ -86,32 +86,32 @@ impl Contents {
             _ if self.changes.is_empty() => self.synced.clone(),
             Fate::Dropped => self.synced.clone(),
             Fate::Kept => self.live.clone(),
-            Fate::Partial(seed) => self.in_part(&mut Chance::new(seed)),
+            Fate::Partial(seed) => self.in_part(&mut Dice::new(seed)),
         }
     }
 
     /// Picks a version for the length and for each page. A page may also be torn between two
     /// versions.
-    fn in_part(&self, chance: &mut Chance) -> Pages {
+    fn in_part(&self, dice: &mut Dice) -> Pages {
         let versions = self.versions();
         // Lengths are metadata, so the journal keeps a prefix of their changes.
-        let length_version = if chance.one_in(3) {
+        let length_version = if dice.one_in(3) {
             self.changes.len()
         } else {
-            chance.up_to(self.changes.len())
+            dice.up_to(self.changes.len())
         };
         let mut result = versions[length_version].clone();
         let longest = versions.iter().map(Pages::length).max().unwrap_or(0);
-        let style = chance.below(4);
+        let style = dice.below(4);
         let mut needed = result.length();
         for page in self.touched(longest) {
-            let torn = style == 3 || chance.one_in(4);
+            let torn = style == 3 || dice.one_in(4);
             let unit = if torn { SECTOR } else { PAGE };
             for start in (page..page + PAGE).step_by(usize::try_from(unit).expect("small")) {
                 let version = match style {
-                    0 => chance.up_to(self.changes.len()),
-                    _ if chance.one_in(2) => self.changes.len(),
-                    _ => chance.up_to(self.changes.len()),
+                    0 => dice.up_to(self.changes.len()),
+                    _ if dice.one_in(2) => self.changes.len(),
+                    _ => dice.up_to(self.changes.len()),
                 };
                 let version = self.reachable(version, length_version, start + unit);
                 let source = &versions[version];

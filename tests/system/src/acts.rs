@@ -1,6 +1,6 @@
 //! The kinds of act of the operator, and their order in a run.
 
-use testkit::power_loss::chance::Chance;
+use tenure_dice::Dice;
 
 /// One kind of request that an operator makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,10 +44,10 @@ impl Act {
 }
 
 /// Puts `acts` into a random order, in which a drain comes before its reactivation.
-pub fn shuffled(chance: &mut Chance, acts: &[Act]) -> Vec<Act> {
+pub fn shuffled(dice: &mut Dice, acts: &[Act]) -> Vec<Act> {
     let mut round = Vec::new();
     for act in acts {
-        round.insert(chance.up_to(round.len()), *act);
+        round.insert(dice.up_to(round.len()), *act);
     }
     let place = |wanted| round.iter().position(|act| *act == wanted);
     if let Some((drain, reactivation)) = place(Act::Drain).zip(place(Act::Reactivation))

@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use tenure_client::{Client, Error, Options};
 use tenure_core::{Revision, ServerId, ServerStatus};
+use tenure_dice::Dice;
 use tenure_server::Backup;
-use testkit::power_loss::chance::Chance;
 
 use crate::servers::api;
 
@@ -33,11 +33,11 @@ struct BackupFile {
 
 impl Backups {
     /// Any of the files that can be restored on this server.
-    pub fn any_for(&self, server: usize, chance: &mut Chance) -> Option<PathBuf> {
+    pub fn any_for(&self, server: usize, dice: &mut Dice) -> Option<PathBuf> {
         let id = ServerId(server as u64 + 1);
         let usable = Vec::from_iter(self.files.iter().filter(|file| !file.retired.contains(&id)));
         let last = usable.len().checked_sub(1)?;
-        Some(usable[chance.up_to(last)].path.clone())
+        Some(usable[dice.up_to(last)].path.clone())
     }
 }
 

@@ -1,7 +1,7 @@
 //! The faults that put backup and recovery to the test, drawn from the seed.
 
 use clap::ValueEnum;
-use testkit::power_loss::chance::Chance;
+use tenure_dice::Dice;
 
 use crate::disks::Trouble;
 use crate::liars::Lie;
@@ -79,13 +79,13 @@ pub fn kinds_of(seed: u64) -> Vec<Kind> {
     if !seed.is_multiple_of(2) {
         return Vec::new();
     }
-    let mut chance = Chance::new(!seed);
+    let mut dice = Dice::new(!seed);
     let restores = seed.is_multiple_of(4);
-    let has_bad_disks = chance.one_in(3);
+    let has_bad_disks = dice.one_in(3);
     let mut kinds = Kind::value_variants().to_vec();
     kinds.retain(|kind| match kind {
         Kind::Restores | Kind::OverlappingRestores | Kind::KilledRestores => restores,
-        Kind::Clocks | Kind::Lies | Kind::Drills => !chance.one_in(3),
+        Kind::Clocks | Kind::Lies | Kind::Drills => !dice.one_in(3),
         Kind::FullDisks | Kind::HungDisks => has_bad_disks,
     });
     kinds
@@ -107,46 +107,46 @@ pub fn forbid_checkpoints(kinds: &[Kind]) -> bool {
 }
 
 /// Draws a disaster of one of `kinds`, which must not be empty.
-pub fn draw(chance: &mut Chance, kinds: &[Kind]) -> Disaster {
-    let server = chance.up_to(SERVERS - 1);
+pub fn draw(dice: &mut Dice, kinds: &[Kind]) -> Disaster {
+    let server = dice.up_to(SERVERS - 1);
     let backup = |disk| Disaster::Backup { server, disk };
-    match kinds[chance.up_to(kinds.len() - 1)] {
+    match kinds[dice.up_to(kinds.len() - 1)] {
         Kind::Clocks => Disaster::ClockJump {
-            host: chance.up_to(SERVERS + NODES - 1),
-            years: years(chance),
+            host: dice.up_to(SERVERS + NODES - 1),
+            years: years(dice),
         },
-        Kind::Lies => Disaster::Lie(Lie::draw(chance)),
-        Kind::Restores => Disaster::Restore(vec![restore(chance, server, kinds)]),
+        Kind::Lies => Disaster::Lie(Lie::draw(dice)),
+        Kind::Restores => Disaster::Restore(vec![restore(dice, server, kinds)]),
         Kind::OverlappingRestores => {
-            let servers = (server..).take(2 + chance.up_to(SERVERS - 2));
-            let restores = servers.map(|server| restore(chance, server % SERVERS, kinds));
+            let servers = (server..).take(2 + dice.up_to(SERVERS - 2));
+            let restores = servers.map(|server| restore(dice, server % SERVERS, kinds));
             Disaster::Restore(restores.collect())
         }
         Kind::KilledRestores => {
-            let kills = (0..=chance.up_to(2)).map(|_| chance.below(RESTORE_STEPS));
+            let kills = (0..=dice.up_to(2)).map(|_| dice.below(RESTORE_STEPS));
             Disaster::Restore(vec![Restore {
                 kills: kills.collect(),
-                ..restore(chance, server, kinds)
+                ..restore(dice, server, kinds)
             }])
         }
         Kind::Drills => Disaster::Drill {
-            restarted: chance.one_in(2).then_some(server),
+            restarted: dice.one_in(2).then_some(server),
         },
         Kind::FullDisks => backup(Trouble::Full),
         Kind::HungDisks => backup(Trouble::Hung),
     }
 }
 
-fn restore(chance: &mut Chance, server: usize, kinds: &[Kind]) -> Restore {
-    let jumps = kinds.contains(&Kind::Clocks) && chance.one_in(2);
+fn restore(dice: &mut Dice, server: usize, kinds: &[Kind]) -> Restore {
+    let jumps = kinds.contains(&Kind::Clocks) && dice.one_in(2);
     Restore {
         server,
-        source: [Source::File, Source::Directory][chance.up_to(1)],
+        source: [Source::File, Source::Directory][dice.up_to(1)],
         kills: Vec::new(),
-        years: jumps.then(|| years(chance)),
+        years: jumps.then(|| years(dice)),
     }
 }
 
-fn years(chance: &mut Chance) -> i64 {
-    chance.below(2 * YEARS_MAX + 1).cast_signed() - YEARS_MAX.cast_signed()
+fn years(dice: &mut Dice) -> i64 {
+    dice.below(2 * YEARS_MAX + 1).cast_signed() - YEARS_MAX.cast_signed()
 }

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use testkit::power_loss::{Fate, Treatment, chance::Chance};
+use tenure_dice::Dice;
+use testkit::power_loss::{Fate, Treatment};
 
 use crate::deployment::Move;
 use crate::disasters::{self, Disaster, Kind};
@@ -94,25 +95,25 @@ impl fmt::Display for Fault {
 const DISASTERS: u64 = 3;
 
 /// Draws the faults for a run with `hosts` hosts and these `kinds` of disaster, that lasts `over`.
-pub fn draw(chance: &mut Chance, kinds: &[Kind], hosts: usize, over: Duration) -> Vec<Fault> {
+pub fn draw(dice: &mut Dice, kinds: &[Kind], hosts: usize, over: Duration) -> Vec<Fault> {
     let mut faults = Vec::new();
-    let (shortest, longest) = [(100, 1_500), (300, 4_000), (1_000, 8_000)][chance.up_to(2)];
-    let mut at = millis(chance, 1, 3_000);
+    let (shortest, longest) = [(100, 1_500), (300, 4_000), (1_000, 8_000)][dice.up_to(2)];
+    let mut at = millis(dice, 1, 3_000);
     while at < over {
-        let what = if !kinds.is_empty() && chance.one_in(DISASTERS) {
-            What::Disaster(disasters::draw(chance, kinds))
+        let what = if !kinds.is_empty() && dice.one_in(DISASTERS) {
+            What::Disaster(disasters::draw(dice, kinds))
         } else {
-            what(chance, hosts)
+            what(dice, hosts)
         };
         let lasts = if matches!(what, What::HandOver | What::Checkpoint) {
             Duration::ZERO
-        } else if chance.one_in(8) {
-            millis(chance, 4_000, 15_000)
+        } else if dice.one_in(8) {
+            millis(dice, 4_000, 15_000)
         } else {
-            millis(chance, 50, 3_000)
+            millis(dice, 50, 3_000)
         };
         faults.push(Fault { at, lasts, what });
-        at += millis(chance, shortest, longest);
+        at += millis(dice, shortest, longest);
     }
     if disasters::forbid_checkpoints(kinds) {
         faults.retain(|fault| !matches!(fault.what, What::Checkpoint));
@@ -120,58 +121,58 @@ pub fn draw(chance: &mut Chance, kinds: &[Kind], hosts: usize, over: Duration) -
     faults
 }
 
-fn what(chance: &mut Chance, hosts: usize) -> What {
-    let server = chance.up_to(SERVERS - 1);
-    let node = chance.up_to(NODES - 1);
-    let host = chance.up_to(hosts - 1);
-    let other = (host + 1 + chance.up_to(hosts - 2)) % hosts;
-    let peer = (server + 1 + chance.up_to(SERVERS - 2)) % SERVERS;
-    match chance.below(23) {
+fn what(dice: &mut Dice, hosts: usize) -> What {
+    let server = dice.up_to(SERVERS - 1);
+    let node = dice.up_to(NODES - 1);
+    let host = dice.up_to(hosts - 1);
+    let other = (host + 1 + dice.up_to(hosts - 2)) % hosts;
+    let peer = (server + 1 + dice.up_to(SERVERS - 2)) % SERVERS;
+    match dice.below(23) {
         0 | 1 => What::Killed(server),
-        2 | 3 => What::PowerCut(server, treatment(chance)),
-        4 => What::AllPowerCut(treatment(chance)),
+        2 | 3 => What::PowerCut(server, treatment(dice)),
+        4 => What::AllPowerCut(treatment(dice)),
         5 => What::LeaderKilled,
-        6 => What::LeaderPowerCut(treatment(chance)),
-        7 | 8 => What::LeaderCutOff(both(chance)),
-        9 => What::CutOff(host, both(chance)),
-        10 => What::Cut(server, peer, any(chance)),
-        11 => What::Cut(host, other, any(chance)),
-        12 => What::Late(host, millis(chance, 20, 250)),
+        6 => What::LeaderPowerCut(treatment(dice)),
+        7 | 8 => What::LeaderCutOff(both(dice)),
+        9 => What::CutOff(host, both(dice)),
+        10 => What::Cut(server, peer, any(dice)),
+        11 => What::Cut(host, other, any(dice)),
+        12 => What::Late(host, millis(dice, 20, 250)),
         13 => What::HandOver,
         14 => What::PrimaryKilled,
         15 => What::PrimaryAgentKilled,
         16 => What::PrimaryLost,
-        17 | 18 => What::PrimaryCutOff(both(chance)),
+        17 | 18 => What::PrimaryCutOff(both(dice)),
         19 => What::StoreKilled(node),
         20 => What::AgentKilled(node),
-        21 => What::Cut(SERVERS + node, server, any(chance)),
+        21 => What::Cut(SERVERS + node, server, any(dice)),
         _ => What::Checkpoint,
     }
 }
 
-fn treatment(chance: &mut Chance) -> Treatment {
-    match chance.below(6) {
+fn treatment(dice: &mut Dice) -> Treatment {
+    match dice.below(6) {
         0 => Treatment::DROPPED,
         1 => Treatment::EMPTY_FILES,
         2 => Treatment::LOST_NAMES,
         3 => Treatment {
-            contents: Fate::Partial(chance.number()),
+            contents: Fate::Partial(dice.number()),
             names: Fate::Kept,
         },
-        _ => Treatment::partial(chance.number()),
+        _ => Treatment::partial(dice.number()),
     }
 }
 
-fn both(chance: &mut Chance) -> State {
-    if chance.one_in(2) {
+fn both(dice: &mut Dice) -> State {
+    if dice.one_in(2) {
         State::Held
     } else {
         State::Lost
     }
 }
 
-fn any(chance: &mut Chance) -> State {
-    match chance.below(4) {
+fn any(dice: &mut Dice) -> State {
+    match dice.below(4) {
         0 => State::Held,
         1 => State::Lost,
         2 => State::LostForth,
@@ -180,6 +181,6 @@ fn any(chance: &mut Chance) -> State {
 }
 
 /// A random time from `least` to `most` milliseconds.
-pub fn millis(chance: &mut Chance, least: u64, most: u64) -> Duration {
-    Duration::from_millis(least + chance.below(most - least + 1))
+pub fn millis(dice: &mut Dice, least: u64, most: u64) -> Duration {
+    Duration::from_millis(least + dice.below(most - least + 1))
 }

@@ -11,10 +11,10 @@ use std::time::Duration;
 use futures::channel::mpsc;
 use futures::future::join_all;
 use tenure_core::{Command, Era, Member, NodeName, NodeRef};
+use tenure_dice::Dice;
 use tenure_proto::net::Security;
 use tenure_proto::v1::{self, member_message, server_message, session_client::SessionClient};
 use testkit::cluster::registers::add_node;
-use testkit::power_loss::chance::Chance;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint;
 
@@ -56,10 +56,10 @@ enum Field {
 
 impl Lie {
     /// Any lie.
-    pub fn draw(chance: &mut Chance) -> Self {
+    pub fn draw(dice: &mut Dice) -> Self {
         Self {
-            basis: [Basis::Invented, Basis::Echoed][chance.up_to(1)],
-            raised: [Field::Era, Field::Term, Field::Revision, Field::Lineage][chance.up_to(3)],
+            basis: [Basis::Invented, Basis::Echoed][dice.up_to(1)],
+            raised: [Field::Era, Field::Term, Field::Revision, Field::Lineage][dice.up_to(3)],
         }
     }
 

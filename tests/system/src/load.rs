@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{Command, Endpoint, NodeId, NodeRef, PeersPolicy, Policy, ServerId, ServiceName};
+use tenure_dice::Dice;
 use tenure_proto::net::Security;
 use tenure_proto::v1::{ExecuteResponse, execute_response::Created};
 use testkit::cluster::Calls;
 use testkit::cluster::registers::{Register, Written, add_node};
 use testkit::linearizability::{Op, Operation, check};
-use testkit::power_loss::chance::Chance;
 
 use crate::nodes;
 use crate::servers::{SERVERS, api};
@@ -155,7 +155,7 @@ async fn register(servers: &[Calls], service: &ServiceName, attempt: u64) -> Opt
 
 /// Runs a client until it is told to stop.
 pub async fn work(shared: Arc<Shared>, client: u64, seed: u64, pause: Duration) {
-    let mut chance = Chance::new(seed ^ (client << 40));
+    let mut dice = Dice::new(seed ^ (client << 40));
     let servers = calls();
     let registers = loop {
         match shared.registers() {
@@ -169,11 +169,11 @@ pub async fn work(shared: Arc<Shared>, client: u64, seed: u64, pause: Duration) 
         .collect();
     let mut value = client << 32;
     while !shared.stop.load(Ordering::Relaxed) {
-        let at = chance.up_to(registers.len() - 1);
-        let server = chance.up_to(SERVERS - 1);
+        let at = dice.up_to(registers.len() - 1);
+        let server = dice.up_to(SERVERS - 1);
         value += 1;
         let invoked = shared.now();
-        let op = if chance.one_in(2) {
+        let op = if dice.one_in(2) {
             read(&registers[at], &servers[server], &mut known[at]).await
         } else {
             write(&registers[at], &servers, server, &mut known[at], value).await

@@ -27,7 +27,7 @@ use tenure_core::{
     Command, Completeness, Epoch, Lifecycle, LossPolicy, NodeId, NodeRecord, NodeRef, Note, Policy,
     PrimaryPolicy,
 };
-use testkit::power_loss::chance::Chance;
+use tenure_dice::Dice;
 use tokio::time::{Instant, sleep};
 
 use crate::acts::{self, Act, ActCounts};
@@ -89,7 +89,7 @@ struct Operator {
     client: Client,
     desk: Rc<Desk>,
     stores: Stores,
-    chance: Chance,
+    dice: Dice,
     /// The id of each node.
     ids: Vec<NodeId>,
     drained: Option<usize>,
@@ -105,7 +105,7 @@ pub async fn work(desk: Rc<Desk>, stores: Stores, seed: u64, acts: &[Act]) -> tu
         client: library::client()?,
         desk: desk.clone(),
         stores,
-        chance: Chance::new(seed),
+        dice: Dice::new(seed),
         ids: Vec::new(),
         drained: None,
         switchovers: 0,
@@ -114,12 +114,12 @@ pub async fn work(desk: Rc<Desk>, stores: Stores, seed: u64, acts: &[Act]) -> tu
     for node in 0..NODES {
         operator.ids.push(record_of(&service, node)?.id);
     }
-    let longest_pause = [300, 1_000, 3_000][operator.chance.up_to(2)];
+    let longest_pause = [300, 1_000, 3_000][operator.dice.up_to(2)];
     while desk.shift.get() == Shift::Working {
-        for act in acts::shuffled(&mut operator.chance, acts) {
+        for act in acts::shuffled(&mut operator.dice, acts) {
             if desk.shift.get() == Shift::Working {
                 operator.act(act).await?;
-                sleep(millis(&mut operator.chance, 10, longest_pause)).await;
+                sleep(millis(&mut operator.dice, 10, longest_pause)).await;
             }
         }
     }
@@ -148,7 +148,7 @@ impl Operator {
             Act::Switchover => self.switch_over(None).await?,
             Act::NamedSwitchover => {
                 let primary = self.stores.lock().primary().unwrap_or_default();
-                let to = (primary + 1 + self.chance.up_to(NODES - 2)) % NODES;
+                let to = (primary + 1 + self.dice.up_to(NODES - 2)) % NODES;
                 self.switch_over(Some(to)).await?
             }
             Act::Drain => self.drain().await?,
@@ -320,11 +320,11 @@ impl Operator {
 
     async fn change_policy(
         &mut self,
-        change: fn(&mut Chance, PrimaryPolicy) -> PrimaryPolicy,
+        change: fn(&mut Dice, PrimaryPolicy) -> PrimaryPolicy,
     ) -> turmoil::Result<Ended> {
         let service = self.read().await;
         let before = policy_of(&service)?;
-        let policy = change(&mut self.chance, before);
+        let policy = change(&mut self.dice, before);
         // A stricter policy leaves only the primary in sync. If its store has died, nothing could
         // prove a successor complete.
         let is_stricter = policy.acks_in_force() > before.acks_in_force();
@@ -390,14 +390,14 @@ impl Operator {
     }
 }
 
-fn any_loss(_: &mut Chance, policy: PrimaryPolicy) -> PrimaryPolicy {
+fn any_loss(_: &mut Dice, policy: PrimaryPolicy) -> PrimaryPolicy {
     PrimaryPolicy {
         loss: LossPolicy::Available,
         ..policy
     }
 }
 
-fn other_write_acks(_: &mut Chance, policy: PrimaryPolicy) -> PrimaryPolicy {
+fn other_write_acks(_: &mut Dice, policy: PrimaryPolicy) -> PrimaryPolicy {
     PrimaryPolicy {
         write_acks: if policy.write_acks == 1 { 2 } else { 1 },
         ..policy
@@ -405,12 +405,12 @@ fn other_write_acks(_: &mut Chance, policy: PrimaryPolicy) -> PrimaryPolicy {
 }
 
 /// Mostly returns to `never`, under which the most is promised.
-fn other_loss(chance: &mut Chance, policy: PrimaryPolicy) -> PrimaryPolicy {
+fn other_loss(dice: &mut Dice, policy: PrimaryPolicy) -> PrimaryPolicy {
     let others = Vec::from_iter(LOSSES.into_iter().filter(|loss| *loss != policy.loss));
-    let loss = if policy.loss != LossPolicy::Never && !chance.one_in(4) {
+    let loss = if policy.loss != LossPolicy::Never && !dice.one_in(4) {
         LossPolicy::Never
     } else {
-        others[chance.up_to(others.len() - 1)]
+        others[dice.up_to(others.len() - 1)]
     };
     PrimaryPolicy { loss, ..policy }
 }

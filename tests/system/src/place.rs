@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
+use tenure_dice::Dice;
 use tenure_storage::accept_directory;
-use testkit::power_loss::{Treatment, chance::Chance, disk::Disk, image::Image, run, trace};
+use testkit::power_loss::{Treatment, disk::Disk, image::Image, run, trace};
 
 const DIRECTORY: &str = "TENURE_RECORDER_DIRECTORY";
 const TRACE: &str = "TENURE_RECORDER_TRACE";
@@ -108,14 +109,14 @@ impl Place {
         &mut self,
         servers: &[String],
         treatment: Treatment,
-        chance: &mut Chance,
+        dice: &mut Dice,
     ) -> io::Result<Vec<Image>> {
         let is_theirs = |record: &trace::Record| {
             let mut theirs = servers.iter().map(String::as_bytes);
             theirs.any(|server| record.path.starts_with(server))
         };
         let news = self.news()?;
-        let mut left = chance.up_to(news.iter().filter(|record| is_theirs(record)).count());
+        let mut left = dice.up_to(news.iter().filter(|record| is_theirs(record)).count());
         let all = |place: &Self| {
             let image = |server: &String| place.below(server, treatment);
             servers.iter().map(image).collect::<Vec<Image>>()

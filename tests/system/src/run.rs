@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_core::{Epoch, Millis};
-use testkit::power_loss::chance::Chance;
+use tenure_dice::Dice;
 use testkit::watches::picture::Records;
 use turmoil::Sim;
 
@@ -106,7 +106,7 @@ pub struct Run<'a> {
     drill: Probe,
     /// Which hosts do not run.
     down: Vec<bool>,
-    chance: Chance,
+    dice: Dice,
     tally: Tally,
 }
 
@@ -119,13 +119,13 @@ pub type Failure = String;
 /// Which promise was broken.
 pub fn run(plan: &Plan) -> Result<Tally, Failure> {
     kernel::begin(plan.seed);
-    let mut chance = Chance::new(plan.seed);
+    let mut dice = Dice::new(plan.seed);
     // What is drawn from `apart` does not shift the other faults of a seed.
-    let mut apart = Chance::new(plan.seed.rotate_left(32));
+    let mut apart = Dice::new(plan.seed.rotate_left(32));
     let lags = [(); NODES].map(|()| LAGS[apart.up_to(LAGS.len() - 1)]);
-    let mut run = Run::new(plan, &mut chance, Deployment::new(lags))?;
+    let mut run = Run::new(plan, &mut dice, Deployment::new(lags))?;
     run.add_operator(apart.number());
-    let mut faults = faults::draw(&mut chance, &plan.disasters, USUAL_HOSTS, plan.length);
+    let mut faults = faults::draw(&mut dice, &plan.disasters, USUAL_HOSTS, plan.length);
     faults.extend(stalls::draw(&mut apart, plan.length));
     faults.sort_by_key(|fault| fault.at);
     run.form()?;
@@ -146,10 +146,10 @@ fn hosts(plan: &Plan) -> Vec<String> {
 }
 
 impl<'a> Run<'a> {
-    fn new(plan: &Plan, chance: &mut Chance, stores: Deployment) -> Result<Self, Failure> {
-        let latency = faults::millis(chance, 1, 12);
+    fn new(plan: &Plan, dice: &mut Dice, stores: Deployment) -> Result<Self, Failure> {
+        let latency = faults::millis(dice, 1, 12);
         let sim = turmoil::Builder::new()
-            .rng_seed(chance.number())
+            .rng_seed(dice.number())
             .enable_random_order()
             .simulation_duration(Duration::MAX)
             .tick_duration(Duration::from_millis(1))
@@ -178,24 +178,24 @@ impl<'a> Run<'a> {
             liars: Rc::default(),
             drill: Probe::default(),
             down: vec![false; USUAL_HOSTS],
-            chance: Chance::new(chance.number()),
+            dice: Dice::new(dice.number()),
             tally: Tally::default(),
         };
         let keeping = if disasters::forbid_checkpoints(&plan.disasters) {
             Keeping::EVERYTHING
         } else {
             Keeping {
-                checkpoint: [100, 100, 200, 1_000][chance.up_to(3)],
-                log: [0, 20, 100][chance.up_to(2)],
+                checkpoint: [100, 100, 200, 1_000][dice.up_to(3)],
+                log: [0, 20, 100][dice.up_to(2)],
             }
         };
         for server in 0..SERVERS {
-            run.add_server(server, keeping, faults::millis(chance, 0, 1_500));
+            run.add_server(server, keeping, faults::millis(dice, 0, 1_500));
         }
         for node in 0..NODES {
             run.add_node(node);
         }
-        run.add_clients(chance);
+        run.add_clients(dice);
         if plan.has_disasters() {
             run.add_disaster_hosts(keeping);
         }
@@ -223,9 +223,9 @@ impl<'a> Run<'a> {
         });
     }
 
-    fn add_clients(&mut self, chance: &mut Chance) {
-        let seed = chance.number();
-        let pause = faults::millis(chance, 5, 60);
+    fn add_clients(&mut self, dice: &mut Dice) {
+        let seed = dice.number();
+        let pause = faults::millis(dice, 5, 60);
         for (at, host) in CLIENTS[..2].iter().enumerate() {
             let shared = self.shared.clone();
             self.sim.client(*host, async move {

@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use testkit::power_loss::chance::Chance;
+use tenure_dice::Dice;
 
 use crate::deployment::Move;
 use crate::faults::{Fault, OtherFaults, Stall, What, millis};
@@ -26,18 +26,18 @@ const LONG: u64 = 13_000;
 
 /// Draws the stalls of a run that lasts `over`, and the faults that cause the failovers at which
 /// they aim.
-pub fn draw(chance: &mut Chance, over: Duration) -> Vec<Fault> {
+pub fn draw(dice: &mut Dice, over: Duration) -> Vec<Fault> {
     let mut faults = Vec::new();
-    let mut at = millis(chance, 200, 4_000);
+    let mut at = millis(dice, 200, 4_000);
     while at < over {
-        let stall = stall(chance, over - at);
+        let stall = stall(dice, over - at);
         let (aim, lasts) = (stall.aim, stall.returns.into_iter().max());
         let lasts = lasts.unwrap_or_default();
         if aim == Some(Move::Failover) {
             faults.push(Fault {
                 at,
-                lasts: millis(chance, 1_500, 5_000),
-                what: match chance.below(3) {
+                lasts: millis(dice, 1_500, 5_000),
+                what: match dice.below(3) {
                     0 => What::PrimaryLost,
                     1 => What::PrimaryCutOff(State::Held),
                     _ => What::PrimaryCutOff(State::Lost),
@@ -46,38 +46,38 @@ pub fn draw(chance: &mut Chance, over: Duration) -> Vec<Fault> {
         }
         let what = What::Stall(stall);
         faults.push(Fault { at, lasts, what });
-        at += lasts + millis(chance, 4_000, 12_000);
+        at += lasts + millis(dice, 4_000, 12_000);
     }
     faults
 }
 
-fn stall(chance: &mut Chance, time_left: Duration) -> Stall {
-    let aim = match chance.below(5) {
+fn stall(dice: &mut Dice, time_left: Duration) -> Stall {
+    let aim = match dice.below(5) {
         0 => None,
         1 | 2 => Some(Move::Switchover),
         _ => Some(Move::Failover),
     };
-    let is_long = time_left > Duration::from_millis(LONG) && chance.one_in(2);
+    let is_long = time_left > Duration::from_millis(LONG) && dice.one_in(2);
     let (first, second) = if is_long {
         // With a quorum, the leader can try to void its proposal. Without one, it can only wait, or
         // wrongly give up. So the first disk mostly returns after the timeouts too.
-        let first = if chance.one_in(4) {
-            millis(chance, 100, LONG)
+        let first = if dice.one_in(4) {
+            millis(dice, 100, LONG)
         } else {
-            millis(chance, LONG - 1_000, LONG + 500)
+            millis(dice, LONG - 1_000, LONG + 500)
         };
-        let second = first.max(Duration::from_millis(LONG)) + millis(chance, 1_000, 3_000);
+        let second = first.max(Duration::from_millis(LONG)) + millis(dice, 1_000, 3_000);
         (first, second)
     } else {
-        let first = millis(chance, 100, 1_500);
-        (first, first + millis(chance, 200, 2_500))
+        let first = millis(dice, 100, 1_500);
+        (first, first + millis(dice, 200, 2_500))
     };
-    let mut returns = [second + millis(chance, 0, 1_500); SERVERS];
+    let mut returns = [second + millis(dice, 0, 1_500); SERVERS];
     // A leader whose own disk returns first has no quorum even for heartbeats.
-    let first_back = [0, 1, 1, 1, 2, 2, 2][chance.up_to(6)];
+    let first_back = [0, 1, 1, 1, 2, 2, 2][dice.up_to(6)];
     returns[first_back] = first;
-    returns[(first_back + 1 + chance.up_to(SERVERS - 2)) % SERVERS] = second;
-    let other_faults = if is_long && !chance.one_in(4) {
+    returns[(first_back + 1 + dice.up_to(SERVERS - 2)) % SERVERS] = second;
+    let other_faults = if is_long && !dice.one_in(4) {
         OtherFaults::Skipped
     } else {
         OtherFaults::Inflicted

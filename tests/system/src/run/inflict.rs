@@ -192,7 +192,7 @@ impl Run<'_> {
             });
             self.set_links();
             self.place.mark().map_err(|why| why.to_string())?;
-            for _ in 0..self.chance.up_to(20) {
+            for _ in 0..self.dice.up_to(20) {
                 self.step()?;
             }
         }
@@ -228,7 +228,7 @@ impl Run<'_> {
         let hosts: Vec<String> = servers.iter().map(|server| host(*server)).collect();
         let cut = match treatment {
             Some(treatment) => {
-                let chance = &mut self.chance;
+                let chance = &mut self.dice;
                 Some(self.place.after_cut_since(&hosts, treatment, chance)?)
             }
             None => None,
@@ -284,8 +284,8 @@ impl Run<'_> {
         for node in 0..NODES {
             let mut kept_down = self.going_on.iter().map(|fault| fault.store);
             if !kept_down.any(|down| down == Some(node)) {
-                let lost = if self.chance.one_in(4) {
-                    self.chance.up_to(10)
+                let lost = if self.dice.one_in(4) {
+                    self.dice.up_to(10)
                 } else {
                     0
                 };

@@ -91,7 +91,7 @@ impl Run<'_> {
 
     fn order_for(&mut self, server: usize) -> Result<Order, Failure> {
         let backups = self.backups.borrow();
-        let file = backups.any_for(server, &mut self.chance);
+        let file = backups.any_for(server, &mut self.dice);
         Ok(Order {
             source: Source::File,
             file: file.ok_or("the first backup is older than the state of its server")?,
@@ -103,7 +103,7 @@ impl Run<'_> {
     fn restore(&mut self, restores: &[Restore], until: Duration) -> Result<(), Failure> {
         self.tally.overlaps += u64::from(restores.len() > 1);
         let mut others = Vec::from_iter(0..SERVERS);
-        let mut others_until = until + faults::millis(&mut self.chance, 0, 3_000);
+        let mut others_until = until + faults::millis(&mut self.dice, 0, 3_000);
         for restore in restores {
             let server = restore.server;
             self.take_down(&[server], None, until)?;

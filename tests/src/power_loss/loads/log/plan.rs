@@ -9,7 +9,7 @@ use tenure_storage::types::{
     Entry, EntryPayload, LogId, Membership, Payload, ServerAddr, Vote, log_id,
 };
 
-use crate::power_loss::chance::Chance;
+use tenure_dice::Dice;
 
 /// One call of the store, or an action of its user between calls.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ pub fn plan(seed: u64, length: usize) -> Vec<Call> {
 
 /// Generates valid calls of the log.
 struct Author {
-    chance: Chance,
+    dice: Dice,
     term: u64,
     next_index: u64,
     terms: BTreeMap<u64, u64>,
@@ -66,9 +66,9 @@ struct Author {
 
 impl Author {
     fn new(seed: u64) -> Self {
-        let chance = Chance::new(seed);
+        let dice = Dice::new(seed);
         Self {
-            chance,
+            dice,
             term: 1,
             next_index: 0,
             terms: BTreeMap::new(),
@@ -78,7 +78,7 @@ impl Author {
     }
 
     fn next(&mut self, calls: &mut Vec<Call>) {
-        match self.chance.below(24) {
+        match self.dice.below(24) {
             0..=9 => calls.push(self.append()),
             10..=13 => calls.push(Call::Wait),
             14..=15 => self.vote(calls),
@@ -91,7 +91,7 @@ impl Author {
     }
 
     fn append(&mut self) -> Call {
-        let count = 1 + self.chance.below(4);
+        let count = 1 + self.dice.below(4);
         Call::Append((0..count).map(|_| self.entry()).collect())
     }
 
@@ -99,7 +99,7 @@ impl Author {
         let id = log_id(self.term, self.next_index);
         self.terms.insert(self.next_index, self.term);
         self.next_index += 1;
-        let payload = match self.chance.below(12) {
+        let payload = match self.dice.below(12) {
             0 => EntryPayload::Blank,
             1 => EntryPayload::Membership(self.membership()),
             2 => EntryPayload::Normal(self.payload(9000)),
@@ -110,21 +110,21 @@ impl Author {
     }
 
     fn payload(&mut self, bound: u64) -> Payload {
-        let length = self.chance.below(bound);
+        let length = self.dice.below(bound);
         // Include runs of zeros, because they look like unwritten parts of the file.
-        let zeros = self.chance.one_in(4);
+        let zeros = self.dice.one_in(4);
         let bytes = (0..length).map(|_| {
             if zeros {
                 0
             } else {
-                self.chance.number().to_le_bytes()[0]
+                self.dice.number().to_le_bytes()[0]
             }
         });
         Payload(Bytes::from_iter(bytes))
     }
 
     fn membership(&mut self) -> Membership {
-        let servers = 1..=1 + self.chance.below(5);
+        let servers = 1..=1 + self.dice.below(5);
         let nodes: BTreeMap<u64, ServerAddr> = servers
             .map(|server| {
                 (
@@ -142,9 +142,9 @@ impl Author {
 
     fn vote(&mut self, calls: &mut Vec<Call>) {
         self.term += 1;
-        let server = 1 + self.chance.below(3);
+        let server = 1 + self.dice.below(3);
         calls.push(Call::Vote(Vote::new(self.term, server)));
-        if self.chance.one_in(2) {
+        if self.dice.one_in(2) {
             calls.push(Call::Vote(Vote::new_committed(self.term, server)));
         }
     }
@@ -152,7 +152,7 @@ impl Author {
     fn commit(&mut self, calls: &mut Vec<Call>) {
         let first = self.committed.map_or(0, |index| index + 1);
         if first < self.next_index {
-            let index = first + self.chance.below(self.next_index - first);
+            let index = first + self.dice.below(self.next_index - first);
             self.committed = Some(index);
             calls.push(Call::Committed(self.id(index)));
         }
@@ -162,7 +162,7 @@ impl Author {
     fn replace_tail(&mut self, calls: &mut Vec<Call>) {
         let first = self.committed.max(self.purged).map_or(0, |index| index + 1);
         if first < self.next_index {
-            self.next_index = first + self.chance.below(self.next_index - first);
+            self.next_index = first + self.dice.below(self.next_index - first);
             self.terms.split_off(&self.next_index);
             let last = self.next_index.checked_sub(1).map(|index| self.id(index));
             self.vote(calls);
@@ -174,7 +174,7 @@ impl Author {
     fn purge(&mut self, calls: &mut Vec<Call>) {
         let first = self.purged.map_or(0, |index| index + 1);
         if let Some(committed) = self.committed.filter(|committed| *committed >= first) {
-            let index = first + self.chance.below(committed + 1 - first);
+            let index = first + self.dice.below(committed + 1 - first);
             self.purged = Some(index);
             calls.push(Call::Purge(self.id(index)));
         }
@@ -182,7 +182,7 @@ impl Author {
 
     /// Installs a snapshot beyond the end of the log. The log continues after the snapshot.
     fn install_snapshot(&mut self, calls: &mut Vec<Call>) {
-        let index = self.next_index + self.chance.below(5);
+        let index = self.next_index + self.dice.below(5);
         self.terms.insert(index, self.term);
         self.next_index = index + 1;
         self.committed = Some(index);

@@ -12,7 +12,8 @@ use tenure_storage::types::{
     Entry, EntryPayload, LogId, Membership, Payload, ServerAddr, Vote, log_id,
 };
 
-use crate::power_loss::{chance::Chance, loads::log::plan};
+use crate::power_loss::loads::log::plan;
+use tenure_dice::Dice;
 
 /// One call of the store, or an action of its user between calls.
 #[derive(Clone, Debug)]
@@ -92,7 +93,7 @@ pub fn digest(state: &State) -> u64 {
 
 /// Generates valid calls of the store.
 struct Author {
-    chance: Chance,
+    dice: Dice,
     weight: Weight,
     calls: Vec<Call>,
     digests: Vec<u64>,
@@ -108,7 +109,7 @@ struct Author {
 impl Author {
     fn new(seed: u64, weight: Weight) -> Self {
         Self {
-            chance: Chance::new(seed),
+            dice: Dice::new(seed),
             weight,
             calls: Vec::new(),
             digests: Vec::new(),
@@ -122,7 +123,7 @@ impl Author {
     }
 
     fn next(&mut self) {
-        match self.chance.below(20) {
+        match self.dice.below(20) {
             0..=8 => self.append(),
             9..=12 => self.checkpoint(),
             13..=15 => self.purge(),
@@ -144,13 +145,13 @@ impl Author {
     /// Appends entries, and applies them now or later.
     fn append(&mut self) {
         let count = match self.weight {
-            Weight::Light => 1 + self.chance.below(4),
+            Weight::Light => 1 + self.dice.below(4),
             Weight::Heavy => 20,
         };
         let entries = (0..count).map(|_| self.entry()).collect();
         self.log(plan::Call::Append(entries));
         self.log(plan::Call::Wait);
-        if !self.chance.one_in(3) {
+        if !self.dice.one_in(3) {
             self.applied = self.ids.len();
             self.calls.push(Call::Apply);
         }
@@ -164,7 +165,7 @@ impl Author {
     fn purge(&mut self) {
         self.checkpoint();
         if self.checkpoint > self.purged {
-            let more = 1 + self.chance.up_to(self.checkpoint - self.purged - 1);
+            let more = 1 + self.dice.up_to(self.checkpoint - self.purged - 1);
             self.purge_to(self.purged + more);
         }
     }
@@ -178,7 +179,7 @@ impl Author {
     }
 
     fn install(&mut self) {
-        let count = 1 + self.chance.below(6);
+        let count = 1 + self.dice.below(6);
         let entries = (0..count).map(|_| self.entry()).collect();
         self.calls.push(Call::Install(entries));
         self.applied = self.ids.len();
@@ -197,7 +198,7 @@ impl Author {
         self.ids.push(id);
         let payload = match index {
             0 => EntryPayload::Membership(membership()),
-            _ if self.chance.one_in(10) => EntryPayload::Blank,
+            _ if self.dice.one_in(10) => EntryPayload::Blank,
             _ => EntryPayload::Normal(self.command(index)),
         };
         if index > 0 && !matches!(payload, EntryPayload::Normal(_)) {
@@ -208,7 +209,7 @@ impl Author {
     }
 
     fn command(&mut self, index: u64) -> Payload {
-        let name = NodeName::new(&format!("node-{}", self.chance.below(30))).expect("a good name");
+        let name = NodeName::new(&format!("node-{}", self.dice.below(30))).expect("a good name");
         let labels = self.labels();
         let weight = 100;
         let known = self.state.find_node(&NodeRef::Name(name.clone()));
@@ -249,8 +250,8 @@ impl Author {
     fn labels(&mut self) -> Attributes {
         let (count, bound) = match self.weight {
             Weight::Heavy => (8, 900),
-            Weight::Light if self.chance.one_in(4) => (self.chance.below(9), 900),
-            Weight::Light => (self.chance.below(9), 60),
+            Weight::Light if self.dice.one_in(4) => (self.dice.below(9), 900),
+            Weight::Light => (self.dice.below(9), 60),
         };
         let shortest = if self.weight == Weight::Heavy {
             bound
@@ -258,9 +259,9 @@ impl Author {
             0
         };
         let pairs = (0..count).map(|number| {
-            let length = shortest + self.chance.up_to(bound - shortest);
+            let length = shortest + self.dice.up_to(bound - shortest);
             let value =
-                (0..length).map(|_| char::from(b'a' + self.chance.number().to_le_bytes()[0] % 26));
+                (0..length).map(|_| char::from(b'a' + self.dice.number().to_le_bytes()[0] % 26));
             (format!("label-{number}"), value.collect())
         });
         Attributes::new(pairs.collect::<BTreeMap<String, String>>()).expect("few and short")

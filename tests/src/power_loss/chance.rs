@@ -1,3 +1,0 @@
-//! Pseudo-random choices that a seed repeats.
-
-pub use tenure_dice::Dice as Chance;
