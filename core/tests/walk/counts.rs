@@ -152,7 +152,8 @@ impl Counts {
         assert!(missing.is_empty(), "never happened: {missing:?}");
         // The walk cannot cause two rejects. `NodeIsHeard` needs a leader that hears agents.
         // `NotAllowed` needs a caller; `access/` tests that. It reaches `StopsWrites` too rarely;
-        // `scenarios/health.rs` tests that. It restores nothing, so `eras.rs` tests `Recovering`.
+        // `scenarios/assessments.rs` tests that. It restores nothing, so `eras.rs` tests
+        // `Recovering`.
         let met = |code: &&RejectCode| {
             matches!(
                 code,
