@@ -2,7 +2,8 @@
 //! and stores, and every promise is checked after each step.
 //!
 //! The tests of the core drive it with scenarios and with [random faults](faults). The crate of
-//! each store runs the same faults with its real plan, through a [`model::Model`] of that store.
+//! each store runs the same faults with its real plan, through a [`Model`](world::model::Model)
+//! of that store.
 #![allow(
     missing_docs,
     clippy::print_stdout,
@@ -11,7 +12,6 @@
 
 pub mod faults;
 pub mod key;
-pub mod model;
 pub mod store;
 pub mod world;
 

@@ -1,7 +1,7 @@
 //! Pairs of faults: the second one hits an event of the recovery from the first, while one replica
 //! lags.
 
-use super::kinds::start_agent;
+use super::guards::start_agent;
 use crate::world::World;
 use tenure_core::{Millis, Moment};
 

@@ -1,7 +1,7 @@
 //! Faults that hit many nodes at once, actions of operators, and clock faults.
 
 use super::{
-    kinds::has_leader,
+    guards::has_leader,
     setting::{has_broken_clocks, is_named_by_hand},
 };
 use crate::world::{Place, World};

@@ -1,6 +1,10 @@
 //! The kinds of fault, the actions of operators, and the healing at the end.
 
-use super::{aimed, big, plan::Step, timed};
+use super::{
+    aimed, big,
+    guards::{has_leader, start_agent},
+    timed,
+};
 use crate::{
     store::Process,
     world::{Place, Weather, World},
@@ -263,21 +267,6 @@ fn in_quick_succession(world: &mut World, act: fn(&mut World, u64)) {
     }
 }
 
-/// Injects the fault of a step.
-pub fn befall(world: &mut World, step: &Step) {
-    let node = match step.node {
-        0 => world.primary().max(1),
-        node => node,
-    };
-    let server = match step.server {
-        0 => world.leader().unwrap_or(1),
-        server => server,
-    };
-    let (_, what, happen) = step.kind();
-    world.note(&format!("FAULT {what}: n{node}, s{server}"));
-    happen(world, node, server);
-}
-
 fn weather(world: &mut World) {
     let bad = world.dice.percent(70);
     let chance = |world: &mut World, most| {
@@ -293,12 +282,6 @@ fn weather(world: &mut World) {
         untold: chance(world, 30),
         lag: chance(world, 80),
     };
-}
-
-pub fn has_leader(world: &World) -> bool {
-    world
-        .leader()
-        .is_some_and(|leader| world.has_quorum(leader))
 }
 
 fn lifecycle(world: &mut World, node: u64, to: Lifecycle) {
@@ -344,13 +327,6 @@ fn agents_back(world: &mut World) {
             world.power_on(node);
         }
         start_agent(world, node);
-    }
-}
-
-/// Starts the agent, unless it runs already or its node is off.
-pub fn start_agent(world: &mut World, node: u64) {
-    if world.node(node).kept.is_some() && world.node(node).agent.is_none() {
-        world.start_agent(node);
     }
 }
 

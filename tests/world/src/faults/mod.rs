@@ -16,6 +16,7 @@
 mod aimed;
 pub mod at_once;
 mod big;
+mod guards;
 mod kinds;
 mod plan;
 mod run;

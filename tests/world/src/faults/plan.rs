@@ -1,7 +1,7 @@
 //! The faults of a run. They are drawn from the seed in advance, so that a replay can skip some.
 
 use super::kinds::{FAULTS, FaultKind};
-use crate::Dice;
+use crate::{Dice, world::World};
 use tenure_core::Millis;
 
 /// One fault, and the pause after it.
@@ -112,4 +112,19 @@ fn kind(dice: &mut Dice) -> usize {
         drawn -= weight;
     }
     unreachable!("one of them was drawn")
+}
+
+/// Injects the fault of a step.
+pub fn befall(world: &mut World, step: &Step) {
+    let node = match step.node {
+        0 => world.primary().max(1),
+        node => node,
+    };
+    let server = match step.server {
+        0 => world.leader().unwrap_or(1),
+        server => server,
+    };
+    let (_, what, happen) = step.kind();
+    world.note(&format!("FAULT {what}: n{node}, s{server}"));
+    happen(world, node, server);
 }

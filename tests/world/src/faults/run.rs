@@ -2,8 +2,8 @@
 
 use super::{
     big,
-    kinds::{befall, heal},
-    plan::Plan,
+    kinds::heal,
+    plan::{Plan, befall},
     setting::{
         drift, has_log_stalls, has_policy_changes, has_restores, has_service_leases, heals_within,
         is_named_by_hand, items_heal_within, setting, stays_cut, vary_programs, vary_stores,

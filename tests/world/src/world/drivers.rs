@@ -2,8 +2,12 @@
 //! same pure code decides whether a step may be taken and what the report says. Here a step or its
 //! answer may also be lost, or come late.
 
-use super::{Event, World, checks::Fence};
-use crate::model::{At, Model, OneStep, refused};
+use super::{
+    Event, World,
+    checks::Fence,
+    model::{At, Model, OneStep, refused},
+    queue::Order,
+};
 use crate::store::{KnownToFollow, Process};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -35,19 +39,6 @@ pub fn driver_of<M: Model>(world: &World, service: usize) -> Box<dyn AnyDriver> 
 
 /// The driver that needs no store's crate.
 pub const ONE_STEP: MakeDriver = driver_of::<OneStep>;
-
-/// A request as the driver has received it.
-#[derive(Clone)]
-pub struct Order {
-    at: At,
-    session: u64,
-    id: u64,
-    request: StoreRequest,
-    only_run: Option<u64>,
-    /// The process that the agent had observed last. Only the checks use this, because they must
-    /// not trust `only_run`.
-    run: u64,
-}
 
 /// How far a request has come.
 pub enum Progress {

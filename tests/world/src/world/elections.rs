@@ -2,12 +2,12 @@
 //! election. Leases depend on two rules: a server does not vote within the Raft lease after the
 //! leader's last message, nor within the Raft lease after its own start.
 
-use super::{
-    Event, Place, World,
-    servers::{RAFT_LEASE, drifted},
-};
+use super::{Event, Place, World, clocks::drifted};
 use std::collections::BTreeSet;
 use tenure_core::{Millis, Moment, ServerId, controller::ControllerInput};
+
+/// No other leader is elected for this long after a leader's message.
+pub const RAFT_LEASE: Millis = Millis(140);
 
 /// What a server knows as a voter.
 #[derive(Debug, Clone, Copy, Default)]

@@ -4,11 +4,13 @@
 mod ask;
 mod availability;
 mod checks;
+mod clocks;
 mod data;
 mod drivers;
 mod elections;
 mod items;
 mod log;
+pub mod model;
 mod narration;
 mod network;
 mod nodes;

@@ -1,7 +1,7 @@
 //! Nodes: each has an agent. This module delivers the agent's inputs and carries out its outputs.
 
-use super::{Event, Place, World, servers::drifted};
-use crate::{model::At, store::Store};
+use super::{Event, Place, World, clocks::drifted, model::At};
+use crate::store::Store;
 use std::{collections::BTreeMap, rc::Rc};
 use tenure_core::{
     Command, Endpoint, Era, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,

@@ -1,12 +1,24 @@
-//! The event queue, ordered by time.
+//! The event queue, ordered by time, and the events that it holds.
 
-use super::drivers::Order;
-use crate::model::At;
+use super::model::At;
 use std::{cmp::Reverse, collections::BinaryHeap, rc::Rc};
 use tenure_core::{
     Grant, Heartbeat, Member, Moment, Outcome, PledgeRequest,
-    store::{Proof, RequestError},
+    store::{Proof, RequestError, StoreRequest},
 };
+
+/// A request as the driver has received it.
+#[derive(Clone)]
+pub struct Order {
+    pub(super) at: At,
+    pub(super) session: u64,
+    pub(super) id: u64,
+    pub(super) request: StoreRequest,
+    pub(super) only_run: Option<u64>,
+    /// The process that the agent had observed last. Only the checks use this, because they must
+    /// not trust `only_run`.
+    pub(super) run: u64,
+}
 
 /// A scheduled event.
 #[derive(Clone)]

@@ -1,15 +1,17 @@
 //! Servers: this module delivers each controller's inputs and carries out its outputs.
 
-use super::{Event, Place, World, elections::Voter, non_members::Seat};
+use super::{
+    Event, Place, World,
+    clocks::drifted,
+    elections::{RAFT_LEASE, Voter},
+    non_members::Seat,
+};
 use std::{collections::BTreeMap, rc::Rc};
 use tenure_core::decision::Notice;
 use tenure_core::{
     Grant, Heartbeat, Member, Millis, Moment, ServerId, State,
     controller::{Controller, ControllerInput, ControllerOutput, OperatorRequest, ServerContext},
 };
-
-/// No other leader is elected for this long after a leader's message.
-pub const RAFT_LEASE: Millis = Millis(140);
 
 #[derive(Clone)]
 pub struct Server {
@@ -229,11 +231,4 @@ impl World {
         fresh.voter = self.server(server).voter.restarted(now);
         self.servers.insert(server, fresh);
     }
-}
-
-/// The time on a clock that runs `permille` thousandths too fast.
-pub fn drifted(real: Moment, permille: i64) -> Moment {
-    let real = i128::from(real.0);
-    let shown = real + real * i128::from(permille) / 1_000;
-    Moment(u64::try_from(shown).expect("the time fits a u64"))
 }

@@ -1,7 +1,6 @@
 //! What faults and steps do to the stores of the world.
 
-use super::{Event, Place, World};
-use crate::model::At;
+use super::{Event, Place, World, model::At};
 use crate::store::{Flavor, Process, Store, compare};
 use tenure_core::store::FenceKind;
 use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, Rejoin, ServiceName};

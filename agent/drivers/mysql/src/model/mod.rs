@@ -41,9 +41,9 @@ use tenure_core::store::{
 };
 use tenure_core::{Endpoint, Epoch, Millis, Moment, Policy, Position};
 use tenure_world::Dice;
-use tenure_world::model::{At, Model};
 use tenure_world::store::Store;
 use tenure_world::world::World;
+use tenure_world::world::model::{At, Model};
 
 use crate::facts::Reading;
 use crate::facts::accounts::replica_user;

@@ -8,8 +8,8 @@ use tenure_agent::driver::history::RestartRecovery;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal, Observation, Observed, RequestError, StoreRequest};
 use tenure_core::{Endpoint, Epoch, Health, Millis, Moment, Position};
-use tenure_world::model::refused;
 use tenure_world::store::Process;
+use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};
 
 use super::Sql;

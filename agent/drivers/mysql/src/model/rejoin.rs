@@ -10,9 +10,9 @@ use tenure_agent::driver::history::RejoinResult;
 use tenure_client::store::StoreError;
 use tenure_core::store::RequestError;
 use tenure_core::{Endpoint, Millis, Moment};
-use tenure_world::model::refused;
 use tenure_world::store::{Process, common};
 use tenure_world::world::World;
+use tenure_world::world::model::refused;
 
 use super::Sql;
 use super::server::{Receiver, Server, Tables};

@@ -3,8 +3,8 @@
 use tenure_agent::driver::history::RejoinResult;
 use tenure_core::store::{FenceKind, RequestError};
 use tenure_core::{Endpoint, Epoch, Millis, Moment, NodeId, Position};
-use tenure_world::model::refused;
 use tenure_world::store::Process;
+use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};
 
 use super::Sql;

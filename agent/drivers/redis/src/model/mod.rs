@@ -25,9 +25,9 @@ use tenure_core::store::{
     StoreRequest, Upkeep,
 };
 use tenure_core::{Millis, Moment, Position, Presence};
-use tenure_world::model::{At, Model};
 use tenure_world::store::Store;
 use tenure_world::world::World;
+use tenure_world::world::model::{At, Model};
 
 use crate::facts::members::Members;
 use crate::facts::notes::{Fork, Notes};

@@ -8,8 +8,8 @@ use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_core::store::{Aspect, Goal, RequestError};
 use tenure_core::{Endpoint, Moment};
-use tenure_world::model::{At, refused};
 use tenure_world::store::Store;
+use tenure_world::world::model::{At, refused};
 use tenure_world::world::{World, node_of};
 
 use super::server::{MAX_LAG, Server, address, attached_to, endpoint, store_of};

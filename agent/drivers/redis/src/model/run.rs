@@ -7,8 +7,8 @@ use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::history::RejoinResult;
 use tenure_core::store::{FenceKind, RequestError};
 use tenure_core::{Endpoint, Epoch, Millis, NodeId};
-use tenure_world::model::{At, refused};
 use tenure_world::store::Process;
+use tenure_world::world::model::{At, refused};
 use tenure_world::world::{World, node_of};
 
 use super::read::reach;

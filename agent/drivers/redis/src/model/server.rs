@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use tenure_core::store::{FenceKind, RequestError};
 use tenure_core::{Endpoint, Millis, Moment, NodeId};
-use tenure_world::model::{At, refused};
 use tenure_world::store::{Process, Store};
 use tenure_world::world::World;
+use tenure_world::world::model::{At, refused};
 
 use crate::facts::info::{Attached, HistoryPosition, Replication, Upstream};
 use crate::facts::{CLOSED, NOWHERE};

@@ -9,8 +9,8 @@ use tenure_core::store::{
     StoreRequest, Upkeep,
 };
 use tenure_core::{Endpoint, LossPolicy, Millis, Moment};
-use tenure_world::model::{Model, refused};
 use tenure_world::store::Flavor;
+use tenure_world::world::model::{Model, refused};
 use tenure_world::world::{Setup, World};
 
 use super::{Deployment, NODES};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tenure_core::store::{Aspect, Attempt, Goal, Next, Proof, StepKind, StoreRequest, Upkeep};
 use tenure_core::{LossPolicy, Millis};
-use tenure_world::model::{At, Model as _};
 use tenure_world::store::Flavor;
+use tenure_world::world::model::{At, Model as _};
 use tenure_world::world::{Setup, World};
 
 use super::script::Act;

@@ -5,7 +5,7 @@
 //! follows whom, and who takes writes. A model adds what only its kind of store has, such as
 //! settings, accounts and the driver's notes.
 
-use crate::world::World;
+use super::World;
 use std::fmt::{Debug, Display};
 use tenure_core::store::{
     Aspect, Attempt, FenceKind, Goal, Intent, Next, Observation, Observed, Proof, Repairs,
