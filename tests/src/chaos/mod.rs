@@ -13,6 +13,8 @@ pub mod nodes;
 pub mod oracle;
 pub mod repeats;
 pub mod schedule;
+mod shared;
 mod work;
 
-pub use work::{Accounts, Counts, Shared, Work};
+pub use shared::{Counts, Shared};
+pub use work::{Accounts, Work};

@@ -4,34 +4,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use serde::Serialize;
-use tenure_core::Period;
 
-use super::{Access, Options};
+use super::{Access, Elections, Keeping, Options};
 use crate::Error;
 use crate::deployment::config::CLUSTER;
 use crate::failover::network::Host;
-
-/// The timing of consensus.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct Elections {
-    /// The interval of the leader's heartbeats.
-    pub heartbeat: Period,
-    /// The shortest election timeout.
-    pub election_min: Period,
-    /// The longest election timeout.
-    pub election_max: Period,
-}
-
-/// When checkpoints are written, and what is kept.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct Keeping {
-    /// Entries between two checkpoints.
-    pub checkpoint_entries: u64,
-    /// Entries before the checkpoint that stay in the log.
-    pub log_keep_entries: u64,
-    /// Events kept for watchers that come back.
-    pub events_max: u64,
-}
 
 /// Where a server is reached.
 #[derive(Clone, Debug, Serialize)]

@@ -32,8 +32,8 @@ pub use crate::Error as ClusterError;
 pub use crate::wait::until;
 pub use admin::Admin;
 pub use calls::{CallError, Calls};
-pub use config::{Keeping, Listed};
-pub use options::{Access, Options, Timing};
+pub use config::Listed;
+pub use options::{Access, Elections, Keeping, Options, Timing};
 pub use server::{Doing, Server};
 
 use crate::deployment::config::AgentFile;

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde::Serialize;
 use tenure_core::{Automation, Millis, Period};
 
-use super::config::{Elections, Keeping};
 use crate::failover::network::Host;
 use crate::launcher::Launcher;
 
@@ -18,6 +18,28 @@ pub enum Access {
     /// No TLS and no identities. An open cluster hides every missing right, so a test that uses one
     /// says why.
     Open,
+}
+
+/// The timing of consensus.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Elections {
+    /// The interval of the leader's heartbeats.
+    pub heartbeat: Period,
+    /// The shortest election timeout.
+    pub election_min: Period,
+    /// The longest election timeout.
+    pub election_max: Period,
+}
+
+/// When checkpoints are written, and what is kept.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Keeping {
+    /// Entries between two checkpoints.
+    pub checkpoint_entries: u64,
+    /// Entries before the checkpoint that stay in the log.
+    pub log_keep_entries: u64,
+    /// Events kept for watchers that come back.
+    pub events_max: u64,
 }
 
 /// The leases and timeouts of a cluster.
