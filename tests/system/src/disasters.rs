@@ -6,6 +6,7 @@ use tenure_dice::Dice;
 use crate::disks::Trouble;
 use crate::liars::Lie;
 use crate::nodes::NODES;
+use crate::restores::Source;
 use crate::servers::SERVERS;
 
 /// The most years by which a wall clock is wrong.
@@ -62,15 +63,6 @@ pub struct Restore {
     pub kills: Vec<u64>,
     /// If the host's wall clock jumps first, the years by which it is wrong then.
     pub years: Option<i64>,
-}
-
-/// Where a restored state comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
-    /// A backup file.
-    File,
-    /// The server's own data directory.
-    Directory,
 }
 
 /// The kinds of disaster in the run of `seed`. Odd seeds have none. Only every fourth seed has

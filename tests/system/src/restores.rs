@@ -7,11 +7,19 @@ use std::path::PathBuf;
 use tenure_core::{Note, Revision};
 use tenure_server::{Backup, KeySource, RestorePlan, ServerConfig};
 
-use crate::disasters::Source;
 use crate::disks;
 
 /// Part of the only refusal that an operator must expect.
 const NOT_NEEDED: &str = "still has a quorum";
+
+/// Where a restored state comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A backup file.
+    File,
+    /// The server's own data directory.
+    Directory,
+}
 
 /// A restore that an operator means to run.
 #[derive(Clone)]

@@ -5,10 +5,10 @@ use std::time::Duration;
 use tenure_core::State;
 
 use super::{DRILL, FORM_WITHIN, Failure, LIARS, OPERATOR, Run};
-use crate::disasters::{Disaster, Restore, Source};
+use crate::disasters::{Disaster, Restore};
 use crate::disks::{self, Trouble};
 use crate::hosts::NODES;
-use crate::restores::Order;
+use crate::restores::{Order, Source};
 use crate::servers::{self, Keeping, SERVERS, host};
 use crate::{backups, faults, kernel, liars, links};
 
