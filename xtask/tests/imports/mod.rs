@@ -9,7 +9,7 @@
 //! the others. Every other cycle is refused.
 //!
 //! The check sees names, not types. A call of a method therefore imports nothing, wherever its
-//! `impl` block is. Tests are not checked, nor are the crates under `tests`.
+//! `impl` block is. Tests are not checked, but the libraries and programs under `tests` are.
 
 mod modules;
 
@@ -72,19 +72,17 @@ fn describe(Import { from, to, spelling }: &Import) -> String {
     format!("{} -> {} ({spelling})", from.join("::"), to.join("::"))
 }
 
-/// The root file of each library, program, bench and example outside `tests`.
+/// The root file of each library, program, bench and example.
 fn crate_roots() -> Vec<PathBuf> {
     let metadata = Cargo::new(&["metadata", "--no-deps", "--format-version=1"]).output();
     let metadata = metadata.expect("cargo lists the packages");
     let metadata: Value = serde_json::from_str(&metadata).expect("cargo prints JSON");
     let list = |value: &Value| value.as_array().expect("a list").clone();
-    let tests = Path::new(metadata["workspace_root"].as_str().expect("a path")).join("tests");
     list(&metadata["packages"])
         .iter()
         .flat_map(|package| list(&package["targets"]))
         .filter(|target| target["kind"][0] != "test")
         .map(|target| PathBuf::from(target["src_path"].as_str().expect("a path")))
-        .filter(|file| !file.starts_with(&tests))
         .collect()
 }
 

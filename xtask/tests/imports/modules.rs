@@ -62,7 +62,10 @@ impl Crate {
             if let (true, [name, body, after @ ..]) = (is(first, "mod"), after) {
                 rest = after;
                 let below = directory.join(name.to_string());
+                let attribute = code.last().map(product::within).unwrap_or_default();
                 let tokens = match is(body, ";") {
+                    // Such a module is borrowed from another crate, and is checked there.
+                    true if attribute.first().is_some_and(|word| is(word, "path")) => Vec::new(),
                     true => product::tokens(&module_file(&below, read)),
                     false => product::within(body),
                 };
