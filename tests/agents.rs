@@ -14,7 +14,6 @@ use testkit::cluster::Access;
 use testkit::deployment::config::{self, AgentFile, CLUSTER};
 use testkit::failover::{trace::Outcome, writer::Protocol as _};
 use testkit::wait::{Wait, eventually};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
@@ -34,15 +33,10 @@ impl Deployment {
         started.expect("it starts")
     }
 
-    /// Sends an HTTP GET to a node's agent, and returns the whole response.
-    async fn ask(&mut self, node: u64, path: &str) -> String {
+    /// Sends an HTTP GET to a node's agent.
+    async fn ask(&mut self, node: u64, path: &str) -> hyper::Response<String> {
         let at = self.agent(node).checks().expect("it listens");
-        let mut stream = tokio::net::TcpStream::connect(at).await.expect("connects");
-        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.expect("sent");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.expect("answered");
-        answer
+        testkit::http::get(at, path).await.expect("an answer")
     }
 
     async fn write(&self, node: u64) -> Outcome {
@@ -63,7 +57,7 @@ async fn a_restarted_agent_leaves_its_primary_alone() {
     assert_eq!(again.expect("it has joined"), member);
     eventually("the check says yes", async || {
         let answer = deployment.ask(primary, "/primary/store").await;
-        answer.starts_with("HTTP/1.1 200").then_some(())
+        (answer.status() == 200).then_some(())
     })
     .await;
     assert_eq!(deployment.write(primary).await, Outcome::Acknowledged);
@@ -229,7 +223,7 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
         own.doubled.map(drop)
     })
     .await;
-    let status = deployment.ask(3, "/status").await;
+    let status = deployment.ask(3, "/status").await.into_body();
     assert!(!status.contains("another agent has joined"), "{status}");
     double.stop().await.expect("the agent stops");
     deployment.stop().await;
