@@ -14,7 +14,7 @@ use tenure_client::store::Reconciler;
 use tenure_core::store::{
     AckSettings, Aspect, FenceKind, Goal, Observed, PrimaryGoal, Proof, StoreRequest,
 };
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, ServiceName};
+use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, ServiceName};
 use testkit::deployment::config::STORES;
 use testkit::failover::trace::Outcome;
 use testkit::failover::writer::Protocol;
@@ -372,7 +372,7 @@ impl<S: Conforms> Trio<S> {
         is_acknowledged
     }
 
-    /// Does what the core would do, until both replicas are linked.
+    /// Does what the core would do, until both replicas are linked and know their positions.
     async fn link(&mut self) -> Result<(), String> {
         if self.nodes[self.primary].driver.observe().await.role == Observed::Fenced {
             for request in [
@@ -394,6 +394,10 @@ impl<S: Conforms> Trio<S> {
                     "{:?} after {seen:?}",
                     self.nodes[at].driver.carry_out(following, None).await
                 ));
+            }
+            // A new replica of MySQL has no position until its tables have been compared.
+            if seen.position == Position::Unknown {
+                return Err(format!("no position yet: {seen:?}"));
             }
         }
         Ok(())
