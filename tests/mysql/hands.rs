@@ -27,7 +27,13 @@ impl Deployment {
     pub async fn names(&self, node: u64, word: &str) {
         let what = format!("the remark names {word}");
         self.until(&what, || async {
-            self.remark(node).await.contains(word).then_some(())
+            // A long error of the link can fill the remark. The rest is then a finding of its own.
+            let findings = self.client.admin().findings(&self.service).await;
+            let warns = findings.iter().flatten().any(|finding| {
+                matches!(&finding.what, tenure_core::Problem::InstanceWarns { node: of, warning }
+                    if *of == testkit::deployment::config::node_name(node) && warning.contains(word))
+            });
+            (warns || self.remark(node).await.contains(word)).then_some(())
         })
         .await;
     }
