@@ -53,15 +53,21 @@ async fn statements_on_replicas_that_change_no_data_stop_no_replication() {
     let mut deployment = Deployment::start().await;
     let load = deployment.load().await;
     load.acknowledged(100).await;
-    for replicas in [&[2][..], &[2, 3]] {
+    // A second statement in one round would race with the repair that the first has started.
+    for (replicas, statement) in [
+        (&[2][..], "ANALYZE TABLE app.writes"),
+        (&[2, 3], "FLUSH PRIVILEGES"),
+    ] {
         for replica in replicas {
-            let statements = ["FLUSH PRIVILEGES", "ANALYZE TABLE app.writes"];
-            deployment.tell(*replica, &statements).await;
+            deployment.tell(*replica, &[statement]).await;
         }
         load.acknowledged(100).await;
         for replica in replicas {
-            let own = format!("SELECT @@gtid_binlog_state LIKE CONCAT('%-{replica}-%')");
-            deployment.shows(*replica, &own, "0").await;
+            // In the middle of the repair the state is empty.
+            let is_repaired = format!(
+                "SELECT @@gtid_binlog_state <> '' AND @@gtid_binlog_state NOT LIKE '%-{replica}-%'"
+            );
+            deployment.shows(*replica, &is_repaired, "1").await;
             assert!(
                 deployment.saved(*replica).is_empty(),
                 "nothing is worth saving"
