@@ -1,10 +1,13 @@
 //! Assignments: which instance is the primary of a service.
 
 use crate::recovery::Signature;
-use crate::{Epoch, Loss, Member, MembershipRecord, Millis, NodeId, Note, Revision, ServiceName};
+use crate::{
+    Epoch, HistoryId, Loss, Member, MembershipRecord, Millis, NodeId, Note, Position, Revision,
+    ServiceName,
+};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The primary of a service, its epoch, and the instances that hold every acknowledged write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -20,7 +23,7 @@ pub struct Assignment {
     /// writes.
     #[n(3)] pub loss: Loss,
     /// The instances that hold every write that was acknowledged before this set was committed. The
-    /// primary is one of them. Every later write is on `write_acks` of the other instances, in sync
+    /// primary is one of them. Every later write is on `acks` of the other instances, in sync
     /// or syncing.
     #[n(4)] pub in_sync: BTreeSet<NodeId>,
     /// The instances that follow the primary and may acknowledge writes, but may lack older ones.
@@ -33,10 +36,128 @@ pub struct Assignment {
     /// Meanwhile the assignment names no primary, although one may serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(8)] pub recovering: Option<Box<MembershipRecord>>,
-    /// No leader grants the primary a longer lease than this, so a new leader need not wait any
-    /// longer for a primary that was lost with the old one. None without an outage objective.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[n(9)] pub lease_limit: Option<Millis>,
+    /// The longest lease that a leader may have granted to this primary.
+    #[n(9)] pub lease_limit: LeaseLimit,
+    /// The data with which each member has joined. A member that reports other data, or has no
+    /// entry here, counts as missing in a proof. Empty for a service without data.
+    #[n(10)] pub identities: BTreeMap<NodeId, Identity>,
+    /// The acknowledgements in force: the primary waits for at least this many replicas.
+    #[n(11)] pub acks: u32,
+}
+
+/// Names the data of one instance for as long as they have every write that they ever acknowledged.
+/// The instance's agent makes a new one whenever that is in doubt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(transparent)]
+#[cbor(transparent)]
+#[rustfmt::skip]
+pub struct DataId(#[n(0)] pub u64);
+
+/// What the log knows about the data of one member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Identity {
+    /// The identity that the member's agent has reported.
+    #[n(0)] pub data: DataId,
+    /// The history in which the data joined, if they had none in common with the primary. Until a
+    /// copy has replaced that history, the member has acknowledged nothing.
+    #[n(1)] pub foreign: Option<HistoryId>,
+}
+
+impl Identity {
+    /// The identity of data at `position` that are about to follow a primary.
+    #[must_use]
+    pub fn joining(data: DataId, position: &Position, primary: &Position) -> Self {
+        let is_foreign = primary.history().is_some() && position.shared_with(primary).is_none();
+        let foreign = position.history().filter(|_| is_foreign).cloned();
+        Self { data, foreign }
+    }
+
+    /// Whether data at this position have received nothing from the primary.
+    pub(crate) fn is_unreached(&self, position: &Position) -> bool {
+        self.foreign.is_some() && self.foreign.as_ref() == position.history()
+    }
+}
+
+impl From<DataId> for Identity {
+    fn from(data: DataId) -> Self {
+        Self {
+            data,
+            foreign: None,
+        }
+    }
+}
+
+/// The members of a service and the acknowledgements in force, as a command sets them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+#[allow(missing_docs, reason = "the fields mean what they mean in `Assignment`")]
+#[rustfmt::skip]
+pub struct Membership {
+    #[n(0)] pub in_sync: BTreeSet<NodeId>,
+    #[n(1)] pub syncing: BTreeSet<NodeId>,
+    #[n(2)] pub identities: BTreeMap<NodeId, Identity>,
+    #[n(3)] pub acks: u32,
+}
+
+impl Membership {
+    /// Whether a node is in one of the two sets.
+    #[must_use]
+    pub fn contains(&self, node: NodeId) -> bool {
+        self.in_sync.contains(&node) || self.syncing.contains(&node)
+    }
+
+    pub(crate) fn remove(&mut self, node: NodeId) {
+        self.in_sync.remove(&node);
+        self.syncing.remove(&node);
+        self.identities.remove(&node);
+    }
+}
+
+/// The leases that a service's policy has allowed since its primary was promoted. A primary that
+/// hears no leader keeps the one that it heard last, so a new leader waits for the longest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
+pub struct LeaseLimit {
+    /// The longest lease that the policy has set; 0 if it has set none.
+    #[n(0)] pub own: Millis,
+    /// Whether the policy has left the lease to the cluster at some time.
+    #[n(1)] pub includes_clusters: bool,
+}
+
+impl Default for LeaseLimit {
+    fn default() -> Self {
+        Self::of(Millis(0))
+    }
+}
+
+impl LeaseLimit {
+    /// The limit under a policy with this `lease`.
+    #[must_use]
+    pub fn of(lease: Millis) -> Self {
+        Self {
+            own: lease,
+            includes_clusters: lease == Millis(0),
+        }
+    }
+
+    /// The limit after the policy has changed to this `lease`.
+    pub(crate) fn including(self, lease: Millis) -> Self {
+        Self {
+            own: self.own.max(lease),
+            includes_clusters: self.includes_clusters || lease == Millis(0),
+        }
+    }
+
+    /// The longest of these leases. `clusters` is the longest that the cluster ever had.
+    #[must_use]
+    pub fn longest(self, clusters: Millis) -> Millis {
+        match self.includes_clusters {
+            true => self.own.max(clusters),
+            false => self.own,
+        }
+    }
 }
 
 impl Assignment {
@@ -53,7 +174,9 @@ impl Assignment {
             reason: Note::default(),
             modified: at,
             recovering: None,
-            lease_limit: None,
+            lease_limit: LeaseLimit::default(),
+            identities: BTreeMap::new(),
+            acks: 0,
         }
     }
 
@@ -64,8 +187,45 @@ impl Assignment {
         all.filter(move |node| Some(*node) != primary)
     }
 
-    /// The same members, with only the primary in sync. Writes that were acknowledged under other
-    /// rules must reach the others first.
+    /// The members and the acknowledgements in force.
+    #[must_use]
+    pub fn membership(&self) -> Membership {
+        Membership {
+            in_sync: self.in_sync.clone(),
+            syncing: self.syncing.clone(),
+            identities: self.identities.clone(),
+            acks: self.acks,
+        }
+    }
+
+    /// This assignment with other members.
+    #[must_use]
+    pub fn with(&self, members: Membership) -> Self {
+        Self {
+            in_sync: members.in_sync,
+            syncing: members.syncing,
+            identities: members.identities,
+            acks: members.acks,
+            ..self.clone()
+        }
+    }
+
+    /// Whether a node is the primary, or may acknowledge its writes.
+    #[must_use]
+    pub fn is_member(&self, node: NodeId) -> bool {
+        self.in_sync.contains(&node) || self.syncing.contains(&node)
+    }
+
+    /// Whether these are the data with which a member has joined. They then have every write that
+    /// the member has acknowledged since. None, for unknown data, never is.
+    #[must_use]
+    pub fn names(&self, node: NodeId, data: Option<DataId>) -> bool {
+        let identity = self.identities.get(&node);
+        identity.is_some_and(|identity| Some(identity.data) == data)
+    }
+
+    /// The same members, with only the primary in sync. That keeps invariant P3 when a member leaves
+    /// without a barrier, because the primary has every write.
     pub(crate) fn restated(&self) -> Self {
         let primary = self.primary.map(|primary| primary.node);
         Self {
@@ -78,13 +238,13 @@ impl Assignment {
     /// Whether each acknowledged write is on an instance in `heard`. These instances must have
     /// reported their positions after the primary was fenced, and must have lost nothing.
     ///
-    /// A write since the last change of the in-sync set is on `write_acks` of the acknowledgers. So
-    /// `heard` must lack fewer than `write_acks` of them. If `write_acks` is 0, that is impossible,
+    /// A write since the last change of the in-sync set is on `acks` of the acknowledgers. So
+    /// `heard` must lack fewer than `acks` of them. If `acks` is 0, that is impossible,
     /// and nothing is proven. An older write is on every instance of the in-sync set. So one of
     /// these must be in `heard`.
     #[must_use]
-    pub fn proves_complete(&self, heard: &BTreeSet<NodeId>, write_acks: u32) -> bool {
-        let acks = usize::try_from(write_acks).unwrap_or(usize::MAX);
+    pub fn proves_complete(&self, heard: &BTreeSet<NodeId>) -> bool {
+        let acks = usize::try_from(self.acks).unwrap_or(usize::MAX);
         let may_acknowledge: BTreeSet<NodeId> = self.acknowledgers().collect();
         let counted = heard.intersection(&may_acknowledge).count();
         counted.saturating_add(acks) > may_acknowledge.len()
@@ -95,14 +255,18 @@ impl Assignment {
 }
 
 impl MembershipRecord {
-    pub(crate) fn of(assignment: &Assignment, write_acks: u32) -> Self {
+    pub(crate) fn of(assignment: &Assignment) -> Self {
+        let identities = assignment.identities.iter();
         Self {
             primary: assignment.primary,
             epoch: assignment.epoch,
             loss: assignment.loss,
             in_sync: assignment.in_sync.clone(),
             syncing: assignment.syncing.clone(),
-            write_acks,
+            acks: assignment.acks,
+            identities: identities
+                .map(|(node, identity)| (*node, identity.data))
+                .collect(),
             modified: assignment.modified,
             signature: Signature::default(),
         }

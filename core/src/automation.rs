@@ -81,8 +81,8 @@ pub struct Automation {
     /// How many members of one zone may be lost within the storm window; 1 to 10,000. Beyond that,
     /// a service fails over only to a candidate that is proven complete.
     #[n(12)] pub storm_budget: u32,
-    /// The longest lease that was ever set for the cluster or for a service, if it is longer than
-    /// the fast lease; else 0. The cluster maintains this value and ignores the one in a command.
+    /// The longest fast lease that the cluster ever had, if it is longer than the present one;
+    /// else 0. The cluster maintains this value and ignores the one in a command.
     #[serde(skip)]
     #[n(13)] pub earlier_lease: Millis,
     /// The revision that last changed these settings.
@@ -140,7 +140,7 @@ fn check_grace(name: &str, value: Millis, least: Millis) -> Result<(), PolicyErr
 }
 
 impl Automation {
-    /// The longest time that any grant or pledge may run. Promise 1: a member that hears no leader
+    /// The longest lease of a service that sets none. Promise 1: a member that hears no leader
     /// keeps the lease that it heard last, which may be longer than the present one.
     #[must_use]
     pub fn longest_lease(&self) -> Millis {

@@ -7,7 +7,7 @@ use crate::access::{AccessCommand, Principal};
 use crate::copies::CopiesCommand;
 use crate::settings::Settings;
 use crate::{
-    Account, Attributes, Automation, ClientId, Endpoint, Epoch, Era, Lifecycle, Member,
+    Account, Attributes, Automation, ClientId, Endpoint, Epoch, Era, Lifecycle, Member, Membership,
     MembershipRecord, NodeId, NodeName, NodeRef, Note, PinKind, Policy, Reject, RejectCode, Report,
     RequestId, Returned, Revision, Scope, ServerId, ServiceName, SharedTables, Subject, Timeline,
     Timestamp, Zone,
@@ -269,11 +269,8 @@ pub enum Command {
         #[n(2)] succeeds: Epoch,
         /// The revision of the assignment for which the evidence was gathered.
         #[n(7)] expected: Revision,
-        /// The instances that are known to hold what the new primary holds, including the new
-        /// primary.
-        #[n(3)] in_sync: BTreeSet<NodeId>,
-        /// The other instances that may follow the new primary and acknowledge its writes.
-        #[n(4)] syncing: BTreeSet<NodeId>,
+        /// The members under the new primary. Those in sync are known to hold what it holds.
+        #[n(3)] members: Membership,
         /// The evidence for the change.
         #[n(5)] account: Account,
         /// The reason for the change, in one sentence.
@@ -289,20 +286,23 @@ pub enum Command {
         #[n(1)] epoch: Epoch,
         /// The revision of the assignment that the caller read.
         #[n(2)] expected: Revision,
-        /// The in-sync set, including the primary.
-        #[n(3)] in_sync: BTreeSet<NodeId>,
-        /// The other instances that may acknowledge.
-        #[n(4)] syncing: BTreeSet<NodeId>,
+        /// The members, including the primary, and the acknowledgements in force.
+        #[n(3)] members: Membership,
     },
-    /// Records the longest lease that the primary may get. The leader keeps to a shorter limit from
-    /// the moment when it proposes it, and to the old limit until a longer one is committed.
-    #[n(37)] LimitLease {
-        /// The service whose primary has the lease.
+    /// Orders each node to give its instance of a service back to the operator. No failover begins
+    /// from then on, and only the removal of the service ends the order. Repeating it changes
+    /// nothing.
+    #[n(61)] OrderToLeave {
+        /// The service that is to leave.
         #[n(0)] service: ServiceName,
-        /// The revision of the assignment that the leader read.
-        #[n(1)] expected: Revision,
-        /// The limit. None leaves only the cluster's settings.
-        #[n(2)] limit: Option<crate::Millis>,
+    },
+    /// Records that a node has given back its instance of a service that is leaving. A replica's
+    /// instance is removed, and a primary's stays until the service is.
+    #[n(62)] ReleaseInstance {
+        /// The service that is leaving.
+        #[n(0)] service: ServiceName,
+        /// The node of the instance.
+        #[n(1)] node: NodeRef,
     },
     /// Gives the assignment a new revision and changes nothing else, so that no proposal for the
     /// present revision can take effect afterwards.
@@ -423,7 +423,8 @@ impl Command {
             | Self::RemovePause { .. }
             | Self::Promote { .. }
             | Self::SetMembers { .. }
-            | Self::LimitLease { .. }
+            | Self::OrderToLeave { .. }
+            | Self::ReleaseInstance { .. }
             | Self::VoidProposals { .. }
             | Self::CompleteReceipt { .. }
             | Self::NoteReturn { .. }

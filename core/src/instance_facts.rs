@@ -53,10 +53,9 @@ pub struct InstanceFacts {
     /// Whether an agent or the client library has made this report. An operator makes those of a
     /// manual service.
     #[n(17)] pub from_agent: bool,
-    /// Whether the driver has seen a restarted replica reach a position that its primary had after
-    /// the restart. Without this, the leader makes that comparison itself, for which it needs the
-    /// primary's agent.
-    #[cbor(n(18), default)] pub has_caught_up: bool,
+    /// Whether the store is configured to keep nothing on disk, so that it is expected to be empty
+    /// after a restart.
+    #[cbor(n(18), default)] pub is_volatile: bool,
     /// The setting behind `never_primary`. None if the instance's data are the reason.
     #[n(19)] pub opt_out: Option<OptOut>,
     /// What the driver can do about the acknowledgements of a replica that must not take over. None
@@ -74,6 +73,22 @@ pub struct InstanceFacts {
     /// Whether this primary may have confirmed writes that no replica will ever get. No replica is
     /// proven complete then.
     #[cbor(n(24), default)] pub wrote_alone: bool,
+    /// Whether a full copy must replace the replica's data. Only a store with
+    /// [`AckControl::PerReplica`] says so, and it begins the copy only as a reader.
+    #[n(25)] pub needs_copy: Option<CopyNeed>,
+}
+
+/// How urgently a replica needs a full copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum CopyNeed {
+    /// It can still acknowledge writes, so the copy waits until the primary can do without it.
+    #[n(0)] Soon,
+    /// It cannot replicate before the copy, so nothing is gained by waiting.
+    #[n(1)] ToFollow,
 }
 
 /// What a program has done with its latest lease.
@@ -170,6 +185,8 @@ pub struct Unmanaged {
     /// The latest epoch that the data record, if the store keeps its epochs there and Tenure has
     /// managed these data before.
     #[n(3)] pub recorded_epoch: Option<Epoch>,
+    /// For how many replicas the instance's writes wait already. An adoption keeps that number.
+    #[cbor(n(4), default)] pub waits_for: u32,
 }
 
 /// What a durable proxy must do before it passes a primary's reply on.

@@ -28,6 +28,8 @@
 //! | I21 | every catalog of copies keeps C1 to C5 and the policy of its service | 9 |
 //! | I22 | every step of a catalog keeps C6 and C7 | 9 |
 //! | I23 | a service that recovers has no primary; a promotion in a later era passes that era's floor; no epoch reaches the next era's floor | 1 |
+//! | I24 | the acknowledgements in force are no more than the mode asks for, and only members have identities | 3 |
+//! | I25 | an assignment's lease limit covers the lease that its policy sets | 1 |
 
 mod copies;
 
@@ -137,6 +139,13 @@ fn assignments(state: &State, found: &mut Found) {
         found.check(5, owned || vacant, || {
             format!("{now:?} without its service")
         });
+        if let Some(crate::Policy::Primary(policy)) = state.services.get(name).map(|s| s.policy) {
+            let are_members = now.identities.keys().all(|node| now.is_member(*node));
+            let fits = are_members && now.acks <= policy.wanted_acks();
+            found.check(24, fits, || format!("{now:?}"));
+            let is_covered = now.lease_limit.including(policy.lease_ms) == now.lease_limit;
+            found.check(25, is_covered, || format!("{now:?}"));
+        }
         let Some(primary) = now.primary else {
             found.check(4, now.in_sync.is_empty(), || format!("{now:?}"));
             continue;

@@ -5,11 +5,10 @@
 //! request, before the granter knows of it. The granter starts when it sends the grant, and adds
 //! the allowed clock drift.
 //!
-//! A grant has one lease for all services of a member, so a service's policy `lease` lengthens the
-//! lease of every node with one of its instances. The replicated settings remember the *longest
-//! lease* that the cluster or any service ever had. A roll call, a join, a node that has just
-//! booted and normally a new leader all wait for that lease, so none of them needs to know which
-//! policy was in force when a grant was made.
+//! A service has the cluster's lease unless its policy sets another. The log remembers the longest
+//! one that its primary may hold (`Assignment::lease_limit`). A roll call, a join, a node that has
+//! just booted and a new leader all wait for that lease, so none of them needs to know which policy
+//! was in force when a grant was made.
 //!
 //! Gray and Cheriton, "Leases: an efficient fault-tolerant mechanism for distributed file cache
 //! consistency" (SOSP 1989), with the drift counted on the granter's side alone.

@@ -43,6 +43,7 @@ pub mod invariants;
 mod key;
 pub mod lease;
 pub mod limits;
+mod mode;
 mod name;
 mod node;
 mod orders;
@@ -52,6 +53,7 @@ mod pin;
 mod planner;
 mod policy;
 mod position;
+pub mod protocol;
 mod receipt;
 mod record;
 pub mod recovery;
@@ -77,7 +79,7 @@ mod watch;
 pub mod wording;
 
 pub use apply::{Restore, RestoredIdentities};
-pub use assignment::Assignment;
+pub use assignment::{Assignment, DataId, Identity, LeaseLimit, Membership};
 pub use automation::{Automation, ControlLoss};
 pub use cause::Cause;
 pub use client::{ClientRecord, RequestId};
@@ -90,27 +92,28 @@ pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};
 pub use instance::{Health, Instance, InstanceRole, Report};
 pub use instance_facts::{
-    AckControl, AgentFacts, BarrierKind, InstanceFacts, MemoryLimit, OptOut, ProgramLease,
-    TestWrite, Unfit, Unmanaged,
+    AckControl, AgentFacts, BarrierKind, CopyNeed, InstanceFacts, MemoryLimit, OptOut,
+    ProgramLease, TestWrite, Unfit, Unmanaged,
 };
 pub use key::Key;
+pub use mode::{Mode, ModeError, Permission};
 pub use name::{HookName, NameError, NodeName, ServiceName, UserName, Zone};
 pub use node::{Lifecycle, NodeRecord, NodeRef};
 pub use orders::{
     CopyOrder, OrderKind, OrderProgress, OrderReport, Source, StorageNodeStatus, StoredCopy,
 };
 pub use outcome::{Created, Done, Outcome};
-pub use pause::{Pause, Scope};
+pub use pause::{Pause, PauseKind, Scope};
 pub use pin::{Pin, PinKind};
 pub use planner::balance::{Move, balance};
 pub use planner::topology::{
     self, Topology, TopologyInstance, TopologyNode, TopologyPlan, TopologyService, TopologyStep,
 };
-pub use policy::{
-    CopiesPolicy, LossPolicy, PeersPolicy, Policy, PolicyError, PrimaryPolicy, ServiceKind,
-};
+pub use policy::{CopiesPolicy, PeersPolicy, Policy, PolicyError, PrimaryPolicy, ServiceKind};
 pub use position::{Ancestor, Comparison, HistoryId, Position};
-pub use receipt::{Account, Completeness, Considered, FenceProof, Phase, Receipt, Timeline};
+pub use receipt::{
+    Account, Completeness, Considered, FenceProof, Ground, Phase, Receipt, Timeline,
+};
 pub use record::Record;
 pub use recovery::memory::{Ballot, HighWaterMark, MembershipRecord};
 pub use reject::{Detail, Reject, RejectCode, RejectValues};

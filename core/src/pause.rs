@@ -41,21 +41,36 @@ pub struct Pause {
     #[n(2)] pub reason: Note,
     /// The revision that set the pause.
     #[n(3)] pub modified: Revision,
+    /// Who has set the pause, and so what ends it.
+    #[n(4)] pub kind: PauseKind,
+}
+
+/// Why the automation is paused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum PauseKind {
+    /// An operator has paused it, and may change or end the pause.
+    #[n(0)] Operator,
+    /// Each node is to give its instance of the service back to the operator. No failover may begin
+    /// while only some have done so, and the pause ends only with the service.
+    #[n(1)] Leaving,
+    /// The service is leaving, and its primary has been given back.
+    #[n(2)] PrimaryReleased,
+    /// A restore may have brought back an old catalog of copies. An operator ends the pause once
+    /// the catalog has been compared with the disks.
+    #[n(3)] SuspectCatalog,
 }
 
 impl Pause {
-    /// The reason with which `tenure service leave` pauses a service. Such a pause orders each node
-    /// to give its instance back to the operator. The order is a pause, because no failover may
-    /// begin while only some instances are released.
-    pub const LEAVING: &str =
-        "the service is leaving Tenure; run `tenure service leave` to finish that";
-
     /// The service that this pause orders to leave.
     #[must_use]
     pub fn leaving(&self) -> Option<&ServiceName> {
-        match &self.scope {
-            Scope::Service(name) => (self.reason.as_str() == Self::LEAVING).then_some(name),
-            Scope::Cluster | Scope::Node(_) => None,
+        match (&self.scope, self.kind) {
+            (Scope::Service(name), PauseKind::Leaving | PauseKind::PrimaryReleased) => Some(name),
+            (Scope::Service(_), PauseKind::Operator | PauseKind::SuspectCatalog)
+            | (Scope::Cluster | Scope::Node(_), _) => None,
         }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! The names of the fields are also the keys of topology files and of the JSON output.
 
-use crate::Millis;
+use crate::{Millis, Mode};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -33,60 +33,23 @@ impl fmt::Display for ServiceKind {
     }
 }
 
-/// Whether a change of primary may lose acknowledged writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
-#[rustfmt::skip]
-pub enum LossPolicy {
-    /// Only an instance that is proven to hold every acknowledged write takes over. Otherwise the
-    /// service is blocked.
-    #[n(0)] Never,
-    /// An instance may take over if it lacks at most this many bytes (or transactions) of position.
-    #[n(1)] Bounded(#[n(0)] u64),
-    /// The most complete instance takes over.
-    #[n(2)] Available,
-}
-
-impl LossPolicy {
-    /// Whether a new primary may lack this much of position. None means that the loss is unknown.
-    #[must_use]
-    pub fn allows(self, lacks: Option<u64>) -> bool {
-        match self {
-            Self::Never => false,
-            Self::Bounded(most) => lacks.is_some_and(|lacks| lacks <= most),
-            Self::Available => true,
-        }
-    }
-}
-
-impl fmt::Display for LossPolicy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Never => f.pad("never"),
-            Self::Bounded(lag) => write!(f, "bounded({lag})"),
-            Self::Available => f.pad("available"),
-        }
-    }
-}
-
 /// Policy of a service with one primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 #[rustfmt::skip]
 pub struct PrimaryPolicy {
-    /// Whether acknowledged writes may be lost.
-    #[n(0)] pub loss: LossPolicy,
+    /// Whether writes wait for replicas, and what a failover may lose.
+    #[n(0)] pub mode: Mode,
     /// How many replicas there should be; fewer is a warning. 0 to 64.
     #[n(1)] pub replicas: u32,
-    /// How many replicas must have a write before it is acknowledged, under loss=never; 0 to
-    /// `replicas`.
-    #[n(2)] pub write_acks: u32,
+    /// Whether the instance with the most data takes over by itself once all members are back from
+    /// a restart that leaves no proof. Otherwise the service waits for an operator.
+    #[n(2)] pub best_survivor: bool,
     /// How long the leader limits automatic failovers after a failover; up to a day.
     #[n(3)] pub anti_flap_ms: Millis,
     /// The longest outage that the loss of the primary's node should cause; up to a minute. The
-    /// leader shortens leases to meet it, as far as that is safe. 0 means no objective.
+    /// health warns if the lease is too long for it. 0 means no objective.
     #[n(4)] pub outage_ms: Millis,
     /// Whether the instances have no data. Then any of them may take over, and the leader picks the
     /// first primary. It cannot change.
@@ -94,8 +57,7 @@ pub struct PrimaryPolicy {
     /// Whether the primary stops when no leader renews its lease. It asks for no pledges. So an
     /// expired lease is always a proof that it has stopped. It cannot change.
     #[n(6)] pub needs_quorum: bool,
-    /// The shortest lease of the service's nodes; up to a minute. A node has one lease, so this
-    /// applies to its other services too. 0 means the cluster's lease.
+    /// The length of the primary's lease; 100 ms to a minute. 0 means the cluster's lease.
     #[n(7)] pub lease_ms: Millis,
     /// How long the primary may take no write before it counts as stuck; 100 ms to an hour. 0 means
     /// the cluster's setting.
@@ -104,14 +66,16 @@ pub struct PrimaryPolicy {
     #[cbor(n(9), default)] pub max_lag_ms: Millis,
     /// How long a planned move waits for a program to stop; 100 ms to an hour. 0 means 30 s.
     #[cbor(n(10), default)] pub stop_timeout_ms: Millis,
+    /// How long a switchover may hold writes back; 10 ms to an hour. 0 means the cluster's setting.
+    #[cbor(n(11), default)] pub switchover_ms: Millis,
 }
 
 impl Default for PrimaryPolicy {
     fn default() -> Self {
         Self {
-            loss: LossPolicy::Never,
+            mode: Mode::STRICT,
             replicas: 1,
-            write_acks: 1,
+            best_survivor: true,
             anti_flap_ms: Millis(60_000),
             outage_ms: Millis(0),
             stateless: false,
@@ -120,19 +84,17 @@ impl Default for PrimaryPolicy {
             stuck_after_ms: Millis(0),
             max_lag_ms: Millis(0),
             stop_timeout_ms: Millis(0),
+            switchover_ms: Millis(0),
         }
     }
 }
 
 impl PrimaryPolicy {
-    /// For how many replicas the primary is told to wait. A policy that allows loss waits for none,
-    /// whatever `write_acks` says. A proof that nothing was lost may count only these.
+    /// For how many replicas writes should wait. A proof must not count these, but the
+    /// acknowledgements in force ([`Assignment::acks`](crate::Assignment)).
     #[must_use]
-    pub fn acks_in_force(&self) -> u32 {
-        match self.loss {
-            LossPolicy::Never => self.write_acks,
-            LossPolicy::Bounded(_) | LossPolicy::Available => 0,
-        }
+    pub fn wanted_acks(&self) -> u32 {
+        if self.stateless { 0 } else { self.mode.acks() }
     }
 
     /// The limit on replication lag that is in force.
@@ -153,13 +115,49 @@ impl PrimaryPolicy {
         }
     }
 
+    fn validate(&self) -> Result<(), PolicyError> {
+        within("replicas", self.replicas.into(), 0, 64)?;
+        time_within("anti_flap", self.anti_flap_ms, 0, 86_400_000)?;
+        time_within("outage", self.outage_ms, 0, 60_000)?;
+        time_within("max_lag", self.max_lag(), 1_000, 604_800_000)?;
+        time_within("stop_timeout", self.stop_timeout(), 100, 3_600_000)?;
+        for (name, value, least, most) in [
+            ("lease", self.lease_ms, 100, 60_000),
+            ("stuck_after", self.stuck_after_ms, 100, 3_600_000),
+            ("switchover", self.switchover_ms, 10, 3_600_000),
+        ] {
+            if value > Millis(0) {
+                time_within(name, value, least, most)?;
+            }
+        }
+        let default = Self::default();
+        let about_data = [
+            ("mode", self.mode != default.mode),
+            ("best_survivor", self.best_survivor != default.best_survivor),
+        ];
+        let is_misplaced = |(_, is_set): &&(&str, bool)| *is_set && self.stateless;
+        if let Some((setting, _)) = about_data.iter().find(is_misplaced) {
+            let setting = (*setting).to_owned();
+            return Err(PolicyError::NeedsData { setting });
+        }
+        match self.mode {
+            // One acknowledgement fits a service without replicas too, because none is in force
+            // before a replica has caught up.
+            Mode::Strict { acks: 1 } | Mode::Synchronous { acks: 1 } => Ok(()),
+            Mode::Strict { acks } | Mode::Synchronous { acks } => {
+                within("the number in mode", acks.into(), 1, 64)?;
+                at_most("the number in mode", acks, "replicas", self.replicas)
+            }
+            Mode::Asynchronous { .. } => Ok(()),
+        }
+    }
+
     /// The defaults of a service without data. Its failovers lose nothing, so none has to wait for
     /// an operator.
     #[must_use]
     pub fn stateless() -> Self {
         Self {
             stateless: true,
-            write_acks: 0,
             anti_flap_ms: Millis(0),
             ..Self::default()
         }
@@ -333,7 +331,7 @@ impl Policy {
         }
     }
 
-    /// The shortest lease that the service's nodes may get. 0 if the service asks for none.
+    /// The lease that the service sets for its primary. 0 if it sets none.
     #[must_use]
     pub fn lease(&self) -> Millis {
         match self {
@@ -348,28 +346,7 @@ impl Policy {
     /// [`PolicyError`] names the setting; a retry cannot help.
     pub fn validate(&self) -> Result<(), PolicyError> {
         match self {
-            Self::Primary(p) => {
-                within("replicas", p.replicas.into(), 0, 64)?;
-                time_within("anti_flap", p.anti_flap_ms, 0, 86_400_000)?;
-                time_within("outage", p.outage_ms, 0, 60_000)?;
-                time_within("lease", p.lease_ms, 0, 60_000)?;
-                if p.stuck_after_ms > Millis(0) {
-                    time_within("stuck_after", p.stuck_after_ms, 100, 3_600_000)?;
-                }
-                time_within("max_lag", p.max_lag(), 1_000, 604_800_000)?;
-                time_within("stop_timeout", p.stop_timeout(), 100, 3_600_000)?;
-                let about_data = [
-                    ("write_acks", p.write_acks > 0),
-                    ("loss", p.loss != LossPolicy::Never),
-                ];
-                if let Some((setting, _)) =
-                    about_data.iter().find(|(_, is_set)| *is_set && p.stateless)
-                {
-                    let setting = (*setting).to_owned();
-                    return Err(PolicyError::NeedsData { setting });
-                }
-                at_most("write_acks", p.write_acks, "replicas", p.replicas)
-            }
+            Self::Primary(policy) => policy.validate(),
             Self::Peers(p) => within("healthy_min", p.healthy_min.into(), 0, 10_000),
             Self::Copies(p) => {
                 within("copies", p.copies.into(), 1, 16)?;
@@ -390,7 +367,7 @@ mod tests {
     #[test]
     fn contradictions_are_refused_with_a_sentence() {
         let primary = PrimaryPolicy {
-            write_acks: 2,
+            mode: Mode::Strict { acks: 2 },
             ..PrimaryPolicy::default()
         };
         let copies = CopiesPolicy {
@@ -400,14 +377,14 @@ mod tests {
         let table = [
             (
                 Policy::Primary(primary),
-                "write_acks is 2, but cannot be more than replicas, which is 1",
+                "the number in mode is 2, but cannot be more than replicas, which is 1",
             ),
             (
                 Policy::Primary(PrimaryPolicy {
                     lease_ms: Millis(61_000),
                     ..PrimaryPolicy::default()
                 }),
-                "lease must be between 0s and 1m, not 61s",
+                "lease must be between 100ms and 1m, not 61s",
             ),
             (
                 Policy::Primary(PrimaryPolicy {

@@ -38,6 +38,12 @@ impl HistoryId {
         Self(format!("epoch {epoch}").into())
     }
 
+    /// The epoch, if the name is one of [`Self::of_epoch`].
+    pub(crate) fn epoch(&self) -> Option<crate::Epoch> {
+        let number = self.0.strip_prefix("epoch ")?;
+        number.parse().ok().map(crate::Epoch)
+    }
+
     /// The name as text.
     #[must_use]
     pub fn as_str(&self) -> &str {

@@ -57,18 +57,46 @@ pub enum Completeness {
     #[n(4)] Unknown,
     /// The service has no data.
     #[n(5)] Stateless,
-    /// The old primary has restarted with all its data, and is the new primary too.
+    /// The old primary has restarted with the identity of its data, and is the new primary too.
     #[n(6)] Kept,
+    /// Restarts have left no proof. Every member has answered, and the new primary has the most
+    /// data.
+    #[n(7)] BestSurvivor {
+        /// Whether the positions show that it has all that any other instance still had.
+        #[n(0)] has_all_that_survived: bool,
+    },
+}
+
+/// Why an instance may become primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Ground {
+    /// It has every acknowledged write.
+    Proof,
+    /// All members are back, so waiting could bring back no write that it lacks.
+    BestSurvivor,
+    /// The asynchronous mode or an operator accepts what it may lack.
+    Permission,
 }
 
 impl Completeness {
+    /// The ground of the promotion.
+    #[must_use]
+    pub fn ground(&self) -> Ground {
+        match self {
+            Self::First | Self::Equal | Self::Proven { .. } | Self::Stateless | Self::Kept => {
+                Ground::Proof
+            }
+            Self::BestSurvivor { .. } => Ground::BestSurvivor,
+            Self::Bounded { .. } | Self::Unknown => Ground::Permission,
+        }
+    }
+
     /// Whether no acknowledged write can be missing.
     #[must_use]
     pub fn is_lossless(&self) -> bool {
-        match self {
-            Self::First | Self::Equal | Self::Proven { .. } | Self::Stateless | Self::Kept => true,
-            Self::Bounded { .. } | Self::Unknown => false,
-        }
+        self.ground() == Ground::Proof
     }
 }
 
@@ -82,8 +110,8 @@ pub struct Considered {
     #[n(1)] pub position: Position,
     /// Why the candidate was not chosen. None for the chosen one.
     #[n(2)] pub passed_over: Option<PassedOver>,
-    /// Whether the candidate had been restarted, and might have lacked writes that it had
-    /// acknowledged.
+    /// Whether the candidate's data were not those that the log named, so that they might have
+    /// lacked writes which it had acknowledged.
     #[n(3)] pub restarted: bool,
 }
 
@@ -191,9 +219,11 @@ pub struct Receipt {
 
 impl Account {
     /// Whether the change counts for the anti-flap window. A restart that has kept the role and all
-    /// data does not.
+    /// data does not, and neither does the return of all members.
     pub(crate) fn is_failover(&self) -> bool {
-        self.cause.is_failover() && self.completeness != Completeness::Kept
+        self.cause.is_failover()
+            && self.completeness != Completeness::Kept
+            && self.completeness.ground() != Ground::BestSurvivor
     }
 
     /// Whether an operator has chosen the new primary's data, and has given up all others.

@@ -107,8 +107,6 @@ codes! {
     NotAllowed = 37;
     /// Another instance has this endpoint.
     EndpointInUse = 38;
-    /// The change would stop the writes of a primary that serves.
-    StopsWrites = 39;
     /// The log has lost decisions on this service, and does not know its present state yet.
     Recovering = 40;
 }

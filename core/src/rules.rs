@@ -178,6 +178,7 @@ impl Rules<'_> {
             Command::CloseClient { client } => self.own_client(*client),
             Command::UpdateNode { node, .. }
             | Command::JoinNode { node, .. }
+            | Command::ReleaseInstance { node, .. }
             | Command::UpdateInstance { node, .. } => self.own_node(node),
             Command::ReportInstance { member, .. } | Command::ReturnNode { member, .. } => {
                 self.own_node(&member.node.into())
@@ -188,9 +189,6 @@ impl Rules<'_> {
                     .sponsor
                     .as_ref()
                     .map_or(Ok(()), |_| self.for_ephemeral_nodes(service))
-            }
-            Command::RemoveInstance { service, node, .. } if self.state.is_leaving(service) => {
-                self.own_node(node)
             }
             Command::AddNode { .. }
             | Command::SetLifecycle { .. }
@@ -204,6 +202,7 @@ impl Rules<'_> {
             | Command::SetPin { .. }
             | Command::RemovePin { .. }
             | Command::SetAutomation { .. }
+            | Command::OrderToLeave { .. }
             | Command::SetPause { .. }
             | Command::RemovePause { .. }
             | Command::Acknowledge { .. } => self.at_least(AccessRole::Operator),
@@ -221,7 +220,6 @@ impl Rules<'_> {
             | Command::DismissNode { .. }
             | Command::Promote { .. }
             | Command::SetMembers { .. }
-            | Command::LimitLease { .. }
             | Command::VoidProposals { .. }
             | Command::CompleteReceipt { .. }
             | Command::NoteDelivered { .. }

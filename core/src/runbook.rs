@@ -74,6 +74,7 @@ codes! {
     // A service works, but needs attention.
     TooFewReplicas = "too-few-replicas",
     ReplicationLag = "replication-lag",
+    ObjectiveMissed = "objective-missed",
     SuccessorUnhealthy = "successor-unhealthy",
     LoginsDiffer = "logins-differ",
     MemoryLimitsDiffer = "memory-limits-differ",
@@ -170,6 +171,7 @@ impl Problem {
             Self::DiskFails(_) | Self::NotDurable { .. } => Code::DiskFailing,
             Self::SuccessorLags { .. } | Self::ReplicaLags { .. } => Code::ReplicationLag,
             Self::InstanceUnhealthy { .. } | Self::MoreInstances(_) => Code::InstanceUnhealthy,
+            Self::ObjectiveMissed { .. } => Code::ObjectiveMissed,
             Self::InstanceWarns { .. } => Code::InstanceWarning,
             Self::FailedOver { .. } => Code::FailoverUnacknowledged,
             Self::WritesLost { .. } | Self::NotCompared { .. } => Code::WritesLost,
@@ -240,9 +242,7 @@ impl Blocker {
             Self::Serving => return None,
             Self::Unguarded { blocker } => return blocker.runbook(),
             Self::Unknown { .. } => Code::NewerServer,
-            Self::NoPrimary { .. } | Self::NoPrimaryToMove { .. } | Self::FirstNotNamed { .. } => {
-                Code::NoPrimary
-            }
+            Self::NoPrimary { .. } | Self::FirstNotNamed { .. } => Code::NoPrimary,
             Self::WritesFail { .. } => Code::WritesFailing,
             Self::WritesUnknown { .. } => Code::WritesUnknown,
             Self::RoleNotTaken | Self::Starting { .. } | Self::Idle { .. } => Code::PrimaryStarting,
@@ -254,7 +254,6 @@ impl Blocker {
             Self::MayLiveOnPledges { .. } | Self::NotStopped { .. } => Code::PrimaryNotFenced,
             Self::NotProven { storm: true, .. } => Code::MassFailure,
             Self::NotProven { gap, .. } => of_gap(gap),
-            Self::LossNotAccepted { .. } => Code::NoWriteAcks,
             Self::MayHaveMore { .. } => Code::NewerCopyAwaited,
             Self::NoCandidate { .. } => Code::NoCandidate,
             Self::AntiFlap { .. } | Self::CrashLoop { .. } => Code::RecentFailover,
@@ -273,7 +272,6 @@ impl Blocker {
             Self::NotThatKind { .. }
             | Self::NoSuchNode { .. }
             | Self::NoInstance { .. }
-            | Self::NoOtherInstance { .. }
             | Self::Unfit { .. }
             | Self::AlreadyPrimary { .. }
             | Self::NoSource { .. }
@@ -286,12 +284,10 @@ impl Blocker {
             | Self::FirstFollows { .. }
             | Self::FirstHasEpochs { .. }
             | Self::FirstHasNonMembers { .. } => Code::UnsafeFirstPrimary,
-            Self::Busy { .. } | Self::FailoverOvertaken | Self::NotCommitted { .. } => {
+            Self::Busy { .. } | Self::Overtaken | Self::NotCommitted { .. } => {
                 Code::PrimaryChanging
             }
-            Self::SwitchoverOvertaken | Self::SwitchoverTimedOut { .. } | Self::WentAway { .. } => {
-                Code::SwitchoverCancelled
-            }
+            Self::SwitchoverTimedOut { .. } | Self::WentAway { .. } => Code::SwitchoverCancelled,
         })
     }
 }
@@ -312,7 +308,8 @@ pub(crate) fn of_gap(gap: &ProofGap) -> RunbookCode {
                 RunbookCode::ReplicasUnusable
             }
         }
-        ProofGap::Restarted { .. } => RunbookCode::CopiesRestarted,
+        ProofGap::NotAllBack { .. } => RunbookCode::ReplicasMissing,
+        ProofGap::Restarted { .. } | ProofGap::ReturnedEmpty { .. } => RunbookCode::CopiesRestarted,
         ProofGap::NotComparable { .. } => RunbookCode::ReplicasDiverged,
         ProofGap::PrimaryWroteAlone => RunbookCode::PrimaryWroteAlone,
         ProofGap::NoWriteAcks => RunbookCode::NoWriteAcks,

@@ -11,10 +11,11 @@
 //! partition between only a node and the leader does no harm.
 
 use crate::recovery::LeaderContact;
+use crate::store::Acks;
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, HighWaterMark, Incarnation, InstanceRole, Lifecycle,
-    Member, MembershipRecord, Millis, NodeId, Note, Position, Report, SelfTests, ServerId,
-    ServiceName, StorageNodeStatus,
+    ControlLoss, CopyOrder, DataId, Endpoint, Epoch, HighWaterMark, Incarnation, InstanceRole,
+    Lifecycle, Member, MembershipRecord, Millis, NodeId, Note, Position, Report, SelfTests,
+    ServerId, ServiceName, StorageNodeStatus,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -82,13 +83,9 @@ pub struct InstanceStatus {
     pub has_uncovered_pledges: bool,
     /// As replica: whether the link to its assigned primary is up.
     pub linked: bool,
-    /// Whether the instance still has every write that it acknowledged as replica. After a restart
-    /// of its process, this is false until the instance is linked again.
-    pub data_intact: bool,
-    /// After a restart: a position that covers every write which earlier processes of the instance
-    /// have taken or acknowledged. Empty if they have acknowledged nothing since the instance last
-    /// became a member. Unknown after a crash.
-    pub before_restart: Position,
+    /// The identity of the instance's data. None until the agent has seen them in this boot, and
+    /// while a restarted store loads them.
+    pub data: Option<DataId>,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
     /// As primary: the result of the latest test write, if it is recent.
@@ -134,8 +131,8 @@ pub struct RebuildAnswer {
 pub enum Presence {
     /// The process answers, or its connection is open.
     Running,
-    /// The agent saw the process exit, or the process restarted and may have lost acknowledged
-    /// writes. The agent does not let the instance return as primary.
+    /// The agent saw the process exit, or the process of this epoch's primary has restarted. The
+    /// agent does not let the instance return as primary in this epoch.
     Exited,
     /// The agent cannot tell.
     Unknown,
@@ -268,8 +265,8 @@ pub struct Grant {
     pub drift_permille: u32,
     /// What a primary does when no leader can be reached.
     pub control_loss: ControlLoss,
-    /// The longest pledge that the member may give. A primary's lease may be longer than the
-    /// member's own.
+    /// The longest pledge that the member may give. A service's lease may be longer than that of
+    /// the grant.
     pub pledge_max: Millis,
     /// The lifecycle of the member's node. The agent passes it on to load balancers.
     pub lifecycle: Lifecycle,
@@ -293,10 +290,13 @@ pub struct Directive {
     pub membership_record: Option<MembershipRecord>,
     /// The role that the instance should have.
     pub wanted: DesiredRole,
+    /// As primary: the service's own lease, which replaces that of the grant unless that is 0.
+    pub lease: Option<Millis>,
     /// As primary: hold writes back, for this long at most.
     pub quiesce: Option<Millis>,
     /// Answer the survey of this number with the current position. In a failover the instance first
-    /// detaches from the primary, and pledges nothing more to it.
+    /// detaches from the primary, and pledges nothing more to it. A primary first puts the rest of
+    /// this directive into force, and its answer is a barrier.
     pub survey: Option<u64>,
     /// As replica: check whether the primary answers.
     pub probe: bool,
@@ -319,11 +319,8 @@ pub struct Directive {
 pub enum DesiredRole {
     /// Take writes.
     Primary {
-        /// How many replicas must have a write before it is acknowledged.
-        write_acks: u32,
-        /// Whether the primary must refuse to acknowledge a write that fewer than `write_acks`
-        /// replicas have.
-        strict: bool,
+        /// For how many replicas its writes wait.
+        acks: Acks,
         /// The members that may acknowledge writes according to the log. Each could replace this
         /// primary.
         members: BTreeMap<NodeId, Pledger>,

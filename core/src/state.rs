@@ -160,7 +160,18 @@ impl State {
         &self.pauses
     }
 
-    /// Whether an operator has ordered this service to leave (see [`Pause::LEAVING`]).
+    /// The longest lease that any leader may have granted to a primary on this node, or to one for
+    /// which the node may pledge.
+    #[must_use]
+    pub fn longest_lease_on(&self, node: NodeId) -> crate::Millis {
+        let assignments = self
+            .services_on(node)
+            .filter_map(|name| self.assignment(name));
+        let own = assignments.map(|assignment| assignment.lease_limit.own);
+        own.fold(self.automation.longest_lease(), Ord::max)
+    }
+
+    /// Whether an operator has ordered this service to leave.
     #[must_use]
     pub fn is_leaving(&self, service: &ServiceName) -> bool {
         let pause = self.pauses.get(&Scope::Service(service.clone()));

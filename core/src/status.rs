@@ -128,6 +128,13 @@ pub enum Problem {
     },
     /// The replica that would take over must first apply this much of the primary's writes.
     SuccessorLags { node: NodeName, lag: Millis },
+    /// The loss of the primary's node would cause a longer outage than the policy `outage` names.
+    /// `lease` would meet it. None if no lease is both short enough and safe.
+    ObjectiveMissed {
+        objective: Millis,
+        expected: Millis,
+        lease: Option<Millis>,
+    },
     /// A replica is further behind than `limit`, the policy `max_lag`.
     ReplicaLags {
         node: NodeName,

@@ -181,7 +181,8 @@ fn of_service(
             .filter(|other| **other != id),
     );
     let need = match policy {
-        Policy::Primary(policy) => policy.write_acks.saturating_add(1),
+        Policy::Primary(policy) if policy.mode.goes_on_alone() => 1,
+        Policy::Primary(policy) => policy.wanted_acks().saturating_add(1),
         Policy::Peers(policy) => policy.healthy_min,
         Policy::Copies(policy) if policy.copies < 2 => {
             return Some(StopObstacle::OnlyCopy { service, node });

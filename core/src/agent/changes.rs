@@ -163,7 +163,6 @@ impl Agent {
 fn essence(status: &InstanceStatus) -> InstanceStatus {
     let mut essence = status.clone();
     essence.report.position = crate::Position::Unknown;
-    essence.before_restart = crate::Position::Unknown;
     essence.membership_record = None;
     essence.report.note = crate::Note::default();
     essence.report.attributes = crate::Attributes::default();

@@ -85,13 +85,6 @@ impl Agent {
                     let (service, orders) = (directive.service.clone(), directive.orders.clone());
                     done.push(AgentOutput::Orders { service, orders });
                 }
-                // Only a lease proves that these are the present members.
-                if let Some(members) = &directive.membership_record
-                    && grant.lease > Millis(0)
-                {
-                    let earlier_runs = &mut instance.seen.earlier_runs;
-                    earlier_runs.directed(grant.member.node, members, grant.answers);
-                }
                 instance.direct(directive, allowed);
             }
         }
@@ -112,7 +105,6 @@ impl Agent {
             instance.lease.until = instance.lease.until.min(lease_end);
             instance.lease.pledges.cut(lease_end);
             instance.answers.surveyed = None;
-            instance.seen.earlier_runs.enter_era();
         }
         self.forget_left_out(&[], done);
     }
@@ -140,7 +132,10 @@ impl Agent {
 }
 
 impl Instance {
-    fn direct(&mut self, directive: Directive, allowed: Allowed) {
+    fn direct(&mut self, directive: Directive, mut allowed: Allowed) {
+        if allowed.lease > Millis(0) {
+            allowed.lease = directive.lease.unwrap_or(allowed.lease);
+        }
         if self.epoch < FIRST && directive.epoch == FIRST {
             let until = allowed
                 .sent

@@ -11,7 +11,6 @@ use crate::{
 };
 use parts::{Answers, Lease, Pledge, Seen, Work};
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 /// The agent's state for one instance.
 #[derive(Debug, Clone)]
@@ -49,7 +48,7 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    pub(super) fn new(kept: PersistentService) -> Self {
+    pub(super) fn new(kept: PersistentService, incarnation: crate::Incarnation) -> Self {
         Self {
             epoch: kept.epoch,
             directive: None,
@@ -57,7 +56,7 @@ impl Instance {
             is_ahead_of_leader: false,
             goal: None,
             report: parts::first_report(&kept),
-            seen: Seen::new(&kept),
+            seen: Seen::new(&kept, incarnation),
             writes_in: kept.writes_in,
             wrote_in: kept.wrote_in,
             lease: Lease {
@@ -111,13 +110,13 @@ impl Instance {
             writes_in: self.writes_in,
             wrote_in: self.wrote_in,
             run: self.seen.run,
-            data_intact: self.seen.data_intact,
-            complete_run: self.seen.earlier_runs.complete_run,
+            has_restarted: self.seen.has_restarted,
+            data: self.seen.data,
             leased_until: self.may_write_until(),
             pledged_until: self.pledge.until,
             surveyed: self.pledge.refuses,
             leaseholder: self.pledge.leaseholder,
-            ack_settings: primary.and_then(|primary| primary.acks),
+            acks: primary.and_then(|primary| primary.acks),
         }
     }
 
@@ -148,6 +147,7 @@ impl Instance {
         }
         self.lease.until = Moment(0);
         self.lease.pledges.end();
+        self.work.promotion_fails_since = None;
     }
 
     /// Whether the instance is proven to hold writes back now.
@@ -181,43 +181,30 @@ impl Instance {
         }
     }
 
-    /// The permitted members, as the leader hears of them. Empty if they are unknown.
-    ///
-    /// Promise 3: the leader drops a detached member once this list lacks it. While the members are
-    /// uncertain, that member may have been let in again, so the list names it until they are
-    /// proven.
-    ///
-    /// The list is also empty until the primary waits for the replicas that its directive asks for.
-    /// A member would otherwise count as in sync while the primary still acknowledges writes alone.
+    /// The members that the primary was last proven to let attach. Empty if they are unknown.
     pub(super) fn reported_permits(&self) -> Vec<NodeId> {
         let proven = self.proven();
-        let Some(primary) = self.writes_in.and_then(|epoch| proven.primary_in(epoch)) else {
-            return Vec::new();
-        };
-        if matches!(&self.goal, Some(Goal::Primary(goal)) if primary.acks != Some(goal.acks)) {
-            return Vec::new();
-        }
-        match &primary.members {
-            Attachable::NotSet => Vec::new(),
-            Attachable::Only(members) => members.keys().copied().collect(),
-            Attachable::Uncertain(members) => {
-                let mut nodes: BTreeSet<NodeId> = members.keys().copied().collect();
-                let wanted = self.directive.as_ref().map(|directive| &directive.wanted);
-                if let Some(DesiredRole::Primary { detached, .. }) = wanted
-                    && !nodes.is_empty()
-                {
-                    nodes.extend(detached);
-                }
-                nodes.into_iter().collect()
+        let primary = self.writes_in.and_then(|epoch| proven.primary_in(epoch));
+        match primary.map(|primary| &primary.members) {
+            None | Some(Attachable::NotSet) => Vec::new(),
+            Some(Attachable::Only(members) | Attachable::Uncertain(members)) => {
+                members.keys().copied().collect()
             }
         }
     }
 
-    /// Whether the primary of this epoch has restarted, and may have lost acknowledged writes. It
-    /// needs a new epoch even if the policy allows loss: the leader may never have heard that it
-    /// served, and no receipt would name the loss.
-    pub(super) fn has_lost_acked_data(&self) -> bool {
-        !self.seen.data_intact && self.wrote_in == Some(self.epoch)
+    /// Whether the primary of this epoch has restarted. It needs a new epoch even if it has kept the
+    /// identity of its data, because only the leader can compare those with the replicas'.
+    pub(super) fn has_restarted_as_primary(&self) -> bool {
+        self.seen.has_restarted && self.wrote_in == Some(self.epoch)
+    }
+
+    /// Whether the instance has the data for which the leader has chosen it. The log names none for
+    /// a service without data.
+    pub(super) fn has_chosen_data(&self) -> bool {
+        let record = self.membership_record.as_ref();
+        let chosen = record.and_then(|record| record.identities.get(&record.primary?.node));
+        chosen.is_none_or(|chosen| Some(*chosen) == self.seen.identity())
     }
 
     /// Forgets the waits that are over.

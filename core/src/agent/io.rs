@@ -1,6 +1,7 @@
 //! The inputs and the outputs of the agent's state machine.
 
-use crate::store::{AckSettings, Conclusion, StoreReport, StoreRequest};
+use super::identity::KnownData;
+use crate::store::{Acks, Conclusion, StoreReport, StoreRequest};
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HighWaterMark, Lifecycle, Member,
     MembershipRecord, Millis, Moment, NodeId, PledgeRequest, ServiceName, StorageNodeStatus,
@@ -111,7 +112,7 @@ pub enum AgentOutput {
 }
 
 /// The state that survives a restart of the agent. Its moments come from the clock of one boot. So
-/// after a reboot only its epochs, its complete runs, its membership records, its high-water mark
+/// after a reboot only its epochs, its known data, its membership records, its high-water mark
 /// and the length of its longest pledge are valid.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PersistentState {
@@ -159,11 +160,11 @@ pub struct PersistentService {
     pub wrote_in: Option<Epoch>,
     /// The process that the driver saw last.
     pub run: u64,
-    /// Whether that process still has every write that the instance ever acknowledged.
-    pub data_intact: bool,
-    /// The latest process that is known to have had every such write; 0 if there is none.
-    #[serde(default)]
-    pub complete_run: u64,
+    /// Whether the process has restarted since it was last promoted.
+    pub has_restarted: bool,
+    /// The data that the agent has seen last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<KnownData>,
     /// Until when the instance may take writes.
     pub leased_until: Moment,
     /// Until when the instance refuses promotion, because it pledged to another primary.
@@ -176,7 +177,7 @@ pub struct PersistentService {
     pub leaseholder: Option<Member>,
     /// How the primary is proven to wait for its replicas. None while that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub ack_settings: Option<AckSettings>,
+    pub acks: Option<Acks>,
 }
 
 /// What an agent is started with.

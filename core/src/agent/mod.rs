@@ -9,13 +9,14 @@
 mod changes;
 mod contact;
 mod grant;
+mod identity;
 mod instance;
 mod io;
 mod observation;
 mod pledges;
-mod restart;
 mod standing;
 
+pub use identity::KnownData;
 pub use io::{AgentInput, AgentOutput, PersistentRules, PersistentService, PersistentState, Start};
 pub use standing::WriteRight;
 
@@ -98,11 +99,11 @@ impl Agent {
             let before_boot = start.before_boot.services.get(service);
             let booted = || PersistentService {
                 epoch: before_boot.map_or(Epoch(0), |kept| kept.epoch),
-                complete_run: before_boot.map_or(0, |kept| kept.complete_run),
+                data: before_boot.and_then(|kept| kept.data),
                 ..PersistentService::default()
             };
             let known = kept.services.get(service).copied().unwrap_or_else(booted);
-            let mut instance = Instance::new(known);
+            let mut instance = Instance::new(known, start.member.incarnation);
             // The saved pledgers are complete. The leader counts a new member only after this agent
             // has reported the grant that names it. The agent saves the grant before it reports it.
             instance.lease.pledgers = kept.pledgers.get(service).cloned();
@@ -316,7 +317,7 @@ impl Agent {
     /// A pledge to an anonymous client would block every failover. So the leader's latest directive
     /// must name the holder and the epoch, and no pledge lasts longer than a lease. After a survey
     /// the instance pledges nothing more for that epoch. So repeated requests delay a failover by
-    /// `fast_lease` at most.
+    /// one lease at most.
     fn pledge(&mut self, now: Moment, request: &PledgeRequest) -> bool {
         let drift = self.rules.drift_permille.max(10);
         let is_meant = request.of == self.start.member.node;
@@ -350,11 +351,16 @@ impl Agent {
         if self.rules.control_loss == ControlLoss::Fence {
             return;
         }
-        let (member, lasting, every) = (self.start.member, self.rules.lease, self.rules.heartbeat);
+        let (member, every) = (self.start.member, self.rules.heartbeat);
         for (service, instance) in within(&mut self.instances, scope) {
             let Some(epoch) = instance.primary_by(now) else {
                 continue;
             };
+            let own = instance
+                .directive
+                .as_ref()
+                .and_then(|directive| directive.lease);
+            let lasting = own.unwrap_or(self.rules.lease);
             let half = Millis(lasting.0 / 2);
             let granted = instance.lease.until > now.after(half);
             let asked = instance.lease.pledges.asked_at();

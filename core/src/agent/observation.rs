@@ -1,10 +1,10 @@
 //! Takes in the reports of a store, and builds the status of its instance for the heartbeat.
 
-use super::instance::Instance;
+use super::{KnownData, instance::Instance};
 use crate::store::{Conclusion, Observed, Promotion, StoreReport};
 use crate::{
-    Epoch, Health, InstanceFacts, InstanceRole, InstanceStatus, Millis, Moment, Position, Presence,
-    Report, ServiceName, Surveyed, Writes,
+    Epoch, InstanceFacts, InstanceRole, InstanceStatus, Millis, Moment, Position, Presence, Report,
+    ServiceName, Surveyed, Writes,
 };
 
 /// A driver that hangs makes no new observation. So the test write of an older one counts as
@@ -37,7 +37,7 @@ impl Instance {
             self.seen.run = run;
         }
         if other {
-            self.seen.data_intact = false;
+            self.seen.has_restarted = true;
             // The answer is about the data of the process before.
             self.answers.surveyed = None;
         }
@@ -53,18 +53,15 @@ impl Instance {
         }
         let is_following = matches!(self.report.seen.role, Observed::Following { .. });
         let has_strayed = self.promoted_in().is_some() && is_following;
-        self.seen.strayed_at = has_strayed.then(|| self.seen.strayed_at.unwrap_or(now));
-        // A linked replica that is still starting lacks writes that it has lost. A new leader would
-        // not know that.
-        let has_caught_up = self.follows_in().is_some() && self.report.seen.facts.has_caught_up;
-        if has_caught_up || (self.is_linked() && self.report.seen.health != Health::Starting) {
-            self.seen.data_intact = true;
+        let (run, incarnation) = (self.seen.run, self.seen.incarnation);
+        self.seen.data = KnownData::after(self.seen.data, &self.report.seen, run, incarnation);
+        // A primary that somebody has made a replica may have another's data. Redis's own fence
+        // looks the same.
+        let may_be_fence = self.is_fencing() || self.report.is_partly_fenced;
+        if has_strayed && self.seen.strayed_at.is_none() && !may_be_fence {
+            self.seen.data = self.seen.data.map(KnownData::replaced);
         }
-        // A primary that somebody has made a replica has another's data.
-        let is_complete = self.seen.data_intact && !has_strayed;
-        self.seen
-            .earlier_runs
-            .observed(&self.report.seen, is_complete, next);
+        self.seen.strayed_at = has_strayed.then(|| self.seen.strayed_at.unwrap_or(now));
         self.seen.at = now;
     }
 
@@ -128,6 +125,17 @@ impl Instance {
         }
     }
 
+    /// How long the primary has made no progress. The leader replaces one that somebody has made a
+    /// replica, or whose promotion keeps failing, as it does one whose writes are stuck.
+    fn stalled(&self, now: Moment) -> Millis {
+        let unpromoted = self.work.promotion_fails_since;
+        let unpromoted = unpromoted.filter(|_| self.promoted_in().is_none());
+        match self.seen.strayed_at.or(unpromoted) {
+            Some(since) => now.since(since).max(Millis(1)),
+            None => self.report.seen.stalled,
+        }
+    }
+
     /// The status of the instance for the heartbeat.
     pub(super) fn status(&self, service: &ServiceName, now: Moment) -> InstanceStatus {
         let surveyed = self.answers.surveyed.clone().map(|surveyed| Surveyed {
@@ -137,26 +145,17 @@ impl Instance {
         InstanceStatus {
             service: service.clone(),
             report: self.logged(),
-            presence: if self.has_lost_acked_data() {
+            presence: if self.has_restarted_as_primary() {
                 Presence::Exited
             } else {
                 self.report.seen.presence
             },
-            data_intact: self.seen.data_intact,
-            before_restart: self
-                .seen
-                .earlier_runs
-                .covered_by(&self.report.seen.position),
+            data: self.seen.identity(),
             primary_state: self.primary_state(now),
             permits: self.reported_permits(),
             has_uncovered_pledges: self.lease.pledges.are_uncovered(),
             linked: self.is_linked(),
-            // Such a primary may have lost its data, so the agent does not promote it again. The
-            // leader replaces it.
-            stalled: self
-                .seen
-                .strayed_at
-                .map_or(self.report.seen.stalled, |at| now.since(at).max(Millis(1))),
+            stalled: self.stalled(now),
             writes: match self.report.seen.role {
                 _ if now.since(self.seen.at) >= WRITES_FRESH => Writes::Unknown,
                 Observed::Fenced | Observed::Following { .. }

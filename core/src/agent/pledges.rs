@@ -10,7 +10,7 @@
 //!
 //! - An instance that has answered the survey of a failover gives no more pledges in that epoch.
 //! - A node that has just booted may have forgotten a pledge, so it refuses promotion for as long
-//!   as a pledge can last. That is the longest lease of any node with which it shares a service.
+//!   as a pledge can last. That is the longest lease of any of its services.
 //! - A new member was not asked for the earlier pledges. So it does not count as in sync until a
 //!   granted lease lasts at least as long as they do (`has_uncovered_pledges`).
 

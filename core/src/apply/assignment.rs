@@ -6,11 +6,14 @@
 
 use super::{ApplyResult, at_most, instance::instance, known_service, present_node, unchanged};
 use crate::{
-    Assignment, Command, Created, Detail, Epoch, Instance, LossPolicy, NodeId, NodeRecord, NodeRef,
-    Note, PinKind, Policy, Record, Reject, RejectCode, Revision, ServiceKind, ServiceName, Subject,
-    change::Change, limits::IN_SYNC_MAX,
+    Assignment, Command, Created, Detail, Epoch, Instance, NodeId, NodeRecord, NodeRef, Note,
+    Permission, PinKind, Policy, Record, Reject, RejectCode, Revision, ServiceKind, ServiceName,
+    Subject, change::Change, limits::IN_SYNC_MAX,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 #[expect(
     clippy::wildcard_enum_match_arm,
@@ -86,7 +89,10 @@ fn set_primary(
         modified: change.revision,
         service: name.clone(),
         recovering: None,
-        lease_limit: None,
+        lease_limit: now.lease_limit,
+        // The leader records both once an agent has looked at the store.
+        identities: BTreeMap::new(),
+        acks: 0,
     };
     change.put(Record::Assignment(Arc::new(next)));
     Ok(Some(Created::Epoch(epoch)))
@@ -140,9 +146,8 @@ fn allow_loss(
         return Err(Reject::new(RejectCode::NotInSync, subject));
     }
     match known_service(change.state, name)?.policy {
-        Policy::Primary(policy) if policy.loss == LossPolicy::Never => {
-            Err(Reject::new(RejectCode::LossForbidden, subject)
-                .detail(Detail::LossPolicy(policy.loss)))
+        Policy::Primary(policy) if policy.mode.permission() == Permission::None => {
+            Err(Reject::new(RejectCode::LossForbidden, subject).detail(Detail::Mode(policy.mode)))
         }
         Policy::Primary(_) | Policy::Peers(_) | Policy::Copies(_) => Ok(()),
     }
@@ -177,12 +182,14 @@ fn set_in_sync(
         return bad(Detail::NoInstance(NodeRef::Id(*non_member)));
     }
     if *in_sync != now.in_sync {
-        let next = Assignment {
+        let mut next = Assignment {
             in_sync: in_sync.clone(),
             syncing: now.syncing.difference(in_sync).copied().collect(),
             modified: change.revision,
             ..(*now).clone()
         };
+        next.identities
+            .retain(|node, _| in_sync.contains(node) || now.syncing.contains(node));
         change.put(Record::Assignment(Arc::new(next)));
     }
     Ok(None)

@@ -2,8 +2,9 @@
 
 use super::{ApplyResult, known_service, present_node, unchanged, within_limit};
 use crate::{
-    Automation, Command, Detail, Key, Millis, NodeRef, Note, Pause, Record, Reject, RejectCode,
-    Revision, Scope, Subject, Timestamp, change::Change, limits::PAUSES_MAX,
+    Automation, Command, Detail, Key, Millis, NodeRef, Note, Pause, PauseKind, Record, Reject,
+    RejectCode, Revision, Scope, ServiceName, Subject, Timestamp, change::Change,
+    limits::PAUSES_MAX,
 };
 use std::sync::Arc;
 
@@ -24,6 +25,8 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
             reason,
         } => pause(change, scope, *expected, *until, reason),
         Command::RemovePause { scope, expected } => resume(change, scope, *expected),
+        Command::OrderToLeave { service } => order_to_leave(change, service),
+        Command::ReleaseInstance { service, node } => release(change, service, node),
         other => unreachable!("{other:?} is not a command on automation"),
     }
 }
@@ -54,17 +57,51 @@ fn set(change: &mut Change<'_>, expected: Revision, wanted: &Automation) -> Appl
     Ok(None)
 }
 
-/// Promise 1: a new leader must wait for a service's lease, even after the lease was lowered or the
-/// service was removed.
-pub(super) fn remember_lease(change: &mut Change<'_>, lease: Millis) {
-    if lease > change.state.automation.longest_lease() {
-        let next = Automation {
-            earlier_lease: lease,
-            modified: change.revision,
-            ..*change.state.automation
-        };
-        change.put(Record::Automation(Arc::new(next)));
+/// Replaces an operator's pause of the service, if it has one.
+fn order_to_leave(change: &mut Change<'_>, name: &ServiceName) -> ApplyResult {
+    known_service(change.state, name)?;
+    if change.state.is_catalog_suspect(name) {
+        return Err(Reject::new(RejectCode::Recovering, name));
     }
+    if !change
+        .state
+        .pauses
+        .contains_key(&Scope::Service(name.clone()))
+    {
+        within_limit(Subject::Pauses, change.state.pauses.len(), PAUSES_MAX)?;
+    }
+    if !change.state.is_leaving(name) {
+        put_order(change, name, PauseKind::Leaving);
+    }
+    Ok(None)
+}
+
+fn release(change: &mut Change<'_>, name: &ServiceName, wanted: &NodeRef) -> ApplyResult {
+    let scope = Scope::Service(name.clone());
+    let order = change.state.pauses.get(&scope);
+    let Some(order) = order.filter(|order| order.leaving().is_some()).cloned() else {
+        return Err(Reject::new(RejectCode::NotFound, Subject::Pause(scope)));
+    };
+    let node = present_node(change.state, wanted)?.id;
+    let instance = super::instance::instance(change, name, node)?;
+    let primary = change.state.assignment(name).and_then(|now| now.primary);
+    if primary.is_none_or(|primary| primary.node != node) {
+        return super::instance::remove(change, name, wanted, instance.modified);
+    }
+    if order.kind != PauseKind::PrimaryReleased {
+        put_order(change, name, PauseKind::PrimaryReleased);
+    }
+    Ok(None)
+}
+
+fn put_order(change: &mut Change<'_>, name: &ServiceName, kind: PauseKind) {
+    change.put(Record::Pause(Arc::new(Pause {
+        scope: Scope::Service(name.clone()),
+        until: None,
+        reason: Note::truncated(crate::wording::LEAVING),
+        modified: change.revision,
+        kind,
+    })));
 }
 
 fn pause(
@@ -103,6 +140,7 @@ fn pause(
         until,
         reason: reason.clone(),
         modified: change.revision,
+        kind: PauseKind::Operator,
     };
     let known = change.state.pauses.get(scope);
     let same = known.is_some_and(|now| now.until == until && now.reason == *reason);

@@ -106,12 +106,13 @@ fn enter_era(change: &mut Change<'_>, above: Era, confirmed: Era) -> Result<Era,
 /// The records that keep the leader from acting on what the log knows of each service.
 fn suspensions(state: &State, modified: Revision) -> Vec<Record> {
     let suspension = |(name, policy): (&ServiceName, Policy)| match policy {
-        Policy::Primary(policy) if !is_manual(state, name) => {
+        Policy::Primary(_) if !is_manual(state, name) => {
             let now = state.assignment(name)?;
-            let known = || Box::new(MembershipRecord::of(now, policy.acks_in_force()));
+            let known = || Box::new(MembershipRecord::of(now));
             Some(Record::Assignment(Arc::new(Assignment {
                 epoch: now.epoch,
                 loss: now.loss,
+                lease_limit: now.lease_limit,
                 recovering: Some(now.recovering.clone().unwrap_or_else(known)),
                 ..Assignment::vacant(name.clone(), modified)
             })))
@@ -120,7 +121,8 @@ fn suspensions(state: &State, modified: Revision) -> Vec<Record> {
             scope: Scope::Service(name.clone()),
             until: None,
             reason: Note::default(),
-            modified: modified.era().first_revision(),
+            modified,
+            kind: crate::PauseKind::SuspectCatalog,
         }))),
         Policy::Primary(_) | Policy::Peers(_) => None,
     };
@@ -163,6 +165,7 @@ pub(super) fn adopt(
     let mut next = Assignment {
         epoch: record.epoch,
         loss: now.loss.max(reported_loss),
+        lease_limit: now.lease_limit,
         ..Assignment::vacant(name.clone(), change.revision)
     };
     if let Some(primary) = record.primary {
@@ -170,18 +173,19 @@ pub(super) fn adopt(
         next.primary = Some(primary);
         next.in_sync = record.in_sync.iter().copied().filter(is_placed).collect();
         next.syncing = record.syncing.iter().copied().filter(is_placed).collect();
-        // Promise 3: the sets prove nothing under another `write_acks`, or without a member that
-        // has acknowledged writes.
-        let write_acks = failover::primary_policy(change, name)?.acks_in_force();
-        let has_all_members = record.members().all(|member| is_placed(&member));
-        if write_acks != record.write_acks || !has_all_members {
+        let identities = record.identities.iter();
+        let identities = identities.filter(|(node, _)| next.is_member(**node));
+        next.identities = identities
+            .map(|(node, data)| (*node, (*data).into()))
+            .collect();
+        next.acks = record
+            .acks
+            .min(failover::primary_policy(change, name)?.wanted_acks());
+        // P3: the sets prove nothing without a member that has acknowledged writes.
+        if !record.members().all(|member| is_placed(&member)) {
             next = next.restated();
         }
-        let followers = failover::Followers {
-            in_sync: &next.in_sync,
-            syncing: &next.syncing,
-        };
-        failover::check_members(change, name, primary.node, followers)?;
+        failover::check_members(change, &next, primary.node, &next.membership())?;
     }
     change.put(Record::Assignment(Arc::new(next)));
     Ok(None)

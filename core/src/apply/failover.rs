@@ -9,12 +9,12 @@ use super::{
 };
 use crate::{
     Account, Assignment, Cause, Command, Completeness, Created, Detail, Epoch, FenceProof, Key,
-    LossPolicy, Member, Millis, NodeId, NodeRef, Note, Policy, Position, PrimaryPolicy, Receipt,
-    Record, Reject, RejectCode, Revision, ServiceName, Subject, Timestamp,
+    LeaseLimit, Member, Membership, Mode, NodeId, NodeRef, Note, Permission, Policy, Position,
+    PrimaryPolicy, Receipt, Record, Reject, RejectCode, Revision, ServiceName, Subject, Timestamp,
     change::Change,
     limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX, RECEIPTS_PER_SERVICE_MAX},
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 #[expect(
     clippy::wildcard_enum_match_arm,
@@ -27,8 +27,7 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
             to,
             succeeds,
             expected,
-            in_sync,
-            syncing,
+            members,
             account,
             reason,
         } => {
@@ -40,24 +39,14 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
                 *expected,
                 now.modified,
             )?;
-            let followers = Followers { in_sync, syncing };
-            promote(change, stamp, &now, *to, followers, account, reason)
+            promote(change, stamp, &now, *to, members, account, reason)
         }
         Command::SetMembers {
             service,
             epoch,
             expected,
-            in_sync,
-            syncing,
-        } => {
-            let members = Followers { in_sync, syncing };
-            set_members(change, service, *epoch, *expected, members)
-        }
-        Command::LimitLease {
-            service,
-            expected,
-            limit,
-        } => limit_lease(change, service, *expected, *limit),
+            members,
+        } => set_members(change, service, *epoch, *expected, members),
         Command::VoidProposals { service, expected } => void_proposals(change, service, *expected),
         Command::CompleteReceipt {
             service,
@@ -79,21 +68,14 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
     }
 }
 
-/// The members of a service after a change.
-#[derive(Clone, Copy)]
-pub(super) struct Followers<'a> {
-    pub in_sync: &'a BTreeSet<NodeId>,
-    pub syncing: &'a BTreeSet<NodeId>,
-}
-
 /// Changes the primary. Every server checks the leader's decision again here. Promise 2 rests on
-/// [`check_fence`], and promise 3 on [`check_complete`].
+/// [`check_fence`], and promise 3 on [`check_ground`].
 fn promote(
     change: &mut Change<'_>,
     stamp: Timestamp,
     now: &Assignment,
     to: Member,
-    followers: Followers<'_>,
+    members: &Membership,
     account: &Account,
     reason: &Note,
 ) -> ApplyResult {
@@ -104,43 +86,22 @@ fn promote(
         return Err(Reject::new(RejectCode::WrongIncarnation, subject)
             .values(to.incarnation.0, node.incarnation.0));
     }
-    let candidate = instance(change, name, node.id)?;
-    // A restarted primary goes on in a new epoch, whose receipt records the loss. A stateless one
-    // gets a new token.
-    let needs_epoch =
-        !account.completeness.is_lossless() || account.completeness == Completeness::Stateless;
-    let goes_on =
-        matches!(account.fence, FenceProof::Exited | FenceProof::LeaseRanOut) && needs_epoch;
-    // A primary that has kept its data gets no new role, so it goes on in maintenance too.
-    let is_kept = account.completeness == Completeness::Kept;
-    if now.primary != Some(to) && !is_kept {
-        match account.is_interim() {
-            true => super::assignment::may_get_a_role(change, &node)?,
-            false => may_be_primary(change, &node, &candidate)?,
-        }
-    } else if !goes_on && !is_kept {
-        return Err(Reject::new(
-            RejectCode::AlreadyPrimary,
-            Subject::instance(name, &node.name),
-        ));
-    }
+    let policy = primary_policy(change, name)?;
+    check_successor(change, now, &node, account)?;
     check_fence(now, account)?;
     check_size(account)?;
-    check_complete(change, now, to.node, account)?;
-    check_members(change, name, to.node, followers)?;
+    check_ground(change, now, to.node, members, account)?;
+    check_members(change, now, to.node, members)?;
     let epoch = super::counters::next_epoch(change, now)?;
     let lossless = account.completeness.is_lossless();
     let next = Assignment {
-        service: name.clone(),
         primary: Some(to),
         epoch,
         loss: if lossless { now.loss } else { now.loss.next() },
-        in_sync: followers.in_sync.clone(),
-        syncing: followers.syncing.clone(),
         reason: reason.clone(),
         modified: change.revision,
-        recovering: None,
-        lease_limit: None,
+        lease_limit: LeaseLimit::of(policy.lease_ms),
+        ..now.with(members.clone())
     };
     change.put(Record::Assignment(Arc::new(next)));
     change.put(Record::Receipt(Arc::new(Receipt {
@@ -150,12 +111,46 @@ fn promote(
         to,
         account: account.clone(),
         stamp,
-        acknowledged: account.is_resignation() || is_kept,
+        acknowledged: account.is_resignation() || account.completeness == Completeness::Kept,
         returned: None,
         amended: false,
     })));
     drop_oldest(change, name);
     Ok(Some(Created::Epoch(epoch)))
+}
+
+/// Rejects a node that may not get the role.
+fn check_successor(
+    change: &Change<'_>,
+    now: &Assignment,
+    node: &crate::NodeRecord,
+    account: &Account,
+) -> Result<(), Reject> {
+    let candidate = instance(change, &now.service, node.id)?;
+    let is_stateless = account.completeness == Completeness::Stateless;
+    if now.primary == Some(node.member()) {
+        // A restarted primary goes on in a new epoch, whose receipt says what it has lost.
+        let has_stopped = matches!(
+            account.fence,
+            FenceProof::Exited | FenceProof::LeaseRanOut | FenceProof::Confirmed
+        );
+        let needs_epoch = is_stateless
+            || account.completeness == Completeness::Kept
+            || !account.completeness.is_lossless();
+        let subject = Subject::instance(&now.service, &node.name);
+        return match has_stopped && needs_epoch {
+            true => Ok(()),
+            false => Err(Reject::new(RejectCode::AlreadyPrimary, subject)),
+        };
+    }
+    // The node with the data gets no new role, so it goes on in maintenance too.
+    if !is_stateless && now.primary.is_some_and(|primary| primary.node == node.id) {
+        return Ok(());
+    }
+    match account.is_interim() {
+        true => super::assignment::may_get_a_role(change, node),
+        false => may_be_primary(change, node, &candidate),
+    }
 }
 
 fn drop_oldest(change: &mut Change<'_>, name: &ServiceName) {
@@ -185,57 +180,62 @@ fn check_fence(now: &Assignment, account: &Account) -> Result<(), Reject> {
     Err(Reject::new(RejectCode::NotFenced, subject).detail(Detail::Fence(account.fence)))
 }
 
-/// Promise 3: rejects a new primary that is less complete than the policy demands, or than its
-/// receipt claims.
-fn check_complete(
+/// Promise 3: rejects a promotion whose receipt does not show the ground that it claims.
+fn check_ground(
     change: &Change<'_>,
     now: &Assignment,
     to: NodeId,
+    members: &Membership,
     account: &Account,
 ) -> Result<(), Reject> {
     let policy = primary_policy(change, &now.service)?;
     let receipt = change.state.receipt(&now.service, now.epoch);
     let chosen_at = receipt.map_or(&Position::Unknown, |receipt| receipt.chosen_at());
-    let loss = match account.is_reseed() {
-        true => LossPolicy::Available,
-        false => policy.loss,
+    let permission = match account.is_reseed() {
+        true => Permission::Any,
+        false => policy.mode.permission(),
+    };
+    let permitted = |lacks| {
+        let reject = Reject::new(
+            RejectCode::LossForbidden,
+            Subject::instance(&now.service, to),
+        );
+        match permission.allows(lacks) {
+            true => Ok(()),
+            false => Err(reject.detail(Detail::Mode(policy.mode))),
+        }
     };
     let (holds, otherwise) = match &account.completeness {
         Completeness::First => (now.primary.is_none(), Detail::NotFirst),
         Completeness::Equal if account.fence != FenceProof::Confirmed => (false, Detail::NotPaused),
         Completeness::Equal => (proof::lacks_at_most(account, to, 0), Detail::LacksMore),
         Completeness::Proven { heard } => (
-            proof::has_every_acknowledged_write(
-                now,
-                policy.acks_in_force(),
-                chosen_at,
-                account,
-                heard,
-                to,
-            ),
+            proof::has_every_acknowledged_write(now, chosen_at, account, heard, to),
             Detail::Surveyed(heard.len() as u64),
         ),
-        Completeness::Kept => (proof::has_kept_all(now, account, to), Detail::LacksMore),
+        Completeness::Kept => (
+            proof::has_kept_all(now, members, account, to),
+            Detail::LacksMore,
+        ),
+        Completeness::BestSurvivor {
+            has_all_that_survived,
+        } => (
+            policy.best_survivor
+                && proof::is_best_survivor(now, account, to, *has_all_that_survived),
+            Detail::LacksMore,
+        ),
         Completeness::Stateless => (policy.stateless, Detail::Surveyed(0)),
         Completeness::Bounded { lacks } => {
-            allow(loss, Some(*lacks), now, to)?;
+            permitted(Some(*lacks))?;
             (proof::lacks_at_most(account, to, *lacks), Detail::LacksMore)
         }
-        Completeness::Unknown => return allow(loss, None, now, to),
+        Completeness::Unknown => return permitted(None),
     };
     if holds {
         return Ok(());
     }
     let subject = Subject::instance(&now.service, to);
     Err(Reject::new(RejectCode::NotProven, subject).detail(otherwise))
-}
-
-fn allow(loss: LossPolicy, lacks: Option<u64>, now: &Assignment, to: NodeId) -> Result<(), Reject> {
-    if loss.allows(lacks) {
-        return Ok(());
-    }
-    let subject = Subject::instance(&now.service, to);
-    Err(Reject::new(RejectCode::LossForbidden, subject).detail(Detail::LossPolicy(loss)))
 }
 
 pub(super) fn primary_policy(
@@ -261,11 +261,11 @@ fn check_size(account: &Account) -> Result<(), Reject> {
 
 pub(super) fn check_members(
     change: &Change<'_>,
-    name: &ServiceName,
+    now: &Assignment,
     primary: NodeId,
-    followers: Followers<'_>,
+    members: &Membership,
 ) -> Result<(), Reject> {
-    let Followers { in_sync, syncing } = followers;
+    let (name, in_sync, syncing) = (&now.service, &members.in_sync, &members.syncing);
     let bad = |why| Err(Reject::new(RejectCode::BadInSyncSet, name).detail(why));
     let count = in_sync.len().saturating_add(syncing.len());
     at_most(Subject::Members(name.clone()), count, IN_SYNC_MAX)?;
@@ -275,8 +275,18 @@ pub(super) fn check_members(
     if let Some(both) = in_sync.intersection(syncing).next() {
         return bad(Detail::InBothSets(NodeRef::Id(*both)));
     }
-    let mut all = in_sync.union(syncing);
-    match all.find(|node| change.state.instance(name, **node).is_none()) {
+    // P2: the primary is never told more than the mode asks for, and a strict one never less than
+    // it has had.
+    let policy = primary_policy(change, name)?;
+    let is_strict = matches!(policy.mode, Mode::Strict { .. });
+    if members.acks > policy.wanted_acks() || (is_strict && members.acks < now.acks) {
+        let (acks, mode) = (members.acks, policy.mode);
+        return bad(Detail::AcksDoNotFit { acks, mode });
+    }
+    let is_stray =
+        |node: &&NodeId| !members.contains(**node) || change.state.instance(name, **node).is_none();
+    let mut all = in_sync.union(syncing).chain(members.identities.keys());
+    match all.find(is_stray) {
         Some(non_member) => bad(Detail::NoInstance(NodeRef::Id(*non_member))),
         None => Ok(()),
     }
@@ -287,7 +297,7 @@ fn set_members(
     name: &ServiceName,
     epoch: Epoch,
     expected: Revision,
-    members: Followers<'_>,
+    members: &Membership,
 ) -> ApplyResult {
     let now = assignment(change, name)?;
     if now.epoch != epoch {
@@ -297,36 +307,14 @@ fn set_members(
     let Some(primary) = now.primary else {
         return Err(Reject::new(RejectCode::BadInSyncSet, name).detail(Detail::NoPrimary));
     };
-    check_members(change, name, primary.node, members)?;
-    if *members.in_sync != now.in_sync || *members.syncing != now.syncing {
+    check_members(change, &now, primary.node, members)?;
+    if *members != now.membership() {
         let next = Assignment {
-            in_sync: members.in_sync.clone(),
-            syncing: members.syncing.clone(),
             modified: change.revision,
-            ..(*now).clone()
+            ..now.with(members.clone())
         };
         change.put(Record::Assignment(Arc::new(next)));
     }
-    Ok(None)
-}
-
-/// The assignment gets a new revision even for the same limit, so that no earlier proposal can take
-/// effect afterwards.
-fn limit_lease(
-    change: &mut Change<'_>,
-    name: &ServiceName,
-    expected: Revision,
-    lease_limit: Option<Millis>,
-) -> ApplyResult {
-    let now = assignment(change, name)?;
-    let subject = Subject::Assignment(name.clone());
-    unchanged(&subject, expected, now.modified)?;
-    let next = Assignment {
-        lease_limit,
-        modified: change.revision,
-        ..(*now).clone()
-    };
-    change.put(Record::Assignment(Arc::new(next)));
     Ok(None)
 }
 

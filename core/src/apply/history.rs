@@ -65,6 +65,8 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         Command::SetPin { node, kind, .. } => Event::Pinned { node: named(node), kind: *kind },
         Command::RemovePin { node, .. } => Event::Unpinned(named(node)),
         Command::SetPause { scope, .. } => Event::Paused(Subject::of_scope(state, scope)),
+        Command::OrderToLeave { service } => Event::Paused(service.into()),
+        Command::ReleaseInstance { service, node } => Event::Removed(instance(service, node)),
         Command::RemovePause { scope, .. } => Event::Resumed(Subject::of_scope(state, scope)),
         Command::SetPrimary { service, to, succeeds, .. } => Event::Promoted {
             service: service.clone(),
@@ -101,7 +103,6 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         | Command::BindServer { .. }
         | Command::SetInSync { .. }
         | Command::SetMembers { .. }
-        | Command::LimitLease { .. }
         | Command::VoidProposals { .. }
         | Command::TakeOver { .. }
         | Command::NoteBackup { .. }

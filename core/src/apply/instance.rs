@@ -215,6 +215,7 @@ fn leave_members(change: &mut Change<'_>, now: &Assignment, node: NodeId) {
     };
     next.in_sync.remove(&node);
     next.syncing.remove(&node);
+    next.identities.remove(&node);
     next.modified = change.revision;
     change.put(Record::Assignment(Arc::new(next)));
 }

@@ -245,12 +245,13 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         | Command::ReportInstance { .. } => instance::run(change, command),
         Command::SetPrimary { .. } | Command::SetInSync { .. } => assignment::run(change, command),
         Command::SetPin { .. } | Command::RemovePin { .. } => pin::run(change, command),
-        Command::SetAutomation { .. } | Command::SetPause { .. } | Command::RemovePause { .. } => {
-            automation::run(change, command)
-        }
+        Command::SetAutomation { .. }
+        | Command::SetPause { .. }
+        | Command::RemovePause { .. }
+        | Command::OrderToLeave { .. }
+        | Command::ReleaseInstance { .. } => automation::run(change, command),
         Command::Promote { .. }
         | Command::SetMembers { .. }
-        | Command::LimitLease { .. }
         | Command::VoidProposals { .. }
         | Command::CompleteReceipt { .. }
         | Command::NoteReturn { .. }

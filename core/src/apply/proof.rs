@@ -5,17 +5,16 @@
 //! neither the planner nor [`Position::compare`], and it reasons in another way: it searches for a
 //! path between two histories.
 
-use crate::{Account, Assignment, FenceProof, HistoryId, NodeId, Position};
+use crate::{Account, Assignment, HistoryId, Membership, NodeId, Position};
 use std::collections::BTreeSet;
 
 /// Whether the answers of `heard` prove that `to` has every acknowledged write.
 ///
-/// A recent write is on `write_acks` replicas, so fewer than that many may be left out. An older
+/// A recent write is on `acks` replicas, so fewer than that many may be left out. An older
 /// write is on every replica that is in sync, so one of those must be included. `chosen_at` is the
 /// old primary's position at its own promotion.
 pub(crate) fn has_every_acknowledged_write(
     now: &Assignment,
-    write_acks: u32,
     chosen_at: &Position,
     account: &Account,
     heard: &BTreeSet<NodeId>,
@@ -39,6 +38,7 @@ pub(crate) fn has_every_acknowledged_write(
         None | Some(Position::Unknown) => false,
         // A replica that is in sync has had data. If it is empty now, it has lost them unnoticed.
         Some(Position::Empty) => !now.in_sync.contains(node),
+        Some(Position::Known { history, .. }) if has_joined_in(now, **node, history) => true,
         Some(
             other @ Position::Known {
                 history, offset, ..
@@ -51,7 +51,7 @@ pub(crate) fn has_every_acknowledged_write(
     let is_replica = |node: &&NodeId| now.primary.is_none_or(|primary| primary.node != **node);
     let replicas = now.in_sync.iter().chain(&now.syncing).filter(is_replica);
     let left_out = replicas.filter(|node| !is_included(node)).count();
-    u32::try_from(left_out).is_ok_and(|left_out| left_out < write_acks)
+    u32::try_from(left_out).is_ok_and(|left_out| left_out < now.acks)
         && now
             .in_sync
             .iter()
@@ -59,12 +59,58 @@ pub(crate) fn has_every_acknowledged_write(
             .any(|node| is_included(&node))
 }
 
-/// Whether `to` is the old primary itself, and has all that its process had when it exited.
-pub(super) fn has_kept_all(now: &Assignment, account: &Account, to: NodeId) -> bool {
+/// Whether a member is still in the foreign history in which it has joined.
+fn has_joined_in(now: &Assignment, node: NodeId, history: &HistoryId) -> bool {
+    let identity = now.identities.get(&node);
+    !now.in_sync.contains(&node)
+        && identity.is_some_and(|identity| identity.foreign.as_ref() == Some(history))
+}
+
+/// Whether `to` is the old primary with the same data, and enough members are back to confirm that.
+pub(super) fn has_kept_all(
+    now: &Assignment,
+    next: &Membership,
+    account: &Account,
+    to: NodeId,
+) -> bool {
+    let has_data = |node: &NodeId| position_of(account, *node).history().is_some();
+    let replicas = crate::status::count(now.acknowledgers());
+    let are_back = crate::status::count(now.acknowledgers().filter(has_data));
     now.primary.is_some_and(|primary| primary.node == to)
-        && account.fence == FenceProof::Exited
-        && account.old_primary.history().is_some()
-        && lacks_at_most(account, to, 0)
+        && now.names(to, next.identities.get(&to).map(|identity| identity.data))
+        && has_data(&to)
+        && are_back >= now.acks.min(replicas)
+}
+
+/// Whether every member has answered, and none is ahead of `to` in its own history. With
+/// `has_all`, `to` must have every write of every answer.
+pub(super) fn is_best_survivor(
+    now: &Assignment,
+    account: &Account,
+    to: NodeId,
+    has_all: bool,
+) -> bool {
+    let chosen = position_of(account, to);
+    let is_covered = |other: &Position| match other {
+        Position::Unknown | Position::Empty => true,
+        Position::Known {
+            history, offset, ..
+        } => {
+            let needed = (*offset).min(left_at(&account.old_primary, history));
+            let may_differ = !has_all && chosen.history().is_some_and(|own| own != history);
+            may_differ || has(chosen, history, needed, [other, &account.old_primary])
+        }
+    };
+    let mut members = now.in_sync.iter().chain(&now.syncing).chain([&to]);
+    members.all(|node| {
+        let position = position_of(account, *node);
+        *position != Position::Unknown && is_covered(position)
+    })
+}
+
+fn position_of(account: &Account, node: NodeId) -> &Position {
+    let row = account.considered.iter().find(|row| row.node == node);
+    row.map_or(&Position::Unknown, |row| &row.position)
 }
 
 /// Whether `to` lacks at most `lacks` of the old primary's position.

@@ -1,10 +1,10 @@
 //! Commands on services.
 
-use super::{ApplyResult, automation, copies, known_service, unchanged, within_limit};
+use super::{ApplyResult, copies, known_service, unchanged, within_limit};
 use crate::{
-    Assignment, Command, Detail, Health, InstanceRole, Key, NodeId, Policy, Record, Reject,
+    Assignment, Command, Detail, Health, Key, LeaseLimit, NodeId, Policy, Record, Reject,
     RejectCode, Revision, Scope, Service, ServiceKind, ServiceName, State, Subject, change::Change,
-    limits::SERVICES_MAX, status::count,
+    limits::SERVICES_MAX,
 };
 use std::sync::Arc;
 
@@ -39,7 +39,6 @@ fn add(change: &mut Change<'_>, name: &ServiceName, policy: Policy) -> ApplyResu
         let known = change.state.assignments.len();
         within_limit(Subject::Assignments, known, SERVICES_MAX)?;
     }
-    automation::remember_lease(change, policy.lease());
     let at = change.revision;
     let service = Service {
         name: name.clone(),
@@ -49,11 +48,12 @@ fn add(change: &mut Change<'_>, name: &ServiceName, policy: Policy) -> ApplyResu
     };
     change.put(Record::Service(Arc::new(service)));
     if vacant {
-        change.put(Record::Assignment(Arc::new(Assignment::vacant(
-            name.clone(),
-            at,
-        ))));
+        change.put(Record::Assignment(Arc::new(Assignment {
+            lease_limit: LeaseLimit::of(policy.lease()),
+            ..Assignment::vacant(name.clone(), at)
+        })));
     }
+    follow_policy(change, name, policy);
     Ok(None)
 }
 
@@ -80,11 +80,7 @@ fn update(
     }
     check(name, &policy)?;
     if policy != now.policy {
-        check_acks(change, name, &now.policy, &policy)?;
-        if acks_of(&policy) > acks_of(&now.policy) {
-            restate_members(change, name);
-        }
-        automation::remember_lease(change, policy.lease());
+        follow_policy(change, name, policy);
         let next = Service {
             policy,
             modified: change.revision,
@@ -105,48 +101,28 @@ fn changed_though_fixed(now: &Policy, next: &Policy) -> Option<&'static str> {
     stateless.or((now.needs_quorum != next.needs_quorum).then_some("needs_quorum"))
 }
 
-/// Rejects a policy whose writes need more replicas than before, and more than follow a primary
-/// that serves.
-fn check_acks(
-    change: &Change<'_>,
-    name: &ServiceName,
-    now: &Policy,
-    next: &Policy,
-) -> Result<(), Reject> {
-    let instances = change.state.instances(name);
-    let have = count(
-        instances
-            .filter(|instance| matches!(instance.report.role, Some((InstanceRole::Replica, _)))),
-    );
-    let need = acks_of(next);
-    if need > acks_of(now).max(have) && change.state.has_confirmed_primary(name) {
-        return Err(
-            Reject::new(RejectCode::StopsWrites, name).detail(Detail::AcksNeeded { need, have })
-        );
-    }
-    Ok(())
-}
-
-fn acks_of(policy: &Policy) -> u32 {
-    match policy {
-        Policy::Primary(policy) => policy.acks_in_force(),
-        Policy::Peers(_) | Policy::Copies(_) => 0,
-    }
-}
-
-/// Handles a policy whose writes wait for more replicas. Promise 3: older writes may be on fewer
-/// replicas than the new number says. So only the primary stays in sync. The replicas are in sync
-/// again once they have caught up.
-fn restate_members(change: &mut Change<'_>, name: &ServiceName) {
-    let Some(now) = change.state.assignment(name).cloned() else {
+/// Records what a new policy allows before any leader can act on it. The number of acknowledgements
+/// falls here before it falls at the primary (P2), and a new leader must know of a longer lease (P1).
+/// A higher number waits until replicas have caught up.
+fn follow_policy(change: &mut Change<'_>, name: &ServiceName, policy: Policy) {
+    let (Policy::Primary(policy), Some(now)) = (policy, change.state.assignment(name)) else {
         return;
     };
-    if now.primary.is_some() && change.state.is_kept_by_agents(name) {
-        let next = Assignment {
-            modified: change.revision,
-            ..now.restated()
-        };
-        change.put(Record::Assignment(Arc::new(next)));
+    let next = Assignment {
+        acks: now.acks.min(policy.wanted_acks()),
+        lease_limit: now.lease_limit.including(policy.lease_ms),
+        ..(**now).clone()
+    };
+    // A proposal to raise the number must not outlive the mode under which the primary was told so.
+    let has_other_mode = change.state.services.get(name).is_some_and(
+        |service| matches!(service.policy, Policy::Primary(before) if before.mode != policy.mode),
+    );
+    if next != **now || has_other_mode {
+        let modified = change.revision;
+        change.put(Record::Assignment(Arc::new(Assignment {
+            modified,
+            ..next
+        })));
     }
 }
 
@@ -188,6 +164,7 @@ fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Ap
         let next = Assignment {
             epoch: now.epoch,
             loss: now.loss,
+            lease_limit: now.lease_limit,
             ..Assignment::vacant(name.clone(), change.revision)
         };
         change.put(Record::Assignment(Arc::new(next)));

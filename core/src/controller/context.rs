@@ -12,6 +12,8 @@ use std::collections::BTreeSet;
 const SERVICES_PER_MS: u64 = 8;
 /// The minimum of the long heartbeat interval grows by 1 ms for every this many nodes.
 const NODES_PER_MS: u64 = 3;
+/// A node sends at least this many heartbeats within the lease that one of its services sets.
+const BEATS_PER_LEASE: u64 = 10;
 
 /// What the controller knows about this server, besides the state and the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,25 +68,22 @@ impl<'a> Context<'a> {
         self.with_drift(self.automation().fast_lease)
     }
 
-    /// Latest end of a primary's lease that was granted no later than `at`.
-    pub fn primary_lease_end(&self, at: Moment) -> Moment {
-        let automation = self.automation();
-        lease::granter_until(at, automation.longest_lease(), automation.drift_permille)
-    }
-
-    /// The lease and the heartbeat interval of a node. Both are short if the node can hold a
-    /// primary.
+    /// The longest lease and the heartbeat interval of a node. Both are short if the node can hold a
+    /// primary, and follow the leases that its services set.
     pub fn intervals(&self, node: NodeId) -> (Millis, Millis) {
-        let (lease, heartbeat) = self.tempo(self.is_fast(node));
-        (lease.max(self.service_lease(node)), heartbeat)
-    }
-
-    /// The longest lease that a service on the node asks for. 0 if none asks for one.
-    pub fn service_lease(&self, node: NodeId) -> Millis {
         let names = self.state.services_on(node);
         let services = names.filter_map(|name| self.state.services().get(name));
         let leases = services.map(|service| service.policy.lease());
-        leases.max().unwrap_or(Millis(0))
+        let leases = leases.filter(|lease| *lease > Millis(0));
+        leases.fold(
+            self.tempo(self.is_fast(node)),
+            |(longest, heartbeat), lease| {
+                (
+                    longest.max(lease),
+                    heartbeat.min(Millis(lease.0 / BEATS_PER_LEASE)),
+                )
+            },
+        )
     }
 
     /// What the loss of a node can add to an outage, because the leader may be lost with it. A new

@@ -20,7 +20,6 @@ pub(super) enum Proposal {
     /// A new era, or the result of a roll call. The replicated state shows the outcome.
     Recovery,
     /// The longest lease of a primary. The replicated state shows the outcome.
-    LeaseLimit,
     /// The pin or the removal of a node that was away too long.
     Absence,
     /// Reports of instances.

@@ -286,7 +286,7 @@ impl LeaderState {
 
     fn on_outcome(&mut self, ctx: Context<'_>, proposal: u64, outcome: Option<Outcome>) {
         match self.effects.settle(proposal) {
-            None | Some(Proposal::Recovery | Proposal::Absence | Proposal::LeaseLimit) => {}
+            None | Some(Proposal::Recovery | Proposal::Absence) => {}
             Some(Proposal::Service(service)) => {
                 self.step(ctx, &service, |state, _, _| {
                     state.on_outcome(proposal, outcome.as_ref());
@@ -327,7 +327,7 @@ impl LeaderState {
         };
         let (member, via) = (known.member, known.via);
         let (lease, heartbeat) = if ctx.is_fast(node) {
-            known.intervals(ctx)
+            (ctx.tempo(true).0, known.intervals(ctx).1)
         } else if known.beat.high_water_mark.ballot()
             != ctx.high_water_mark(self.cluster.term).ballot()
             || known.of_lost_services(ctx).next().is_some()
@@ -348,9 +348,6 @@ impl LeaderState {
                 if stepped.binary_search(service).is_err() {
                     state.refresh(&view, member);
                 }
-                if let Some(limit) = state.lease_limit(&view, member) {
-                    grant.lease = grant.lease.min(limit);
-                }
                 grant.directives.extend(
                     state
                         .issue(&view, member)
@@ -367,7 +364,7 @@ impl LeaderState {
             }
         }
         if may_grant && let Some(known) = self.cluster.members.member_mut(member) {
-            known.renewals.granted(ctx, &grant);
+            known.round_trip.granted(ctx.now, &grant);
         }
         self.effects.grant(via, grant);
     }
@@ -395,7 +392,7 @@ impl LeaderState {
             heartbeat: automation.fast_heartbeat,
             drift_permille: automation.drift_permille,
             control_loss: automation.control_loss,
-            pledge_max: self.cluster.pledge_max(ctx, member.node),
+            pledge_max: ctx.state.longest_lease_on(member.node),
             lifecycle: node.map_or(Lifecycle::Removed, |node| node.lifecycle),
             directives: Vec::new(),
         }

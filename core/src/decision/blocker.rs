@@ -2,7 +2,7 @@
 
 use super::{Activity, PassedOver, SwitchoverStep};
 use crate::{
-    Epoch, Health, LossPolicy, Millis, NodeName, NodeRef, Note, Reject, ServiceName, Subject,
+    Epoch, Health, Millis, Mode, NodeName, NodeRef, Note, Reject, ServiceName, Subject,
     wording::Unknown,
 };
 use serde::{Deserialize, Serialize};
@@ -22,8 +22,6 @@ pub enum Blocker {
     NotThatKind { service: ServiceName },
     /// The service never had a primary.
     NoPrimary { service: ServiceName },
-    /// An operator asked for a switchover before the service had a primary.
-    NoPrimaryToMove { service: ServiceName },
     /// An operator asked for the first primary, but named no node.
     FirstNotNamed { service: ServiceName },
     /// The primary has not started to serve yet.
@@ -78,22 +76,17 @@ pub enum Blocker {
     /// Only the primary's agent can stop it, and has not confirmed that. It answers these replicas,
     /// or none could tell.
     NotStopped { service: ServiceName, node: NodeName, replicas: Vec<NodeName> },
-    /// No candidate is proven to hold every acknowledged write. A `storm` demands that proof under
-    /// every policy.
-    NotProven { service: ServiceName, gap: ProofGap, loss: LossPolicy, storm: bool },
-    /// An operator has asked for a failover without a loss, but the policy lets no write wait for a
-    /// replica.
-    LossNotAccepted { service: ServiceName, loss: LossPolicy },
+    /// No candidate is proven to hold every acknowledged write. A `storm` demands that proof in
+    /// every mode.
+    NotProven { service: ServiceName, gap: ProofGap, mode: Mode, storm: bool },
     /// Loss is allowed, but the `awaited` instances were in sync, and may be about to return with
     /// more data than `best`.
     MayHaveMore { service: ServiceName, best: NodeName, awaited: Vec<NodeName> },
     /// No instance may take over. The list is empty if there is no other instance.
     NoCandidate { excluded: Vec<Excluded> },
-    /// The node named for a switchover has no replica of the service.
-    NoOtherInstance { service: ServiceName, node: NodeName },
     /// The named node does not exist.
     NoSuchNode { node: NodeRef },
-    /// The node named for a failover has no instance of the service.
+    /// The named node has no instance of the service.
     NoInstance { service: ServiceName, node: NodeRef },
     /// The named node may not take over.
     Unfit { node: NodeName, why: PassedOver },
@@ -135,10 +128,8 @@ pub enum Blocker {
     NoQuorum,
     /// Another change of primary is under way.
     Busy { service: ServiceName, activity: Activity },
-    /// Another entry has changed the primary during the failover, or has voided its promotion.
-    FailoverOvertaken,
-    /// Another entry has changed the primary during the switchover, or has voided its promotion.
-    SwitchoverOvertaken,
+    /// Another entry has changed the primary meanwhile, or has voided the promotion.
+    Overtaken,
     /// A step of the switchover took too long.
     SwitchoverTimedOut { from: NodeName, to: NodeName, step: SwitchoverStep, waited: Millis },
     /// The primary or the candidate was lost during the switchover.
@@ -181,9 +172,7 @@ impl Blocker {
             | Self::RollCall { .. } => BlockerKind::LogIsOld,
             Self::Unguarded { .. } => BlockerKind::Unguarded,
             Self::NotThatKind { .. } => BlockerKind::NotThatKind,
-            Self::NoPrimary { .. } | Self::NoPrimaryToMove { .. } | Self::FirstNotNamed { .. } => {
-                BlockerKind::NoPrimary
-            }
+            Self::NoPrimary { .. } | Self::FirstNotNamed { .. } => BlockerKind::NoPrimary,
             Self::RoleNotTaken
             | Self::NotReported { .. }
             | Self::Starting { .. }
@@ -193,10 +182,8 @@ impl Blocker {
             | Self::NoOtherAgent { .. } => BlockerKind::Watching,
             Self::StillLinked { .. } | Self::AgentSilent { .. } => BlockerKind::AgentGrace,
             Self::MayLiveOnPledges { .. } | Self::NotStopped { .. } => BlockerKind::NotFenced,
-            Self::NotProven { .. } | Self::LossNotAccepted { .. } | Self::MayHaveMore { .. } => {
-                BlockerKind::NotProven
-            }
-            Self::NoCandidate { .. } | Self::NoOtherInstance { .. } => BlockerKind::NoCandidate,
+            Self::NotProven { .. } | Self::MayHaveMore { .. } => BlockerKind::NotProven,
+            Self::NoCandidate { .. } => BlockerKind::NoCandidate,
             Self::NoSuchNode { .. }
             | Self::NoInstance { .. }
             | Self::Unfit { .. }
@@ -215,10 +202,8 @@ impl Blocker {
             Self::Paused { .. } => BlockerKind::Paused,
             Self::PinnedUp { .. } => BlockerKind::Pinned,
             Self::NoQuorum => BlockerKind::NoQuorum,
-            Self::Busy { .. } | Self::FailoverOvertaken => BlockerKind::Busy,
-            Self::SwitchoverOvertaken | Self::SwitchoverTimedOut { .. } | Self::WentAway { .. } => {
-                BlockerKind::Aborted
-            }
+            Self::Busy { .. } | Self::Overtaken => BlockerKind::Busy,
+            Self::SwitchoverTimedOut { .. } | Self::WentAway { .. } => BlockerKind::Aborted,
             Self::NotLeading => BlockerKind::NotLeading,
             Self::NotCommitted { .. } => BlockerKind::NotCommitted,
         }
@@ -239,7 +224,8 @@ pub struct Excluded {
 pub enum ProofGap {
     /// `node` may have writes that the best candidate lacks, because their histories differ.
     NotComparable { node: NodeName, best: NodeName },
-    /// The primary waits for no replica, because `write_acks` is 0 or the policy allows loss.
+    /// The primary waits for no replica, because none has caught up yet, because it has gone on
+    /// alone, or because the mode is asynchronous.
     NoWriteAcks,
     /// Too few of the members that may hold an acknowledged write have given a usable answer.
     TooFewHeard { heard: usize, members: usize, more_than: usize, missing: Vec<Missing> },
@@ -251,7 +237,13 @@ pub enum ProofGap {
     NoneInSyncHeard { missing: Vec<Missing> },
     /// `node` has more than the best candidate, but may not take over.
     AheadButUnfit { node: NodeName, best: NodeName, why: PassedOver },
-    /// The best candidate was restarted, and has not caught up since.
+    /// The old primary has restarted, and the best survivor is known only once these members are
+    /// back too.
+    NotAllBack { missing: Vec<Missing> },
+    /// All members are back, but more of those that keep their data on disk are empty than a crash
+    /// can explain.
+    ReturnedEmpty { nodes: Vec<NodeName> },
+    /// All members are back, but the policy leaves the choice of the best survivor to an operator.
     Restarted { best: NodeName },
 }
 
@@ -268,7 +260,7 @@ pub struct Missing {
 pub enum Unusable {
     /// The member has not answered the survey.
     NoAnswer,
-    /// The member was restarted, and may lack writes that it had acknowledged.
+    /// The data of the member have a new identity, so they may lack writes that it had acknowledged.
     Restarted,
     /// Only in a forecast: the member does not replicate now.
     NotLinked,

@@ -56,6 +56,8 @@ pub enum Evidence {
     #[n(17)] Interim,
     /// The program has crashed, or has failed its check. `note` quotes its node.
     #[n(18)] ProgramFailed { #[n(0)] node: NodeName, #[n(1)] note: Note },
+    /// The attempts to promote the primary have failed for `lasted`. `note` quotes its agent.
+    #[n(19)] NotPromoted { #[n(0)] node: NodeName, #[n(1)] lasted: Millis, #[n(2)] note: Note },
 }
 
 impl From<Unknown> for Evidence {

@@ -1,8 +1,7 @@
 //! What `explain` and `what-if` report.
 
 use crate::{
-    Cause, Epoch, Health, LossPolicy, Millis, NodeName, Note, Presence, PrimaryState, ServiceName,
-    wording::Unknown,
+    Cause, Epoch, Health, Millis, Mode, NodeName, Note, Presence, PrimaryState, wording::Unknown,
 };
 use serde::{Deserialize, Serialize};
 
@@ -73,8 +72,8 @@ pub enum SwitchoverStep {
 pub enum Fact {
     /// A variant that only a newer server knows.
     Unknown(Unknown),
-    /// The service's policy, and for how many replicas a write waits under it.
-    Policy { loss: LossPolicy, write_acks: u32 },
+    /// The service's mode, and the acknowledgements in force.
+    Policy { mode: Mode, acks: u32 },
     /// The assigned primary.
     Primary { node: NodeName, epoch: Epoch },
     /// The in-sync set.
@@ -119,49 +118,12 @@ pub enum Fact {
         exited: Millis,
         stuck: Millis,
     },
-    /// A node's lease, the shortest one that is safe, and what forbids a shorter one.
-    Lease { node: NodeName, lease: Millis, shortest: Millis, limit: LeaseLimit },
-    /// The primary's node has this lease because the policy of `service` asks for it.
-    ServiceLease { node: NodeName, lease: Millis, service: ServiceName },
-}
-
-/// Why a node may get no shorter lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "code", content = "values", rename_all = "snake_case")]
-#[rustfmt::skip]
-pub enum LeaseLimit {
-    /// The leader has not measured the node for long enough. `left` is the remaining time.
-    Measuring { left: Millis },
-    /// The election of a new leader may take this long.
-    Election { took: Millis },
-    /// One renewal took this long, because of the node or its network.
-    NodeStalled { took: Millis },
-    /// One renewal took this long, because the leader was stalled or had no quorum.
-    LeaderStalled { took: Millis },
+    /// The lease that the service's policy sets.
+    Lease { lease: Millis },
 }
 
 impl From<Unknown> for Fact {
     fn from(unknown: Unknown) -> Self {
         Self::Unknown(unknown)
-    }
-}
-
-impl Fact {
-    /// Whether the primary still has a longer lease than its objective gives it. The predicted
-    /// outage shrinks as that lease runs out.
-    #[must_use]
-    pub fn lease_is_shrinking(facts: &[Self]) -> bool {
-        let (mut primary, mut left) = (None, Millis(0));
-        for fact in facts {
-            if let Self::Primary { node, .. } = fact {
-                primary = Some(node);
-            } else if let Self::Objective {
-                node_lost, exited, ..
-            } = fact
-            {
-                left = node_lost.minus(*exited);
-            }
-        }
-        facts.iter().any(|fact| matches!(fact, Self::Lease { node, lease, .. } if Some(node) == primary && *lease < left))
     }
 }

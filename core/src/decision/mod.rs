@@ -11,7 +11,7 @@ mod replica;
 
 pub use blocker::{Blocker, BlockerKind, Excluded, Missing, ProofGap, Unusable};
 pub use evidence::{Evidence, PassedOver};
-pub use explanation::{Activity, Fact, LeaseLimit, Pledge, SwitchoverStep};
+pub use explanation::{Activity, Fact, Pledge, SwitchoverStep};
 pub use plan::{Obstacle, PlanBlocker, PlanStep};
 pub use problem::NodeProblem;
 pub use replica::{Lag, Replica, ReplicaState};

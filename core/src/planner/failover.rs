@@ -1,36 +1,31 @@
 //! Chooses the new primary. Failovers, dry runs and `what-if` all use this one function. It knows
 //! nothing about time or messages.
 //!
-//! [`answers`] orders the candidates by their data, and [`gap`] says why no proof was found.
+//! [`choose`] takes the first [`Ground`](crate::Ground) that applies: a proof by the replicas, a
+//! proof by the old primary's identity, the best survivor, and then a permission. [`answers`] orders
+//! the candidates by their data, [`restarted`] has the two grounds that need the old primary, and
+//! [`gap`] says why there is none.
 //!
-//! # The proof of completeness
+//! # The proof by the replicas
 //!
 //! After the fence, the leader asks the members of the service for their positions. An instance's
 //! answer is part of the proof only if the chosen instance is known to have all of that instance's
 //! writes. An answer therefore counts as missing if its position is unknown or not comparable, or
-//! if the instance may have lost writes in a restart. The old primary does not count. The proof
-//! succeeds if fewer than `write_acks` answers are missing, and at least one answer comes from an
+//! if its data are not those that the log names. The old primary does not count. The proof
+//! succeeds if fewer than `acks` answers are missing, and at least one answer comes from an
 //! in-sync instance. In that case the chosen instance has every acknowledged write.
 //!
 //! The receipt contains the positions, and `apply` derives the claim from them again
 //! (`core/src/apply/proof.rs`). A test tries every combination from a table of answers for up to
 //! four replicas, and compares both results with what the replicas really contain.
-//!
-//! # When the policy allows loss
-//!
-//! Under the policies `bounded` and `available` the primary waits for no replica
-//! (`PrimaryPolicy::acks_in_force`), so there is no proof. The leader then looks for the instance
-//! that loses the least, and judges the failover by the loss that the policy allows. After a power
-//! cut, positions are often not comparable, so the instances are ranked by the latest of the
-//! agent's test writes in their data, and then by whether they were in sync. Test writes are a
-//! coarse measure, so this choice is only a best effort.
 
 mod answers;
 mod gap;
+mod restarted;
 
 use crate::{
-    Assignment, Comparison, Completeness, Considered, NodeId, NodeName, Position, PrimaryPolicy,
-    TestWrite, Zone,
+    Assignment, Comparison, Completeness, Considered, DataId, Epoch, NodeId, NodeName, Permission,
+    Position, PrimaryPolicy, TestWrite, Zone,
     decision::{Blocker, Excluded, PassedOver},
     limits::PROOF_ANSWERS_MAX,
 };
@@ -39,31 +34,54 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 /// An instance that could take over.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Candidate {
-    pub(crate) node: NodeId,
-    pub(crate) name: NodeName,
-    pub(crate) zone: Option<Zone>,
-    pub(crate) preference: u32,
-    pub(crate) load: u32,
+pub struct Candidate {
+    /// Its node.
+    pub node: NodeId,
+    /// Its node's name.
+    pub name: NodeName,
+    /// Its node's zone.
+    pub zone: Option<Zone>,
+    /// Its preference as primary. Higher comes first.
+    pub preference: u32,
+    /// Its load. Less comes first.
+    pub load: u32,
     /// Whether its agent is about to stop.
-    pub(crate) leaves: bool,
+    pub leaves: bool,
     /// Whether it is further behind than the policy `max_lag` allows.
-    pub(crate) lags: bool,
+    pub lags: bool,
     /// The major and the minor version of its store.
-    pub(crate) release: (u32, u32),
+    pub release: (u32, u32),
     /// Its position, by its survey answer or its latest heartbeat.
-    pub(crate) position: Position,
-    pub(crate) test_write: Option<TestWrite>,
+    pub position: Position,
+    /// The latest test write in its data.
+    pub test_write: Option<TestWrite>,
     /// Whether the instance has answered the survey, after the old primary was fenced. Without a
     /// survey, this says whether the leader hears its agent.
-    pub(crate) answered: bool,
-    /// Whether it still has every write that it ever acknowledged.
-    pub(crate) data_intact: bool,
+    pub answered: bool,
+    /// The identity of its data. None if that is unknown.
+    pub data: Option<DataId>,
+    /// Whether its store keeps nothing on disk.
+    pub is_volatile: bool,
+    /// The latest epoch in which it has failed as primary, if that was a short while ago.
+    pub failed_in: Option<Epoch>,
     /// Why it may not take over. None if it may.
-    pub(crate) unfit: Option<PassedOver>,
+    pub unfit: Option<PassedOver>,
 }
 
 impl Candidate {
+    fn is_running(&self) -> bool {
+        let is_away = matches!(
+            self.unfit,
+            Some(PassedOver::Silent | PassedOver::Exited | PassedOver::Unobservable)
+        );
+        self.answered && !is_away
+    }
+
+    /// Whether its store runs, and has said which data it has.
+    pub(crate) fn is_back(&self) -> bool {
+        self.is_running() && self.data.is_some() && self.position != Position::Unknown
+    }
+
     pub(crate) fn rank(&self) -> Rank {
         Rank {
             leaves: self.leaves,
@@ -91,43 +109,69 @@ pub(crate) struct Rank {
 
 /// The input of a decision.
 #[derive(Debug, Clone)]
-pub(crate) struct FailoverInput<'a> {
-    pub(crate) assignment: &'a Assignment,
-    pub(crate) policy: PrimaryPolicy,
+pub struct FailoverInput<'a> {
+    /// The assignment whose primary is replaced.
+    pub assignment: &'a Assignment,
+    /// The service's policy.
+    pub policy: PrimaryPolicy,
     /// The latest position that the old primary is known to have reported as primary.
-    pub(crate) primary: Position,
+    pub primary: Position,
     /// Whether `primary` was reported just before the old primary stopped. Only then does it bound
     /// a loss.
-    pub(crate) bounds_loss: bool,
+    pub bounds_loss: bool,
     /// Whether the old primary may have confirmed writes that neither a replica nor its own
     /// position includes.
-    pub(crate) primary_wrote_alone: bool,
+    pub primary_wrote_alone: bool,
     /// The position that the old primary had when it was chosen.
-    pub(crate) chosen_at: Position,
+    pub chosen_at: Position,
     /// The zone of a node that was just lost. Candidates in other zones come first.
-    pub(crate) avoid: Option<Zone>,
+    pub avoid: Option<Zone>,
     /// The only node that may take over, if the operator named one.
-    pub(crate) only: Option<NodeId>,
-    /// Whether no acknowledged write may be lost, even if the policy allows loss.
-    pub(crate) lossless: bool,
-    pub(crate) candidates: Vec<Candidate>,
+    pub only: Option<NodeId>,
+    /// The node that comes first among equals, because a switchover was meant for it.
+    pub intended: Option<NodeId>,
+    /// What may be lost without a proof or a best survivor.
+    pub permission: Permission,
+    /// All instances but the old primary, and that too if its store has restarted.
+    pub candidates: Vec<Candidate>,
+}
+
+impl FailoverInput<'_> {
+    fn is_old_primary(&self, node: NodeId) -> bool {
+        self.assignment
+            .primary
+            .is_some_and(|primary| primary.node == node)
+    }
+
+    /// Whether a member's data may lack writes that it has acknowledged.
+    fn has_other_data(&self, candidate: &Candidate) -> bool {
+        !self.policy.stateless
+            && self.assignment.is_member(candidate.node)
+            && !self.assignment.names(candidate.node, candidate.data)
+    }
 }
 
 /// The instance that takes over, and why the others do not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct FailoverDecision {
-    pub(crate) to: NodeId,
-    pub(crate) completeness: Completeness,
+pub struct FailoverDecision {
+    /// The node that takes over.
+    pub to: NodeId,
+    /// Its ground.
+    pub completeness: Completeness,
     /// The old primary's position, as the decision used it.
-    pub(crate) old_primary: Position,
-    pub(crate) considered: Vec<Considered>,
+    pub old_primary: Position,
+    /// The rows of the receipt.
+    pub considered: Vec<Considered>,
     /// The nodes that hold exactly what the chosen one holds, itself included.
-    pub(crate) equals: BTreeSet<NodeId>,
+    pub equals: BTreeSet<NodeId>,
 }
 
 /// Chooses the new primary, or says why no instance may take over. Data come first, then pins and
-/// policy, then zone, [`Rank`] and name.
-pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
+/// policy, then zone, recent failures, preference and name.
+///
+/// # Errors
+/// The blocker, if no candidate has a ground. Later answers may change that.
+pub fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
     let answers = answers::ranked(input);
     let may_take_over = |answer: &&Answer<'_>| {
         let candidate = answer.candidate;
@@ -137,28 +181,15 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Bloc
     let Some(best) = eligible().next() else {
         return Err(no_candidate(input));
     };
-    let proven = |answer| {
-        Some((
-            answer,
-            Completeness::Proven {
-                heard: proof(input, &answers, answer)?,
-            },
-        ))
-    };
-    let allowed = |answer| Some((answer, allowed_loss(input, answer)?));
-    let decided = match input.policy.stateless {
-        true => Some((best, Completeness::Stateless)),
-        false => eligible()
-            .find_map(proven)
-            .or_else(|| eligible().find_map(allowed)),
-    };
-    let Some((chosen, completeness)) = decided else {
-        return Err(Blocker::NotProven {
+    let eligible = Vec::from_iter(eligible());
+    let (chosen, completeness) = match input.policy.stateless {
+        true => (best, Completeness::Stateless),
+        false => ground(input, &answers, &eligible).ok_or_else(|| Blocker::NotProven {
             service: input.assignment.service.clone(),
             gap: gap::of(input, &answers, best),
-            loss: input.policy.loss,
+            mode: input.policy.mode,
             storm: false,
-        });
+        })?,
     };
     // An instance that has writes beyond the primary's history must discard its data to follow, so
     // it is not in sync.
@@ -176,31 +207,42 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Bloc
     })
 }
 
-/// Whether a candidate that may take over is expected to have more data than the old primary on
-/// `node`, which is among the candidates.
-pub(crate) fn another_has_more(input: &FailoverInput<'_>, node: NodeId) -> bool {
-    let answers = answers::ranked(input);
-    let own = answers.iter().find(|answer| answer.candidate.node == node);
-    let mut fit = answers
-        .iter()
-        .filter(|answer| answer.candidate.unfit.is_none());
-    fit.any(|answer| {
-        own.is_none_or(|own| answer.data > own.data && !likely_lags(input, answer, own))
-    })
-}
-
-/// Whether `replica` probably lacks writes that the restarted `primary` has, although their
-/// positions do not compare.
-///
-/// A primary that has the same test write as a replica has lost next to nothing in its restart. It
-/// then has more than a replica that is known to be behind a position which the primary had.
-fn likely_lags(input: &FailoverInput<'_>, replica: &Answer<'_>, primary: &Answer<'_>) -> bool {
-    let test_write = primary.candidate.test_write;
-    let is_behind = |position| replica.position.compare(position) == Comparison::Behind;
-    test_write.is_some()
-        && test_write == replica.candidate.test_write
-        && replica.position.compare(&primary.position) == Comparison::NotComparable
-        && (is_behind(&input.primary) || is_behind(&input.chosen_at))
+/// The first ground that one of the `eligible` answers has.
+fn ground<'a>(
+    input: &FailoverInput<'_>,
+    answers: &'a [Answer<'a>],
+    eligible: &[&'a Answer<'a>],
+) -> Option<(&'a Answer<'a>, Completeness)> {
+    let each = || eligible.iter().copied();
+    let old_primary = restarted::old_primary(input, answers);
+    // A replica comes before the old primary, because the others can follow it without a copy.
+    let proven = each().find_map(|answer| {
+        let heard = proof(input, answers, answer)?;
+        Some((answer, Completeness::Proven { heard }))
+    });
+    let kept = || {
+        let own = each().find(|answer| input.is_old_primary(answer.candidate.node));
+        let own = own.filter(|own| restarted::has_kept_all(input, answers, own));
+        old_primary.and(own).map(|own| (own, Completeness::Kept))
+    };
+    let best_survivor = || {
+        let best = old_primary.and(each().next())?;
+        let mut positions = answers.iter().filter(|other| other.candidate.is_back());
+        let has_all_that_survived = positions.all(|other| best.position.covers(&other.position));
+        restarted::obstacle(input, answers, best)
+            .is_none()
+            .then_some((
+                best,
+                Completeness::BestSurvivor {
+                    has_all_that_survived,
+                },
+            ))
+    };
+    let permitted = || each().find_map(|answer| Some((answer, allowed_loss(input, answer)?)));
+    proven
+        .or_else(kept)
+        .or_else(best_survivor)
+        .or_else(permitted)
 }
 
 /// The answers which prove that `chosen` has every acknowledged write. None if there are too few.
@@ -217,15 +259,14 @@ fn proof(
     }
     let in_receipt = answers.iter().take(PROOF_ANSWERS_MAX);
     let usable = in_receipt.filter(|answer| answer.unusable.is_none());
-    let covered = usable.filter(|answer| chosen.position.covers(&answer.position));
+    let covered = usable.filter(|answer| answer.is_covered_by(chosen));
     let heard: BTreeSet<NodeId> = covered.map(|answer| answer.candidate.node).collect();
-    let proves = input
-        .assignment
-        .proves_complete(&heard, input.policy.acks_in_force());
+    let proves =
+        input.assignment.proves_complete(&heard) && !input.is_old_primary(chosen.candidate.node);
     (proves && heard.contains(&chosen.candidate.node)).then_some(heard)
 }
 
-/// What may be lost with `chosen`. None if the policy does not allow that loss.
+/// What may be lost with `chosen`. None if that is not permitted.
 fn allowed_loss(input: &FailoverInput<'_>, chosen: &Answer<'_>) -> Option<Completeness> {
     let lacks = chosen.position.lacks_of(&input.primary);
     let lacks = lacks.filter(|_| !input.primary_wrote_alone);
@@ -233,7 +274,7 @@ fn allowed_loss(input: &FailoverInput<'_>, chosen: &Answer<'_>) -> Option<Comple
     let loss = lacks.map_or(Completeness::Unknown, |lacks| Completeness::Bounded {
         lacks,
     });
-    (!input.lossless && input.policy.loss.allows(lacks)).then_some(loss)
+    input.permission.allows(lacks).then_some(loss)
 }
 
 fn no_candidate(input: &FailoverInput<'_>) -> Blocker {
@@ -269,9 +310,9 @@ fn considered(
     let answered = answers.iter().map(|answer| Considered {
         node: answer.candidate.node,
         position: answer.candidate.position.clone(),
-        restarted: !answer.candidate.data_intact,
+        restarted: input.has_other_data(answer.candidate),
         passed_over: (answer.candidate.node != chosen.candidate.node)
-            .then(|| passed_over(answer, chosen)),
+            .then(|| passed_over(input, answer, chosen)),
     });
     let silent = input
         .candidates
@@ -288,11 +329,11 @@ fn considered(
     kept.map(|(_, row)| row).collect()
 }
 
-fn passed_over(other: &Answer<'_>, chosen: &Answer<'_>) -> PassedOver {
+fn passed_over(input: &FailoverInput<'_>, other: &Answer<'_>, chosen: &Answer<'_>) -> PassedOver {
     if let Some(why) = &other.candidate.unfit {
         return why.clone();
     }
-    if !other.candidate.data_intact {
+    if input.has_other_data(other.candidate) && !input.has_other_data(chosen.candidate) {
         return PassedOver::Restarted;
     }
     let offsets = other.position.offset().zip(chosen.position.offset());

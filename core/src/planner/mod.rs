@@ -2,4 +2,5 @@
 
 pub(crate) mod balance;
 pub(crate) mod failover;
+pub(crate) mod members;
 pub mod topology;

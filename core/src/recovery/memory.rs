@@ -1,13 +1,13 @@
 //! What agents remember for the day on which the log is lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::{Lineage, Signature};
 use crate::era::Era;
-use crate::{Epoch, Loss, Member, NodeId, Revision, ServiceName};
+use crate::{DataId, Epoch, Loss, Member, NodeId, Revision, ServiceName};
 
 /// How far a leader's log went. Each grant carries it, and an agent reports the furthest one that
 /// it has heard.
@@ -72,8 +72,8 @@ pub struct MembershipRecord {
     #[n(2)] pub loss: Loss,
     #[n(3)] pub in_sync: BTreeSet<NodeId>,
     #[n(4)] pub syncing: BTreeSet<NodeId>,
-    /// The policy's value. The two sets prove nothing without it.
-    #[n(5)] pub write_acks: u32,
+    #[n(5)] pub acks: u32,
+    #[n(7)] pub identities: BTreeMap<NodeId, DataId>,
     #[n(6)] pub modified: Revision,
     /// The leader's signature of the other fields. The log does not store it.
     #[serde(default)]

@@ -1,8 +1,8 @@
 //! Details of rejects: the facts beyond code and subject.
 
 use crate::{
-    Endpoint, FenceProof, Lifecycle, LossPolicy, Millis, NodeId, NodeRef, Note, PinKind,
-    PolicyError, Revision, ServiceKind, ServiceName, Subject, access::Denied, copies::ItemName,
+    Endpoint, FenceProof, Lifecycle, Millis, Mode, NodeId, NodeRef, Note, PinKind, PolicyError,
+    Revision, ServiceKind, ServiceName, Subject, access::Denied, copies::ItemName,
     limits::NOTE_BYTES_MAX,
 };
 use minicbor::{Decode, Encode};
@@ -57,8 +57,8 @@ pub enum Detail {
     #[n(19)] NotPaused,
     /// The survey reached this many instances.
     #[n(20)] Surveyed(#[n(0)] u64),
-    /// The policy that forbids the loss.
-    #[n(21)] LossPolicy(#[n(0)] LossPolicy),
+    /// The mode that forbids the loss.
+    #[n(21)] Mode(#[n(0)] Mode),
     /// The command names a primary by hand.
     #[n(22)] ManualPrimary,
     /// The command names the members by hand.
@@ -81,8 +81,8 @@ pub enum Detail {
     #[n(31)] Denied(#[n(0)] Denied),
     /// The instance that has the endpoint.
     #[n(32)] EndpointOf { #[n(0)] endpoint: Endpoint, #[n(1)] owner: Subject },
-    /// A write would need more replicas than follow the primary.
-    #[n(33)] AcksNeeded { #[n(0)] need: u32, #[n(1)] have: u32 },
+    /// The mode does not allow this number of acknowledgements now.
+    #[n(33)] AcksDoNotFit { #[n(0)] acks: u32, #[n(1)] mode: Mode },
     /// This key of a policy keeps the value with which its service was added.
     #[n(34)] Fixed(#[n(0)] String),
     /// The primary of a stateless service has not reported that it has stopped.

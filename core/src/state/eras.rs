@@ -29,9 +29,8 @@ impl State {
     /// beginning of an era, until an operator ends the pause that began then.
     #[must_use]
     pub fn is_catalog_suspect(&self, service: &ServiceName) -> bool {
-        let era = self.era();
-        let pause = || self.pauses.get(&Scope::Service(service.clone()));
-        era > Era(0) && pause().is_some_and(|pause| pause.modified == era.first_revision())
+        let pause = self.pauses.get(&Scope::Service(service.clone()));
+        pause.is_some_and(|pause| pause.kind == crate::PauseKind::SuspectCatalog)
     }
 
     /// The latest recovery. A cluster that never needed one has the default.

@@ -46,7 +46,7 @@ pub struct PrimaryGoal {
     /// The epoch in which it takes writes.
     pub epoch: Epoch,
     /// How it waits for its replicas.
-    pub acks: AckSettings,
+    pub acks: Acks,
     /// The only replicas that may be attached and acknowledge writes, with the addresses of their
     /// instances.
     pub members: BTreeMap<NodeId, Endpoint>,
@@ -57,19 +57,24 @@ pub struct PrimaryGoal {
 
 /// How a primary waits for its replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AckSettings {
-    /// How many replicas must have a write before it is acknowledged.
-    pub write_acks: u32,
-    /// Whether the instance must refuse to acknowledge a write that fewer than `write_acks`
-    /// replicas have.
-    pub strict: bool,
+#[serde(rename_all = "snake_case")]
+pub enum Acks {
+    /// It acknowledges a write only once this many replicas have it, and never falls back to fewer.
+    WaitFor(u32),
+    /// It is an interim primary, which serves its replicas and takes no writes. Only a store that
+    /// reports [`AckControl::RefusesWrites`](crate::AckControl::RefusesWrites) is asked for this.
+    RefuseWrites,
 }
 
-impl AckSettings {
-    /// For how many replicas the store itself must wait.
+impl Acks {
+    /// The number of replicas that the store must demand. To refuse writes, it demands more than a
+    /// service can have.
     #[must_use]
-    pub fn enforced(self) -> u32 {
-        if self.strict { self.write_acks } else { 0 }
+    pub fn replicas(self) -> u32 {
+        match self {
+            Self::WaitFor(replicas) => replicas,
+            Self::RefuseWrites => 1_000,
+        }
     }
 }
 

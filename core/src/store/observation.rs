@@ -28,16 +28,14 @@ pub enum Observed {
 pub struct Observation {
     /// Whether the process exists.
     pub presence: Presence,
-    /// Identifies the process; 0 while unknown. If acknowledged writes survive a restart, it
-    /// identifies the stored data instead. It must change whenever the instance may have lost
-    /// acknowledged writes.
+    /// Identifies the process; 0 while unknown. It must also change whenever the instance may have
+    /// lost acknowledged writes in another way, as in a full copy. The data then get a new identity.
     pub run: u64,
-    /// The `run` of an earlier process, if the instance is proven to have every write that this run
-    /// had when it ended, as after an orderly stop. A driver reports it only until the instance is
-    /// attached or promoted, and only with a position.
+    /// The `run` of the process before, if the store synced each write before it acknowledged it
+    /// and has loaded those data. They then keep their identity. The agent decides that at the first
+    /// observation of a run that has a position, or is not [`Health::Starting`].
     pub continues: Option<u64>,
-    /// The health of the instance. After a change of `run`, a linked replica must be
-    /// [`Health::Starting`] until it has received again what it lost.
+    /// The health of the instance. It is [`Health::Starting`] while it loads or copies its data.
     pub health: Health,
     /// The role that the instance's own state shows.
     pub role: Observed,

@@ -3,7 +3,7 @@
 //! A report contains these proofs besides the latest observation. All of them end when the store's
 //! process exits or its run number changes.
 
-use super::{AckSettings, Aspect, PrimaryGoal, StoreRequest};
+use super::{Acks, Aspect, PrimaryGoal, StoreRequest};
 use crate::{Endpoint, Epoch, Moment, NodeId};
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub struct ProvenPrimary {
     /// Whether the promotion is in force.
     pub promotion: Promotion,
     /// How it waits for its replicas. None if that is unknown.
-    pub acks: Option<AckSettings>,
+    pub acks: Option<Acks>,
     /// Which replicas may be attached.
     pub members: Attachable,
     /// Whether it holds writes back.

@@ -37,13 +37,15 @@ pub enum RequestError {
     Refused(Note),
     /// The request may have taken effect, wholly or in part. It may also take effect later.
     Unknown(Note),
+    /// As [`Self::Unknown`], but the store is getting there, as while it applies its backlog.
+    NotYet(Note),
 }
 
 impl RequestError {
     /// The text.
     #[must_use]
     pub fn why(&self) -> &Note {
-        let (Self::Refused(why) | Self::Unknown(why)) = self;
+        let (Self::Refused(why) | Self::Unknown(why) | Self::NotYet(why)) = self;
         why
     }
 }
@@ -144,7 +146,7 @@ impl Reporter {
             }
             Err(error) => {
                 self.report.seen.note = error.why().clone();
-                if matches!(error, RequestError::Unknown(_)) {
+                if !matches!(error, RequestError::Refused(_)) {
                     self.may_have_changed(&pending.request);
                 }
             }

@@ -7,7 +7,7 @@ use super::{agreeing, counted, listed, quoted};
 use crate::decision::{
     Blocker, BlockerKind, Missing, PassedOver, ProofGap, SwitchoverStep, Unusable,
 };
-use crate::{LossPolicy, NodeName, RunbookCode, ServiceName, Subject, runbook};
+use crate::{Mode, NodeName, RunbookCode, ServiceName, Subject, runbook};
 use std::fmt::{self, Display, Formatter};
 
 const UNPROVEN: &str = "Tenure cannot prove that any candidate has every acknowledged write";
@@ -42,19 +42,25 @@ impl Blocker {
     #[must_use]
     pub fn forecast(&self) -> String {
         const LOOK: &str = "Get the replicas back in sync";
-        if let Self::NotProven { service, gap, .. } = self {
+        if let Self::NotProven {
+            service, gap, mode, ..
+        } = self
+        {
             let next = match gap {
-                ProofGap::NoWriteAcks => {
-                    format!(
-                        "To change that, run `tenure service set {service} write_acks=1 loss=never`."
-                    )
+                ProofGap::NoWriteAcks if mode.acks() == 0 => {
+                    format!("To change that, run `tenure service set {service} mode=synchronous`.")
                 }
+                ProofGap::NoWriteAcks => format!(
+                    "The service is protected once a replica has caught up; `tenure explain {service}` shows the state of each."
+                ),
                 ProofGap::TooFewHeard { .. }
                 | ProofGap::NoneInSyncHeard { .. }
                 | ProofGap::OnlyPrimaryInSync
                 | ProofGap::PrimaryWroteAlone
                 | ProofGap::NotComparable { .. }
                 | ProofGap::AheadButUnfit { .. }
+                | ProofGap::NotAllBack { .. }
+                | ProofGap::ReturnedEmpty { .. }
                 | ProofGap::Restarted { .. } => {
                     format!("{LOOK}; `tenure explain {service}` shows the state of each.")
                 }
@@ -130,7 +136,7 @@ impl Blocker {
             Self::NotThatKind { service } => {
                 format!("There is no service {service} of the kind that has a primary.")
             }
-            Self::NoPrimary { service } | Self::NoPrimaryToMove { service } => {
+            Self::NoPrimary { service } => {
                 format!("No first primary has been chosen for {service} yet.")
             }
             Self::FirstNotNamed { service } => {
@@ -187,12 +193,14 @@ impl Blocker {
             ),
             Self::NotProven {
                 gap: gap @ ProofGap::NoWriteAcks,
-                loss: LossPolicy::Bounded(bound),
+                mode:
+                    Mode::Asynchronous {
+                        max_loss: Some(bound),
+                    },
                 storm: false,
                 ..
-            } => format!("{gap} No replica is known to be within loss_bound={bound} of it."),
-            Self::LossNotAccepted { loss, .. } => format!(
-                "With loss={loss} the primary does not wait for replicas, so a failover can lose its latest writes."
+            } => format!(
+                "{gap} No replica is known to be within {bound} of its position, as the mode demands."
             ),
             Self::NotProven {
                 gap, storm: false, ..
@@ -201,7 +209,7 @@ impl Blocker {
                 gap, storm: true, ..
             } => format!(
                 "Many nodes were lost at once, or the service has only just failed over, so for now Tenure allows no \
-                 loss under any policy. {gap}"
+                 loss in any mode. {gap}"
             ),
             Self::MayHaveMore { best, awaited, .. } => format!(
                 "{} may be about to return with newer data than {best} has, so Tenure waits for a while.",
@@ -211,12 +219,11 @@ impl Blocker {
                 "The service has no other instance that could become primary.".to_owned()
             }
             Self::NoCandidate { excluded } => {
-                let each = excluded.iter().map(|excluded| format!("{} {}", excluded.node, excluded.why));
+                let each = excluded
+                    .iter()
+                    .map(|excluded| format!("{} {}", excluded.node, excluded.why));
                 let each: Vec<String> = each.collect();
                 format!("No instance can become primary: {}.", each.join("; "))
-            }
-            Self::NoOtherInstance { service, node } => {
-                format!("{node} is not a replica of {service}.")
             }
             Self::NoSuchNode { node } => format!("There is no node {node}."),
             Self::NoInstance { service, node } => {
@@ -285,11 +292,8 @@ impl Blocker {
             Self::Busy { service, activity } => {
                 format!("The primary of {service} is being changed already. {activity}")
             }
-            Self::FailoverOvertaken => {
-                "The failover did not take place, because another entry in the servers' log has overtaken it.".to_owned()
-            }
-            Self::SwitchoverOvertaken => {
-                "The switchover was cancelled, because another entry in the servers' log has overtaken it."
+            Self::Overtaken => {
+                "The primary was not changed, because another entry in the servers' log came first."
                     .to_owned()
             }
             Self::SwitchoverTimedOut {
@@ -351,7 +355,6 @@ fn advice(blocker: &Blocker) -> Option<String> {
         ),
         Blocker::NotThatKind { .. } => "`tenure service list` shows all services.".to_owned(),
         Blocker::NoPrimary { service }
-        | Blocker::NoPrimaryToMove { service }
         | Blocker::FirstNotNamed { service } => {
             format!("Name the node that has the data: `tenure service start {service} --on NODE`.")
         }
@@ -379,11 +382,12 @@ fn advice(blocker: &Blocker) -> Option<String> {
             "Start the agent on {node}. If you cannot, stop the old primary yourself, and then run `tenure failover \
              {service} --fenced`."
         ),
-        Blocker::NotProven { service, gap, .. } => after_gap(service, gap),
-        Blocker::LossNotAccepted { service, .. } => format!(
-            "If the primary works, `tenure switchover {service}` moves it without a loss. Otherwise repeat \
-             `tenure failover` with --accept-loss."
+        Blocker::NotProven { service, gap: ProofGap::NoWriteAcks, mode, .. } if mode.acks() == 0 => format!(
+            "If the primary works, `tenure switchover {service}` moves it without a loss. Otherwise get it running \
+             again, or accept the loss with `tenure failover {service} --accept-loss`, or beyond the mode's bound with \
+             `tenure service reseed {service} --from NODE`."
         ),
+        Blocker::NotProven { service, gap, .. } => after_gap(service, gap),
         Blocker::MayHaveMore { awaited, .. } => format!(
             "Bring {} back if you can. The wait ends by itself.",
             listed(awaited)
@@ -392,9 +396,6 @@ fn advice(blocker: &Blocker) -> Option<String> {
             "Add a replica, and bring the primary back if it is down.".to_owned()
         }
         Blocker::NoCandidate { .. } => "Fix one of these causes.".to_owned(),
-        Blocker::NoOtherInstance { service, .. } => {
-            format!("`tenure service show {service}` lists the instances.")
-        }
         Blocker::NoSuchNode { .. } => "`tenure node list` shows all nodes.".to_owned(),
         Blocker::NoInstance { node, .. } => {
             format!("Check that the agent on {node} runs, has this service in agent.toml, and shows no error in `tenure status`.")
@@ -434,8 +435,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
             format!("To let the primary move, run `tenure node unpin {node}`.")
         }
         Blocker::Busy { .. } => "Try again when that has ended.".to_owned(),
-        Blocker::FailoverOvertaken
-        | Blocker::SwitchoverOvertaken
+        Blocker::Overtaken
         | Blocker::WentAway { .. }
         | Blocker::NotCommitted { .. } => {
             "Run `tenure status` to see who is primary now.".to_owned()
@@ -478,9 +478,9 @@ pub(super) fn resume(scope: &Subject) -> String {
 fn after_gap(service: &ServiceName, gap: &ProofGap) -> String {
     if let ProofGap::AheadButUnfit { node, why, .. } = gap {
         return if *why == PassedOver::NotNamed {
-            format!("Name {node} instead, and nothing is lost.")
+            format!("Name {node} instead.")
         } else {
-            format!("Fix that, and {node} takes over without a loss.")
+            format!("Fix that, and {node} takes over with its data.")
         };
     }
     if *gap == ProofGap::PrimaryWroteAlone {
@@ -506,8 +506,12 @@ fn after_gap(service: &ServiceName, gap: &ProofGap) -> String {
             replica.node
         );
     }
-    let first = if code == RunbookCode::CopiesRestarted {
-        "Make sure that all instances are running."
+    let first = if matches!(gap, ProofGap::ReturnedEmpty { .. }) {
+        "Check that their disks are mounted, and that each database uses its usual directory."
+    } else if matches!(gap, ProofGap::Restarted { .. }) {
+        "Compare the data of the instances, or set best_survivor=true."
+    } else if code == RunbookCode::CopiesRestarted {
+        "Start the old primary and its agent. Once all members are back, the one with the most data takes over."
     } else if matches!(gap, ProofGap::NoWriteAcks | ProofGap::OnlyPrimaryInSync) {
         "If you can, get the old primary running again, because it may have the latest data."
     } else {
@@ -578,9 +582,23 @@ impl Display for ProofGap {
                 f,
                 "{node} has newer data than {best}, but it cannot become primary, because it {why}."
             ),
+            Self::NotAllBack { missing } if missing.is_empty() => write!(
+                f,
+                "The old primary has restarted, and a member that may have newer data has not answered."
+            ),
+            Self::NotAllBack { missing } => write!(
+                f,
+                "The old primary has restarted, and {}, so it is not known yet which instance has the most data.",
+                unusable(missing)
+            ),
+            Self::ReturnedEmpty { nodes } => write!(
+                f,
+                "{} should have data on disk, but came back empty. That looks like missing disks, and not like a crash.",
+                listed(nodes)
+            ),
             Self::Restarted { best } => write!(
                 f,
-                "{best} has restarted and may have lost its latest writes, so {UNPROVEN}."
+                "{best} seems to have the most data, but a restart may have lost the latest writes, so {UNPROVEN}."
             ),
         }
     }

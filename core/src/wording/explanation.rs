@@ -1,9 +1,7 @@
 //! The sentences of `explain`, of `what-if`, and of the leader's log.
 
 use super::{agreeing, aside, counted, join, listed};
-use crate::decision::{
-    Activity, Fact, Lag, LeaseLimit, Notice, Pledge, Replica, ReplicaState, SwitchoverStep,
-};
+use crate::decision::{Activity, Fact, Lag, Notice, Pledge, Replica, ReplicaState, SwitchoverStep};
 use crate::{Cause, Health, Millis, Presence, PrimaryState};
 use std::fmt::{self, Display, Formatter};
 
@@ -84,17 +82,17 @@ impl Display for Fact {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
-            Self::Policy {
-                loss,
-                write_acks: 0,
-            } => write!(
+            Self::Policy { mode, acks: 0 } if mode.acks() > 0 => write!(
                 f,
-                "the policy is loss={loss}, and writes wait for no replica"
+                "the mode is {mode}, but writes wait for no replica until one has caught up"
             ),
-            Self::Policy { loss, write_acks } => write!(
+            Self::Policy { mode, acks: 0 } => {
+                write!(f, "the mode is {mode}, and writes wait for no replica")
+            }
+            Self::Policy { mode, acks } => write!(
                 f,
-                "the policy is loss={loss}, and {} must acknowledge each write",
-                counted(write_acks, "replica")
+                "the mode is {mode}, and {} must acknowledge each write",
+                counted(acks, "replica")
             ),
             Self::Primary { node, epoch } => {
                 write!(f, "{node} is recorded as the primary in epoch {epoch}")
@@ -170,23 +168,7 @@ impl Display for Fact {
                  {with_leader} if Tenure's leader is lost with it, {exited} if the process exits, and {stuck} if it hangs",
                 if *met { "" } else { "not " }
             ),
-            Self::Lease {
-                node,
-                lease,
-                shortest,
-                limit,
-            } => write!(
-                f,
-                "{node} has a lease of {lease}. It cannot be shorter than {shortest}, because {limit}"
-            ),
-            Self::ServiceLease {
-                node,
-                lease,
-                service,
-            } => write!(
-                f,
-                "{node} has a lease of {lease} for all its services, because the policy of {service} asks for it (lease)"
-            ),
+            Self::Lease { lease } => write!(f, "the policy gives the primary a lease of {lease}"),
         }
     }
 }
@@ -221,25 +203,15 @@ impl Display for Lag {
     }
 }
 
-impl Display for LeaseLimit {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Measuring { left } => write!(
-                f,
-                "the leader is still measuring the node's delays, for another {left}"
-            ),
-            Self::Election { took } => write!(f, "electing a new leader may take {took}"),
-            Self::NodeStalled { took } => write!(
-                f,
-                "a lease renewal once took {took} when the node or its network stalled"
-            ),
-            Self::LeaderStalled { took } => {
-                write!(
-                    f,
-                    "a lease renewal once took {took} when the leader stalled"
-                )
-            }
-        }
+/// What to do about an outage objective that is not met.
+pub(super) fn meeting_objective(service: &impl Display, lease: Option<Millis>) -> String {
+    match lease {
+        Some(Millis(lease)) => format!(
+            "If its machines never stall for half that long, run `tenure service set {service} lease={lease}ms`. \
+             A new leader relies on the shorter lease after the next switchover."
+        ),
+        None => "No lease that outlasts an election of Tenure's leader is short enough, so raise the objective."
+            .to_owned(),
     }
 }
 

@@ -67,6 +67,16 @@ impl Display for Finding {
                  missing, and bring it back.",
                 counted(have, "replica")
             ),
+            Problem::ObjectiveMissed {
+                objective,
+                expected,
+                lease,
+            } => write!(
+                f,
+                "{name} would take no writes for {expected} if its primary's machine were lost, but its outage objective \
+                 is {objective}. {}",
+                super::explanation::meeting_objective(&name, *lease)
+            ),
             Problem::SuccessorLags { node, lag } => write!(
                 f,
                 "A failover of {name} would be slow, because the replica {node} is {lag} behind in applying writes \

@@ -47,6 +47,10 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 
+/// The reason that is shown for the pause of a service that is leaving.
+pub(crate) const LEAVING: &str =
+    "the service is leaving Tenure; run `tenure service leave` to finish that";
+
 /// A reason of a newer server that this build cannot read. Only clients hold one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]

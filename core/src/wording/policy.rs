@@ -1,7 +1,17 @@
 //! The error messages for invalid settings.
 
-use crate::{Period, PolicyError};
+use crate::{ModeError, Period, PolicyError};
 use std::fmt;
+
+impl fmt::Display for ModeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "mode must be strict, synchronous or asynchronous, with an optional number as in strict:2, not {:?}",
+            self.0
+        )
+    }
+}
 
 impl fmt::Display for PolicyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -42,6 +42,13 @@ impl Display for Evidence {
             Self::ProgramFailed { node, note } => {
                 write!(f, "the program on {node} has failed ({note})")
             }
+            Self::NotPromoted { node, lasted, note } => {
+                write!(
+                    f,
+                    "the promotion of {node} kept failing for {lasted}{}",
+                    aside(note)
+                )
+            }
             Self::Resigned { node } => write!(f, "the program on {node} has given up the role"),
             Self::Restarted { service, node } => {
                 write!(f, "the agent of {node} saw that {service} had restarted")
@@ -137,6 +144,7 @@ impl Receipt {
             {
                 return None;
             }
+            _ if account.completeness.ground() == crate::Ground::BestSurvivor => return None,
             _ if account.cause == Cause::AgentLost => {
                 format!(
                     "{what} are lost. The old primary kept running without its agent, so it may take more until it is fenced."
@@ -268,6 +276,19 @@ impl Display for Completeness {
                 f,
                 "Acknowledged writes may be lost, because the new primary is {lacks} bytes (Redis) or transactions (MySQL) \
                  behind the old one's last reported position."
+            ),
+            Self::BestSurvivor {
+                has_all_that_survived: true,
+            } => write!(
+                f,
+                "The restarts may have lost the latest writes, but nothing that survived on any instance was lost."
+            ),
+            Self::BestSurvivor {
+                has_all_that_survived: false,
+            } => write!(
+                f,
+                "All members were back, and the new primary had the most data. Their positions do not show more, \
+                 so it is unknown whether writes were lost."
             ),
             Self::Unknown => write!(
                 f,

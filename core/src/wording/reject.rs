@@ -71,7 +71,6 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::NodeIsHeard => "already has a running agent",
         RejectCode::NotAllowed => "was refused",
         RejectCode::EndpointInUse => "has the endpoint of another instance",
-        RejectCode::StopsWrites => "would stop taking writes",
         RejectCode::Recovering => {
             "is still recovering after a restore, so its state is unknown (see `tenure status`)"
         }
@@ -148,7 +147,6 @@ fn advice(reject: &Reject) -> &'static str {
             "an earlier attempt may have taken effect, so check the state before you try again"
         }
         (RejectCode::CopiesNeeded, _) => "`tenure copies obstacles` lists the items",
-        (RejectCode::StopsWrites, _) => "add replicas first",
         (_, _) => "",
     }
 }
@@ -169,13 +167,11 @@ impl fmt::Display for Detail {
                     "{endpoint} belongs to {owner}. Give each instance the address of its own store"
                 )
             }
-            Self::AcksNeeded { need, have } => {
-                write!(
-                    f,
-                    "each write would have to reach {}, but the service has {have}. Add replicas first",
-                    counted(need, "replica")
-                )
-            }
+            Self::AcksDoNotFit { acks, mode } => write!(
+                f,
+                "the mode {mode} does not allow {} now",
+                counted(acks, "acknowledgement")
+            ),
 
             Self::Lifecycle(now) => write!(f, "it is {now}"),
             Self::Transition { from, to } => {
@@ -239,9 +235,9 @@ impl fmt::Display for Detail {
                 "its counters have reached their limit. Take a backup, and run `tenure restore` to begin a new era"
             ),
             Self::Surveyed(count) => write!(f, "too few instances have answered ({count})"),
-            Self::LossPolicy(loss) => write!(
+            Self::Mode(mode) => write!(
                 f,
-                "the policy is loss={loss}. If the service may lose data, change that with `tenure service set` first"
+                "the mode is {mode}. If the service may lose data, change that with `tenure service set` first"
             ),
             Self::ManualPrimary => write!(
                 f,

@@ -1,11 +1,13 @@
 //! The parts of what the agent knows about one instance.
 
 use super::request::Running;
-use crate::agent::{PersistentService, pledges::Pledges, restart::EarlierRuns};
+use crate::agent::{KnownData, PersistentService, pledges::Pledges};
 use crate::store::{
     Attachable, Observation, Promotion, Proven, ProvenPrimary, StoreReport, WritePause,
 };
-use crate::{Endpoint, Epoch, Member, Moment, NodeId, RebuildAnswer, Returned, Surveyed};
+use crate::{
+    DataId, Endpoint, Epoch, Incarnation, Member, Moment, NodeId, RebuildAnswer, Returned, Surveyed,
+};
 use std::collections::BTreeMap;
 
 /// The report before the first observation, from what an earlier process of the agent has saved.
@@ -14,7 +16,7 @@ pub(super) fn first_report(kept: &PersistentService) -> StoreReport {
         Some(epoch) => Proven::Primary(ProvenPrimary {
             epoch,
             promotion: Promotion::Inherited,
-            acks: kept.ack_settings,
+            acks: kept.acks,
             members: Attachable::NotSet,
             pause: WritePause::No,
         }),
@@ -41,21 +43,29 @@ pub(in crate::agent) struct Seen {
     pub partly_fenced_at: Option<Moment>,
     /// The process that was observed last.
     pub run: u64,
-    /// Whether the instance still has every write that it ever acknowledged.
-    pub data_intact: bool,
-    pub earlier_runs: EarlierRuns,
+    /// Whether the process has restarted since it was last promoted.
+    pub has_restarted: bool,
+    pub data: Option<KnownData>,
+    /// The node's present incarnation.
+    pub incarnation: Incarnation,
 }
 
 impl Seen {
-    pub fn new(kept: &PersistentService) -> Self {
+    pub fn new(kept: &PersistentService, incarnation: Incarnation) -> Self {
         Self {
             at: Moment(0),
             strayed_at: None,
             partly_fenced_at: None,
             run: kept.run,
-            data_intact: kept.data_intact,
-            earlier_runs: EarlierRuns::new(kept.complete_run),
+            has_restarted: kept.has_restarted,
+            data: kept.data,
+            incarnation,
         }
+    }
+
+    /// The identity of the present data. None while it is not decided.
+    pub fn identity(&self) -> Option<DataId> {
+        self.data?.id_in(self.run, self.incarnation)
     }
 }
 
@@ -107,6 +117,8 @@ pub(in crate::agent) struct Work {
     pub running: Option<Running>,
     /// The end of the pause after a failed request.
     pub not_before: Moment,
+    /// Since when the attempts to promote the instance have failed without any progress.
+    pub promotion_fails_since: Option<Moment>,
     /// The end of the pause after a failed fence.
     pub no_fence_before: Moment,
     pub followed_at: Moment,

@@ -6,8 +6,8 @@
 
 use super::Instance;
 use crate::store::{
-    AckSettings, Aspect, Conclusion, FenceKind, Goal, Observed, PrimaryGoal, Proof, Proven,
-    RequestError, StoreRequest,
+    Aspect, Conclusion, FenceKind, Goal, Observed, PrimaryGoal, Proof, Proven, RequestError,
+    StoreRequest,
 };
 use crate::{
     DesiredRole, Directive, Endpoint, Epoch, Health, Millis, Moment, Note, Presence, RebuildAnswer,
@@ -50,18 +50,14 @@ enum Question {
 pub(in crate::agent) fn goal_of(directive: &Directive) -> Option<Goal> {
     match &directive.wanted {
         DesiredRole::Primary {
-            write_acks,
-            strict,
+            acks,
             members,
             detached,
         } => {
             let attached = members.iter().filter(|(node, _)| !detached.contains(node));
             Some(Goal::Primary(PrimaryGoal {
                 epoch: directive.epoch,
-                acks: AckSettings {
-                    write_acks: *write_acks,
-                    strict: *strict,
-                },
+                acks: *acks,
                 members: attached
                     .map(|(node, pledger)| (*node, pledger.instance.clone()))
                     .collect(),
@@ -103,7 +99,7 @@ impl Instance {
             return Some(request);
         }
         let aspect = match goal {
-            Goal::Primary(wanted) => self.as_primary(now, wanted),
+            Goal::Primary(wanted) => self.as_primary(now, directive, wanted),
             // The repairs of a stopped store see its goal. Nothing can be proven of it before it
             // runs.
             _ if self.report.seen.presence != Presence::Running => return None,
@@ -168,24 +164,31 @@ impl Instance {
         since.is_some_and(|at| now.since(at) >= HARDEN_AFTER)
     }
 
-    fn as_primary(&self, now: Moment, goal: &PrimaryGoal) -> Option<Aspect> {
+    /// P3: a primary answers a survey only once its whole goal is proven, because the answer is a
+    /// barrier.
+    fn as_primary(&self, now: Moment, directive: &Directive, goal: &PrimaryGoal) -> Option<Aspect> {
         let proven = self.report.proven.primary_in(goal.epoch);
         let aspect = match proven.filter(|_| self.writes_in == Some(goal.epoch)) {
-            Some(proven) => proven.difference(goal, now)?,
+            Some(proven) => {
+                let barrier = self
+                    .may_answer_survey(directive)
+                    .then_some(Aspect::Position);
+                proven.difference(goal, now).or(barrier)?
+            }
             None => Aspect::Role,
         };
         (aspect != Aspect::Role || self.may_promote(now)).then_some(aspect)
     }
 
     /// Promise 1: the agent promotes only with a running lease, a running process, and no open
-    /// pledge to another primary. Promise 3: it does not promote a restarted process that may have
-    /// lost writes.
+    /// pledge to another primary. Promise 3: it promotes only the data that the log names.
     fn may_promote(&self, now: Moment) -> bool {
         now < self.lease.until
             && now >= self.pledge.until
             && self.report.seen.presence == Presence::Running
             && self.report.seen.health != Health::Starting
-            && !self.has_lost_acked_data()
+            && !self.has_restarted_as_primary()
+            && self.has_chosen_data()
     }
 
     fn is_unlinked_for_long(&self, now: Moment) -> bool {
@@ -236,7 +239,7 @@ impl Instance {
         self.work.running.as_ref().map(|running| &running.request)
     }
 
-    pub(super) fn is_fencing(&self) -> bool {
+    pub(in crate::agent) fn is_fencing(&self) -> bool {
         self.running().is_some_and(StoreRequest::is_fence)
     }
 
@@ -257,16 +260,21 @@ impl Instance {
         match &request {
             StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
                 (Goal::Primary(goal), Aspect::Role) => {
+                    assert!(
+                        now < self.lease.until && now >= self.pledge.until,
+                        "P1: a promotion needs a lease, and must break no pledge"
+                    );
+                    assert!(
+                        self.has_chosen_data(),
+                        "P5: only the chosen data are promoted"
+                    );
                     self.writes_in = Some(goal.epoch);
                     self.wrote_in = Some(goal.epoch);
-                    // From now on, the new primary's data are the reference. So the instance lacks
-                    // nothing.
-                    self.seen.data_intact = true;
-                    self.seen.earlier_runs.complete_run = self.seen.run;
+                    self.seen.has_restarted = false;
                 }
-                (Goal::Primary(_), _) => {}
+                (Goal::Primary(_), Aspect::Pause | Aspect::Members) => {}
                 (Goal::Replica { .. }, Aspect::Role) => self.work.followed_at = now,
-                (Goal::Replica { .. } | Goal::Idle, _) => {
+                (Goal::Primary(_) | Goal::Replica { .. } | Goal::Idle, _) => {
                     question = directive
                         .and_then(|directive| directive.survey)
                         .map(|id| Question::Survey { id });
@@ -309,6 +317,15 @@ impl Instance {
             &running,
             conclusion.outcome.as_ref().map_err(RequestError::why),
         );
+        if running.request.promotion().is_some() {
+            let fails = match &conclusion.outcome {
+                Ok(_) => false,
+                Err(RequestError::NotYet(_)) => self.report.seen.health == Health::Failing,
+                Err(RequestError::Refused(_) | RequestError::Unknown(_)) => true,
+            };
+            let since = self.work.promotion_fails_since.unwrap_or(now);
+            self.work.promotion_fails_since = fails.then_some(since);
+        }
         match conclusion.outcome {
             Ok(proof) => self.take_proof(running, proof, next),
             Err(_) => self.failed(now, &running.request),

@@ -119,7 +119,7 @@ impl Cluster {
         let known = self.members.member(node.member());
         // After the join, the leader treats every process of the old incarnation as stopped. So the
         // old lease must have expired, and it may be longer than the node's present one.
-        let longest = ctx.with_drift(ctx.automation().longest_lease());
+        let longest = ctx.with_drift(ctx.state.longest_lease_on(node.id));
         let has_expired =
             self.lease.is_overdue(ctx, node.id, known) && self.lease.silence(ctx, known) >= longest;
         let is_over = has_expired || known.is_some_and(|known| known.has_ended());

@@ -13,7 +13,7 @@
 //! A new leader knows nothing about earlier grants, but it can tell when they must have ended. Its
 //! voters report when they last heard a leader (`server/src/raft/leaderless.rs`), and the inherited
 //! leases count from the latest of these moments, or from the election if a voter cannot tell. They
-//! last for the Raft lease, plus the longest lease and the clock drift. The assigned primary may
+//! last for the Raft lease, plus the service's `lease_limit` and the clock drift. The assigned primary may
 //! hold such a lease, and so may any other member unless a receipt proves that the previous primary
 //! was fenced (`service/leases.rs`). In addition, no member is declared dead until the leader has
 //! listened for heartbeats for a whole lease.
@@ -21,8 +21,7 @@
 //! If the new leader takes over within 1 s of that moment, two rules shorten the wait for a primary
 //! that was lost together with the old leader:
 //!
-//! - If the service has an outage objective, the primary's own lease counts instead of the longest
-//!   one (`service/lease_limit.rs`).
+//! - If the service has set a shorter lease than the cluster's, its own lease counts.
 //! - If the leader has never heard the primary, and the replicas cannot reach it either, half a
 //!   lease of listening is enough. The inherited lease must still have expired.
 //!
@@ -34,7 +33,7 @@
 
 use super::members::MemberState;
 use crate::controller::Context;
-use crate::{Millis, Moment, NodeId, ServerId, lease};
+use crate::{LeaseLimit, Millis, Moment, NodeId, ServerId, lease};
 use std::collections::BTreeMap;
 
 /// A leader that handled no input for this long counts itself as stalled.
@@ -177,17 +176,19 @@ impl LeaderLease {
         relays.saturating_mul(2) > ctx.voters.len()
     }
 
-    /// Until when an earlier leader's leases may run. `limit` is the longest of them, if the log
-    /// records that.
+    /// Until when an earlier leader's leases may run. `limit` is that of the service's
+    /// assignment.
     ///
     /// That leader may have granted leases for one Raft lease after its last quorum, and one server
     /// of that quorum has voted for this leader. Members count a lease from when they sent the
     /// heartbeat, so theirs ends earlier.
-    pub fn inherited_until(&self, ctx: Context<'_>, limit: Option<Millis>) -> Moment {
+    pub fn inherited_until(&self, ctx: Context<'_>, limit: LeaseLimit) -> Moment {
         let automation = ctx.automation();
         // Servers that have just started may have an old log, with a limit that was raised since.
-        let limit = limit.filter(|_| self.has_followed_closely());
-        let longest = limit.unwrap_or(automation.longest_lease());
+        let longest = match self.has_followed_closely() {
+            true => limit.longest(automation.longest_lease()),
+            false => limit.own.max(automation.longest_lease()),
+        };
         let lease = ctx.server.raft_lease.plus(longest);
         lease::granter_until(self.leaderless_since, lease, automation.drift_permille)
     }

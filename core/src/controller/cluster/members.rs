@@ -1,7 +1,7 @@
 //! What the leader knows about each member. This is the leader's own view, and is never replicated.
 
 use super::detour::Detour;
-use super::fit::{self, Renewals};
+use super::round_trip::RoundTrip;
 use crate::controller::Context;
 use crate::{
     Heartbeat, InstanceStatus, Member, Millis, Moment, NodeId, Presence, PrimaryState, ServerId,
@@ -51,11 +51,9 @@ pub(in crate::controller) struct MemberState {
     /// A session with a smaller number than the known one, and a grant sent to it. The leader
     /// accepts that session only after it confirms the grant.
     asked: Option<(u64, (u64, u64))>,
-    pub renewals: Renewals,
-    /// The member's lease, if an outage objective shortens it. It changes only at a heartbeat.
-    pub fitted: Option<Millis>,
-    /// The longest lease that a service on the node asks for, or 0. It changes only at a heartbeat.
-    pub service_lease: Millis,
+    pub round_trip: RoundTrip,
+    /// [`Context::intervals`] at the latest heartbeat, if the member could hold a primary then.
+    pub own_intervals: Option<(Millis, Millis)>,
     /// Whether the member could hold a primary at its latest heartbeat.
     pub is_fast: bool,
 }
@@ -79,7 +77,7 @@ impl Track {
         // runs.
         let unseen = status.presence == Presence::Unknown && status.report.health.serves();
         let runs = status.presence == Presence::Running || unseen;
-        let is_same_run = |earlier: &InstanceStatus| status.data_intact || !earlier.data_intact;
+        let is_same_run = |earlier: &InstanceStatus| status.data == earlier.data;
         let running_since = before.filter(|(earlier, _)| is_same_run(earlier));
         let running_since = running_since.and_then(|(_, track)| track.running_since);
         let unmoved =
@@ -96,6 +94,7 @@ impl Track {
                     && earlier.report.role == status.report.role
                     && earlier.primary_state == status.primary_state
                     && earlier.permits == status.permits
+                    && earlier.data == status.data
             }),
         }
     }
@@ -106,7 +105,6 @@ fn works(status: &InstanceStatus) -> bool {
     (status.linked || matches!(status.primary_state, PrimaryState::Primary(_)))
         && status.presence == Presence::Running
         && status.report.health.serves()
-        && status.data_intact
         && status.stalled == Millis(0)
         && status.surveyed.is_none()
         && status.sees_primary.is_none()
@@ -188,12 +186,8 @@ impl Members {
             Track::next(before, status, now)
         };
         let tracks = beat.statuses.iter().map(track).collect();
-        let mut renewals = known
-            .as_ref()
-            .map_or(Renewals::new(now), |known| known.renewals);
-        if succeeded == Some(now) {
-            renewals.interrupt();
-        }
+        let round_trip = known.as_ref().map(|known| known.round_trip);
+        let round_trip = round_trip.unwrap_or_default();
         let earlier = known
             .as_deref_mut()
             .map(|known| mem::take(&mut known.detour));
@@ -216,9 +210,8 @@ impl Members {
             other,
             doubled_at,
             asked: None,
-            renewals,
-            fitted: None,
-            service_lease: Millis(0),
+            round_trip,
+            own_intervals: None,
             is_fast: true,
         };
         self.by_node.insert(member.node, next);
@@ -395,19 +388,18 @@ impl MemberState {
         self.silent(ctx.now) < ctx.with_drift(self.intervals(ctx).0)
     }
 
-    /// The lease and the heartbeat interval that the member has while it can hold a primary.
+    /// The longest lease and the heartbeat interval that the member has while it can hold a primary.
     pub fn intervals(&self, ctx: Context<'_>) -> (Millis, Millis) {
-        let (lease, heartbeat) = fit::intervals(ctx, self.fitted);
-        (lease.max(self.service_lease), heartbeat)
+        self.own_intervals.unwrap_or_else(|| ctx.tempo(true))
     }
 
-    /// The member's lease as if no outage objective shortened it, with the clock drift added.
-    pub fn unfitted_lease(&self, ctx: Context<'_>) -> Millis {
-        ctx.primary_lease().max(ctx.with_drift(self.service_lease))
-    }
-
+    /// Half of the shortest lease on the node. A service that shortens it has ten heartbeats in it.
     pub fn half_lease(&self, ctx: Context<'_>) -> Millis {
-        Millis(self.intervals(ctx).0.0 / 2)
+        let (lease, heartbeat) = ctx.tempo(true);
+        match self.intervals(ctx).1 {
+            own if own < heartbeat => Millis(own.0.saturating_mul(5)),
+            _ => Millis(lease.0 / 2),
+        }
     }
 
     /// Whether the member's heartbeats and grants have arrived without a long gap for half a lease.
@@ -419,7 +411,7 @@ impl MemberState {
     /// Whether the leader's grants use up most of their lease on the way to the member.
     pub fn gets_grants_late(&self, ctx: Context<'_>) -> bool {
         let (_, heartbeat) = self.intervals(ctx);
-        self.renewals.round_trip(ctx.now).minus(heartbeat) > self.half_lease(ctx)
+        self.round_trip.at(ctx.now).minus(heartbeat) > self.half_lease(ctx)
     }
 
     /// Whether a member that can hold a primary has missed three heartbeats.

@@ -4,14 +4,13 @@
 mod detour;
 mod dismissal;
 mod eligibility;
-mod fit;
 mod hearing;
 mod leader_lease;
 mod members;
 mod old_agents;
+mod round_trip;
 mod witnesses;
 
-pub(super) use fit::TAKEOVER;
 pub use hearing::Hearing;
 pub(super) use members::{MemberState, Taken};
 pub(super) use witnesses::AgentEvidence;
@@ -119,9 +118,8 @@ impl Cluster {
             known.is_fast = is_fast;
             if is_fast {
                 self.fast.insert(member.node);
-                known.renewals.heard(ctx, known.beat.heard, deaf);
-                known.fitted = known.renewals.fit(ctx, member.node);
-                known.service_lease = ctx.service_lease(member.node);
+                known.round_trip.heard(ctx.now, known.beat.heard);
+                known.own_intervals = Some(ctx.intervals(member.node));
                 // After a restart of the servers, a first heartbeat ends a silence too. A member
                 // that gets no grants cannot be asked about a primary, so it is no better witness
                 // than a silent one.
@@ -130,7 +128,7 @@ impl Cluster {
                 }
             } else {
                 self.fast.remove(&member.node);
-                known.renewals = fit::Renewals::new(ctx.now);
+                known.round_trip = round_trip::RoundTrip::default();
             }
         }
         taken
@@ -186,33 +184,6 @@ impl Cluster {
                 .entry(name.clone())
                 .or_insert((assignment.epoch, ctx.now));
         }
-    }
-
-    /// The longest pledge that a node may give: the longest lease of any node with which it shares
-    /// a service.
-    ///
-    /// A primary asks for pledges as long as its own lease, which another service on its node may
-    /// have lengthened.
-    pub fn pledge_max(&self, ctx: Context<'_>, node: NodeId) -> Millis {
-        let automation = ctx.automation();
-        // Most clusters have no longer lease, and the search visits every instance of the node's
-        // services.
-        if automation.longest_lease() == automation.fast_lease {
-            return automation.fast_lease;
-        }
-        let services = ctx.state.services_on(node);
-        let with_primary = services.filter(|name| ctx.state.assignment(name).is_some());
-        let instances = with_primary.flat_map(|name| ctx.state.instances(name));
-        let nodes: BTreeSet<NodeId> = instances.map(|instance| instance.node).collect();
-        // A member's own figure is the lease that it was granted last, and needs no search of its
-        // services.
-        let leases = nodes
-            .into_iter()
-            .map(|other| match self.members.get(other) {
-                Some(known) => known.service_lease,
-                None => ctx.service_lease(other),
-            });
-        leases.fold(automation.fast_lease, Ord::max)
     }
 
     /// The members that can hold a primary and have missed three heartbeats.

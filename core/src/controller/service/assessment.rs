@@ -4,12 +4,13 @@
 //!
 //! | Cause | Evidence | The leader acts |
 //! |---|---|---|
-//! | exited | The agent saw the process exit, or a restarted process may lack acknowledged writes. | at once |
+//! | exited | The agent saw the process exit, or the data have a new identity. | at once |
 //! | node lost | Neither the leader nor a majority of the servers receives heartbeats, and the instance responds to no replica. | when the lease has expired (1 s) |
 //! | agent lost | The heartbeats have stopped in the same way, but the instance still responds to a replica. | after `agent_grace` (10 s) |
 //! | stuck | A real write makes no progress for 2 s, and no replica advances. | by switchover, or by failover if that fails |
+//! | stuck | The promotion has kept failing for 2 s. | after these 2 s |
 //! | stuck | Grants reach the agent, but its instance has not served for 2 s. | after these 2 s |
-//! | cut off | Writes fail because too few replicas keep up, while `write_acks` replicas reach a successor that would lose nothing. | after 2 s, or after `agent_grace` if the replicas still reach the primary |
+//! | cut off | Writes fail because too few replicas keep up, while `acks` replicas reach a successor that would lose nothing. | after 2 s, or after `agent_grace` if the replicas still reach the primary |
 //! | one-way partition | Heartbeats arrive, but no grant reaches the agent, so it has fenced its instance. | after one lease |
 //! | drain | The node is draining, is in maintenance, or is about to stop (`start.rs`). | by switchover |
 //!
@@ -21,12 +22,11 @@
 
 use super::cut_off::CutOff;
 use super::failed::Failed;
-use super::{View, candidates, observed::Observed, restarted::Restarted};
+use super::{View, observed::Observed};
 use crate::controller::cluster::MemberState;
 use crate::decision::{Blocker, Evidence};
 use crate::{
-    Cause, Completeness, Epoch, FenceProof, Health, InstanceStatus, LossPolicy, Member, Millis,
-    Moment, Phase, Position, Presence, PrimaryState,
+    Cause, FenceProof, Health, InstanceStatus, Member, Millis, Moment, Presence, PrimaryState,
 };
 
 /// The leader's judgement on a primary.
@@ -49,14 +49,14 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed, cut_off: CutOff) -> As
     if let Some(assessment) = rebooted(view, observed, primary) {
         return assessment;
     }
-    let Some(known) = view.primary().filter(|known| known.is_heard(view.ctx)) else {
+    let Some(known) = view.primary().filter(|known| view.is_heard(known)) else {
         return ended(view, primary).unwrap_or_else(|| silent(view, observed, primary));
     };
     let Some(status) = known.status(view.name) else {
         let (service, node) = (view.name.clone(), view.ctx.name_of(primary.node));
         return Assessment::Watching(Blocker::NotReported { service, node });
     };
-    exited(view, observed, known, status)
+    exited(view, known, status)
         .or_else(|| stuck(view, observed, primary, status))
         .or_else(|| cut_off.judge(view).map(Assessment::Failed))
         .or_else(|| Some(idle(view, observed.idle_since?, known, status)))
@@ -91,12 +91,7 @@ fn rebooted(view: &View<'_>, observed: &Observed, primary: Member) -> Option<Ass
 }
 
 /// The primary's agent reports that the process has exited, or was restarted.
-fn exited(
-    view: &View<'_>,
-    observed: &Observed,
-    known: &MemberState,
-    status: &InstanceStatus,
-) -> Option<Assessment> {
+fn exited(view: &View<'_>, known: &MemberState, status: &InstanceStatus) -> Option<Assessment> {
     if status.primary_state.writes_in().is_some() {
         return None;
     }
@@ -118,7 +113,7 @@ fn exited(
         // The agent has not heard yet that its restarted instance goes on in a new epoch.
         Presence::Exited if status.primary_state.epoch() < view.assignment.epoch => return None,
         Presence::Exited => Evidence::Restarted { service, node },
-        Presence::Running if lost_acked_data(view, observed, status) => {
+        Presence::Running if view.has_primary_lost_data() => {
             Evidence::MayLackWrites { service, node }
         }
         Presence::Running | Presence::Unknown => return None,
@@ -160,15 +155,22 @@ fn stuck(
         return None;
     }
     let micros = status.stalled.0.saturating_mul(1_000);
+    let (node, note) = (view.ctx.name_of(primary.node), status.report.note.clone());
+    let evidence = match status.stalled {
+        lasted if super::change::open_receipt(view).is_some() && !view.is_confirmed() => {
+            Evidence::NotPromoted { node, lasted, note }
+        }
+        stalled => Evidence::Stalled {
+            node,
+            stalled,
+            note,
+        },
+    };
     Some(Assessment::Failed(Failed {
         cause: Cause::Stuck,
         base: Moment(view.now.0.saturating_sub(micros)),
         fence: None,
-        evidence: vec![Evidence::Stalled {
-            node: view.ctx.name_of(primary.node),
-            stalled: status.stalled,
-            note: status.report.note.clone(),
-        }],
+        evidence: vec![evidence],
     }))
 }
 
@@ -182,7 +184,7 @@ fn idle(
 ) -> Assessment {
     let node = view.ctx.name_of(known.member.node);
     let idle = view.now.since(since);
-    let lease = known.unfitted_lease(view.ctx);
+    let lease = view.patience();
     let (cause, time_limit) = if view.now.since(known.hears_at) >= lease {
         (Cause::OneWayPartition, lease)
     } else if status.presence == Presence::Running && status.report.health == Health::Starting {
@@ -333,111 +335,9 @@ fn is_silent_alone(view: &View<'_>) -> bool {
 /// would add the election to the outage, so half of it is enough if the primary does not answer its
 /// replicas either.
 fn is_lost_with_leader(view: &View<'_>, silent: Millis) -> bool {
-    let lease = view.assignment.lease_limit.unwrap_or(view.primary_lease());
+    let lease = view.primary_lease();
     let is_missed = view.reaching_primary().is_empty() && !view.missing_primary().is_empty();
     view.primary().is_none()
         && view.cluster.lease.has_followed_closely()
         && (silent >= lease || (is_missed && silent.plus(silent) >= lease))
-}
-
-/// Whether a restarted primary may lack acknowledged writes. If it was chosen because it held all
-/// of them, the restart may have lost some. Where the policy allows loss, a candidate with more
-/// data also shows this.
-fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus) -> bool {
-    let allows_loss = view.policy.loss != LossPolicy::Never;
-    // A primary that has reported no position yet was chosen as it is, perhaps by an operator.
-    let has_less = || {
-        let reported = candidates::primary_position(view, observed);
-        reported.is_some_and(|position| position.history().is_some())
-            && candidates::others_have_more(view, observed)
-    };
-    let has_lost = || has_served(view) || lacks_chosen_data(view, status) || has_less();
-    !status.data_intact
-        && !is_as_chosen(view, status)
-        && (was_complete(view) || (allows_loss && has_lost()))
-}
-
-/// Whether the primary was chosen after a restart that had lost nothing, has those data, and has
-/// not been promoted yet. Its agent reports an exit if it has been.
-fn is_as_chosen(view: &View<'_>, status: &InstanceStatus) -> bool {
-    let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
-    status.before_restart != Position::Unknown
-        && !has_served(view)
-        && receipt.is_some_and(|receipt| status.report.position.covers(receipt.chosen_at()))
-}
-
-/// Whether the primary may lack the data with which it was chosen. Its receipt bounds the loss by
-/// those data, so the receipt would understate the loss (promise 4).
-fn lacks_chosen_data(view: &View<'_>, status: &InstanceStatus) -> bool {
-    let Some(receipt) = view.ctx.state.receipt(view.name, view.assignment.epoch) else {
-        return false;
-    };
-    let mut considered = receipt.account.considered.iter();
-    let chosen = considered.find(|row| row.node == receipt.to.node);
-    chosen.is_some_and(|chosen| {
-        chosen.position.history().is_some() && !status.report.position.covers(&chosen.position)
-    })
-}
-
-/// Whether a restarted primary must not resume its role in this epoch. To follow it, its replicas
-/// would discard the writes that it lost, and no receipt would say so.
-pub(super) fn must_not_resume(view: &View<'_>, observed: &Observed) -> bool {
-    let idle = view
-        .primary_status()
-        .filter(|status| status.primary_state.writes_in().is_none());
-    idle.is_some_and(|status| lost_acked_data(view, observed, status))
-}
-
-/// A restarted primary that may go on in a new epoch: the policy allows loss, and no candidate has
-/// more.
-pub(super) fn may_go_on<'a>(view: &View<'a>, observed: &Observed) -> Option<Restarted<'a>> {
-    let restarted = Restarted::of(view).filter(|_| view.primary().is_some())?;
-    let status = restarted.status;
-    if view.policy.stateless {
-        // Each further epoch would be in vain for an agent that does not hear of this one.
-        let has_served = status.presence == Presence::Exited
-            && status.primary_state.epoch() == view.assignment.epoch;
-        return has_served.then_some(restarted);
-    }
-    let allows_loss = view.policy.loss != LossPolicy::Never;
-    (allows_loss && !candidates::others_have_more(view, observed)).then_some(restarted)
-}
-
-/// How much a restarted primary lacks of its last report. None if that is unknown.
-pub(super) fn lacks_after_restart(
-    view: &View<'_>,
-    observed: &Observed,
-    status: &InstanceStatus,
-) -> Option<u64> {
-    let before = observed.primary_position(view);
-    let now = view.position(&status.report.position).seen_from(before);
-    now.lacks_of(before)
-        .filter(|_| observed.is_position_current(view))
-}
-
-/// Whether the primary has taken writes in this epoch, as far as the log knows.
-fn has_served(view: &View<'_>) -> bool {
-    match view.ctx.state.receipt(view.name, view.assignment.epoch) {
-        Some(receipt) => receipt.account.timeline.contains_key(&Phase::Confirmed),
-        None if view.assignment.epoch == Epoch(1) => !view.is_only_named(),
-        // An operator has named it by hand. Only a primary that serves brings replicas into sync.
-        None => {
-            view.assignment.in_sync.len() > 1 || view.ctx.state.has_confirmed_primary(view.name)
-        }
-    }
-}
-
-/// Whether the primary was chosen because it held every acknowledged write.
-fn was_complete(view: &View<'_>) -> bool {
-    let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
-    receipt.map_or(
-        view.has_lost_receipt() && !view.policy.stateless,
-        |receipt| match receipt.account.completeness {
-            Completeness::Equal | Completeness::Proven { .. } | Completeness::Kept => true,
-            Completeness::First
-            | Completeness::Bounded { .. }
-            | Completeness::Unknown
-            | Completeness::Stateless => false,
-        },
-    )
 }

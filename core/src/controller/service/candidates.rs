@@ -1,25 +1,12 @@
 //! The candidates for a service's primary, and why an instance may not take over.
-//!
-//! If the policy allows loss, four rules keep an instance with less data from taking over too
-//! early:
-//!
-//! - Before the leader promotes an instance that has restarted or was not in sync, it waits for the
-//!   instances that were in sync (`none_awaited`).
-//! - It waits up to 3 s for an in-sync replica whose answer to the survey is late.
-//! - A stuck primary is given the time `agent_grace` before a stale replica replaces it.
-//! - A primary whose store has restarted keeps its role unless a replica has more data.
 
-use super::{View, observed::Observed, replicas};
+use super::{View, flapping, observed::Observed, replicas};
 use crate::decision::{Blocker, Excluded, PassedOver};
-use crate::planner::failover::{Candidate, FailoverInput, another_has_more};
+use crate::planner::failover::{Candidate, FailoverInput};
 use crate::{
-    AckControl, Health, InstanceRole, InstanceStatus, Member, Millis, Moment, NodeId, NodeRecord,
-    PinKind, Position, Presence, Scope, limits::CONSIDERED_MAX,
+    AckControl, InstanceRole, Member, NodeId, NodeRecord, Permission, PinKind, Position, Presence,
+    Scope,
 };
-
-/// How long an instance that was dropped waits for an in-sync one whose agent is back, but whose
-/// port is still closed. MySQL opens its port only after its crash recovery.
-const CRASH_RECOVERY_MAX: Millis = Millis(300_000);
 
 /// Who wants the change of primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,12 +32,7 @@ pub(super) fn input<'a>(
     survey_id: Option<u64>,
     initiator: Initiator,
 ) -> FailoverInput<'a> {
-    let one = |node| {
-        let mut candidate = candidate(view, node, survey_id, initiator)?;
-        candidate.data_intact &= !observed.restarted.contains_key(&node);
-        candidate.data_intact |= view.policy.stateless || has_lost_nothing(view, &candidate);
-        Some(candidate)
-    };
+    let one = |node| candidate(view, node, survey_id, initiator);
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
     FailoverInput {
         assignment: view.assignment,
@@ -65,103 +47,10 @@ pub(super) fn input<'a>(
             .unwrap_or_default(),
         avoid: None,
         only: None,
-        lossless: false,
-        candidates: view.others().filter_map(one).collect(),
+        intended: None,
+        permission: view.policy.mode.permission(),
+        candidates: view.candidates().filter_map(one).collect(),
     }
-}
-
-/// Whether a restarted candidate has all that its earlier processes have acknowledged.
-fn has_lost_nothing(view: &View<'_>, candidate: &Candidate) -> bool {
-    match view
-        .status(candidate.node)
-        .map(|status| &status.before_restart)
-    {
-        None | Some(Position::Unknown) => false,
-        // An instance that is in sync also stands for the writes from before its membership.
-        Some(Position::Empty) => view.assignment.syncing.contains(&candidate.node),
-        Some(earlier @ Position::Known { .. }) => candidate.position.covers(earlier),
-    }
-}
-
-/// Whether a candidate is expected to have more data than the restarted primary.
-pub(super) fn others_have_more(view: &View<'_>, observed: &Observed) -> bool {
-    let Some(primary) = view.primary_node() else {
-        return false;
-    };
-    let mut input = from_heartbeats(view, observed);
-    input
-        .candidates
-        .extend(candidate(view, primary, None, Initiator::Leader));
-    another_has_more(&input, primary)
-}
-
-/// Blocks an automatic failover that loses writes, while an instance with more data may be about to
-/// return.
-///
-/// After a power cut, the machines come back one by one. The first may have the oldest data, and
-/// its promotion would overwrite the others. So the leader waits for the instances that were in
-/// sync: as long as they load their data, and otherwise for the agent's grace. `down_since` is the
-/// old primary's last sign of life.
-pub(super) fn none_awaited(
-    view: &View<'_>,
-    best: NodeId,
-    survey_id: Option<u64>,
-    down_since: Moment,
-) -> Result<(), Blocker> {
-    let in_sync = &view.assignment.in_sync;
-    if is_current(view, best) {
-        return Ok(());
-    }
-    let grace = view.ctx.automation().agent_grace;
-    let has_started_within = |node, span| {
-        let since = view
-            .heard(node)
-            .and_then(|known| known.running_since(view.name));
-        since.is_some_and(|since| view.now.since(since) < span)
-    };
-    let is_stale = !in_sync.contains(&best) && !view.assignment.syncing.contains(&best);
-    let is_awaited = |node: &NodeId| {
-        let status = view.status(*node).filter(|status| status.has_process());
-        let is_surveyed = survey_id.is_some() && view.others().any(|other| other == *node);
-        let has_answered = !is_surveyed
-            || candidate(view, *node, survey_id, Initiator::Leader)
-                .is_some_and(|candidate| candidate.answered);
-        match status.map(|status| status.report.health) {
-            Some(Health::Starting) => true,
-            Some(health) if health.serves() && has_answered => false,
-            Some(health) if health.serves() && view.now.since(down_since) < grace => true,
-            None if is_stale && view.status(*node).is_some() => {
-                has_started_within(best, CRASH_RECOVERY_MAX)
-            }
-            Some(_) | None => has_started_within(best, grace) || has_started_within(*node, grace),
-        }
-    };
-    let awaited = in_sync.iter().copied().filter(|node| *node != best);
-    let awaited = view.names(awaited.filter(is_awaited).take(CONSIDERED_MAX));
-    if awaited.is_empty() {
-        return Ok(());
-    }
-    Err(Blocker::MayHaveMore {
-        service: view.name.clone(),
-        best: view.ctx.name_of(best),
-        awaited,
-    })
-}
-
-/// The reason not to replace `primary` by `best` yet.
-pub(super) fn primary_may_have_more(view: &View<'_>, primary: NodeId, best: NodeId) -> Blocker {
-    Blocker::MayHaveMore {
-        service: view.name.clone(),
-        best: view.ctx.name_of(best),
-        awaited: vec![view.ctx.name_of(primary)],
-    }
-}
-
-/// Whether an instance is in sync, and has not restarted since. Any other may lack any number of
-/// writes.
-pub(super) fn is_current(view: &View<'_>, node: NodeId) -> bool {
-    view.assignment.in_sync.contains(&node)
-        && view.status(node).is_some_and(|status| status.data_intact)
 }
 
 /// The primary's latest position, by this leader's memory or else by the log.
@@ -218,9 +107,12 @@ pub(super) fn for_switchover(
     }
     let best = fit.iter().min().and_then(|(.., node)| view.heard(*node));
     best.map(|known| known.member).ok_or_else(|| match named {
-        Some(node) => Blocker::NoOtherInstance {
-            service: view.name.clone(),
+        Some(node) if view.primary_node() == Some(node) => Blocker::AlreadyPrimary {
             node: view.ctx.name_of(node),
+        },
+        Some(node) => Blocker::NoInstance {
+            service: view.name.clone(),
+            node: view.ctx.state.named(node),
         },
         None => Blocker::NoCandidate { excluded },
     })
@@ -242,6 +134,9 @@ fn candidate(
     };
     let facts = status.map(|status| &status.report.facts);
     let version = facts.and_then(|facts| facts.version.as_ref());
+    let barred = forbidden(view, record, initiator).or_else(|| replicas::opt_out(view, node));
+    let goes_on = view.primary_node() == Some(node)
+        && (!view.policy.stateless || view.assignment.primary == Some(record.member()));
     Some(Candidate {
         node,
         name: record.name.clone(),
@@ -251,17 +146,20 @@ fn candidate(
             .map(|version| release(version.as_str()))
             .unwrap_or_default(),
         load: facts.and_then(|facts| facts.load).unwrap_or(0),
-        leaves: view.is_leaving(node),
+        leaves: view.is_leaving(node) || (goes_on && barred.is_some()),
         lags: facts.is_some_and(|facts| facts.lags),
         position: view
             .position(reported.unwrap_or(&Position::Unknown))
             .clone(),
         test_write: facts.and_then(|facts| facts.test_write),
         answered: reported.is_some() && !pledged,
-        data_intact: status.is_some_and(|status| status.data_intact),
-        unfit: forbidden(view, record, initiator)
-            .or_else(|| replicas::opt_out(view, node))
-            .or_else(|| unable(status, pledged)),
+        data: view.data(node),
+        is_volatile: facts.is_some_and(|facts| facts.is_volatile),
+        failed_in: flapping::failed_in(view, node),
+        // An operator's settings keep a node from getting the role, but not from going on with it.
+        unfit: barred
+            .filter(|_| !goes_on)
+            .or_else(|| unable(view, node, pledged)),
     })
 }
 
@@ -293,11 +191,11 @@ pub(super) fn with_interim<'a>(view: &View<'_>, mut input: FailoverInput<'a>) ->
         if has_opted_out
             && replicas::ack_control(view, candidate.node) == Some(AckControl::RefusesWrites)
         {
-            candidate.unfit = unable(view.status(candidate.node), !candidate.answered);
+            candidate.unfit = unable(view, candidate.node, !candidate.answered);
         }
     }
     FailoverInput {
-        lossless: true,
+        permission: Permission::None,
         ..input
     }
 }
@@ -316,21 +214,25 @@ fn forbidden(view: &View<'_>, node: &NodeRecord, initiator: Initiator) -> Option
 }
 
 /// Why an instance cannot become primary, by its agent's report.
-fn unable(status: Option<&InstanceStatus>, pledged: bool) -> Option<PassedOver> {
-    let Some(status) = status else {
+fn unable(view: &View<'_>, node: NodeId, pledged: bool) -> Option<PassedOver> {
+    let Some(status) = view.status(node) else {
         return Some(PassedOver::Silent);
     };
     if pledged {
         return Some(PassedOver::Pledged);
     }
-    if status.report.facts.never_primary && status.report.facts.opt_out.is_none() {
+    // No replica could ever catch up with an instance that has written alone.
+    let facts = &status.report.facts;
+    if facts.wrote_alone || (facts.never_primary && facts.opt_out.is_none()) {
         return Some(PassedOver::SuspectData);
     }
     let health = status.report.health;
     match status.presence {
-        Presence::Exited => Some(PassedOver::Exited),
+        Presence::Exited if view.restarted_primary() != Some(node) => Some(PassedOver::Exited),
         Presence::Unknown => Some(PassedOver::Unobservable),
-        Presence::Running => (!health.serves()).then_some(PassedOver::Unhealthy { health }),
+        Presence::Running | Presence::Exited => {
+            (!health.serves()).then_some(PassedOver::Unhealthy { health })
+        }
     }
 }
 

@@ -5,9 +5,11 @@ use super::proposal::OpenProposal;
 use super::{RETRY_AFTER, View};
 use crate::controller::Moved;
 use crate::controller::effects::{Effects, Proposal};
+use crate::status::count;
 use crate::{
-    Account, Cause, Command, Completeness, Considered, Epoch, FenceProof, Member, Millis, Moment,
-    NodeId, Note, Phase, Position, ProgramLease, Receipt, Timeline, decision::Evidence,
+    Account, Cause, Command, Completeness, Considered, Epoch, FenceProof, Identity, Member,
+    Membership, Millis, Moment, NodeId, Note, Phase, Position, ProgramLease, Receipt, Timeline,
+    decision::Evidence,
 };
 use std::collections::BTreeSet;
 
@@ -69,27 +71,23 @@ impl Change {
         self.timeline.entry(phase).or_insert(now.since(self.base));
     }
 
-    pub fn propose(&mut self, view: &View<'_>, mut promotion: Promotion, effects: &mut Effects) {
-        let is_member =
-            |node: &NodeId| *node == promotion.to.node || !super::replicas::is_reader(view, *node);
-        // A planned change must not stop the writes. Readers that stay for now are dropped once
-        // writes can do without them.
-        let members = promotion
-            .in_sync
-            .union(&promotion.syncing)
-            .filter(|node| is_member(node));
-        if self.cause.is_failover() || members.count() > super::serving::acks_needed(view) {
-            promotion.in_sync.retain(is_member);
-            promotion.syncing.retain(is_member);
-        }
+    pub fn propose(&mut self, view: &View<'_>, promotion: Promotion, effects: &mut Effects) {
+        assert!(
+            (promotion.fence == FenceProof::Nobody) == view.assignment.primary.is_none(),
+            "promise 2: only a first primary needs no fence"
+        );
+        assert!(
+            !self.is_proposed(),
+            "P4: the log has not decided the previous promotion"
+        );
+        let members = self.members(view, &promotion);
         let reason = self.request.as_ref().map(|request| request.reason.clone());
         let command = Command::Promote {
             service: view.name.clone(),
             to: promotion.to,
             succeeds: view.assignment.epoch,
             expected: view.assignment.modified,
-            in_sync: promotion.in_sync,
-            syncing: promotion.syncing,
+            members,
             account: Account {
                 cause: self.cause,
                 fence: as_witnessed(view, promotion.fence),
@@ -108,6 +106,58 @@ impl Change {
                 epoch: view.ctx.state.epoch_after(view.assignment),
             },
         });
+    }
+
+    /// The members under the new primary, each with the data that it reports now.
+    fn members(&self, view: &View<'_>, promotion: &Promotion) -> Membership {
+        let to = promotion.to.node;
+        let mut members = Membership {
+            in_sync: promotion.in_sync.clone(),
+            syncing: promotion.syncing.clone(),
+            ..Membership::default()
+        };
+        let replicas = &(&promotion.in_sync | &promotion.syncing) - &BTreeSet::from([to]);
+        let (readers, others): (Vec<NodeId>, Vec<NodeId>) = replicas
+            .into_iter()
+            .partition(|node| super::replicas::is_reader(view, *node));
+        // A planned change must not stop the writes. Readers that stay for now are removed once
+        // writes can do without them.
+        if self.cause.is_failover() || others.len() >= super::serving::acks_needed(view) {
+            readers.into_iter().for_each(|node| members.remove(node));
+        }
+        let chosen = promotion.considered.iter().find(|row| row.node == to);
+        let chosen = chosen.map_or(&Position::Unknown, |row| &row.position);
+        for node in &members.in_sync | &members.syncing {
+            let logged = view
+                .assignment
+                .identities
+                .get(&node)
+                .map(|logged| logged.data);
+            let identity = match view.data(node).zip(view.status(node)) {
+                // Its position is from the fence, and it may have restarted since.
+                _ if promotion.completeness == Completeness::Equal && node == self.primary.node => {
+                    logged.map(Identity::from)
+                }
+                Some((data, _)) if members.in_sync.contains(&node) => Some(data.into()),
+                Some((data, status)) => {
+                    Some(Identity::joining(data, &status.report.position, chosen))
+                }
+                None => logged.map(Identity::from),
+            };
+            members
+                .identities
+                .extend(identity.map(|identity| (node, identity)));
+        }
+        // The new primary waits for this many from its first write on.
+        let replicas = count(members.in_sync.union(&members.syncing)).saturating_sub(1);
+        members.acks = if self.cause == Cause::First {
+            view.adopted_acks(to)
+        } else if view.policy.mode.goes_on_alone() {
+            view.assignment.acks.min(replicas)
+        } else {
+            view.assignment.acks
+        };
+        members
     }
 
     pub fn is_proposed(&self) -> bool {
@@ -203,7 +253,7 @@ impl Unconfirmed {
 }
 
 /// The receipt of the current primary, if it has no confirmation.
-fn open_receipt<'a>(view: &View<'a>) -> Option<&'a Receipt> {
+pub(super) fn open_receipt<'a>(view: &View<'a>) -> Option<&'a Receipt> {
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch)?;
     (!receipt.account.timeline.contains_key(&Phase::Confirmed)).then_some(receipt)
 }

@@ -1,9 +1,9 @@
 //! Chooses the next primary among the candidates, by the rules that apply at this moment.
 
-use super::{View, candidates, flapping};
-use crate::LossPolicy;
+use super::{View, candidates, flapping, observed::Observed};
 use crate::decision::{Blocker, ProofGap};
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
+use crate::{Ground, Health, NodeId, Permission, limits::CONSIDERED_MAX};
 
 /// Falls back on an [interim primary](super::replicas) if only that keeps the service from being
 /// blocked.
@@ -25,20 +25,79 @@ pub(super) fn choose_or_interim(
     choose(&candidates::with_interim(view, input.clone())).or(decision)
 }
 
-/// Chooses without an operator. In a storm, only a candidate that is proven complete takes over.
-/// Within the anti-flap window, the candidate must have all that the old primary has reported.
+/// Chooses without an operator. A storm withdraws the mode's permission to lose writes. Within the
+/// anti-flap window, a successor must have all that the old primary has reported.
 pub(super) fn choose_automatically(
     view: &View<'_>,
     mut input: FailoverInput<'_>,
 ) -> Result<FailoverDecision, Blocker> {
-    input.lossless |= view.is_storm();
-    if input.policy.loss != LossPolicy::Never && flapping::anti_flap(view).is_err() {
-        input.policy.loss = LossPolicy::Bounded(0);
+    if input.only.is_some() {
+        return choose_old_primary(input);
+    }
+    if view.is_storm() {
+        input.permission = Permission::None;
+    } else if input.permission != Permission::None && flapping::anti_flap(view).is_err() {
+        input.permission = Permission::AtMost(0);
     }
     let mut decision = choose_or_interim(view, &input);
-    if let Err(Blocker::NotProven { loss, storm, .. }) = &mut decision {
-        *storm = input.lossless || *loss != view.policy.loss;
-        *loss = view.policy.loss;
+    if let Err(Blocker::NotProven { storm, .. }) = &mut decision {
+        *storm = input.permission != view.policy.mode.permission();
     }
     decision
+}
+
+/// Chooses while a restraint keeps the role where it is. Unlike an operator's choice, that permits
+/// no loss which another instance could avoid.
+fn choose_old_primary(input: FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
+    let among_all = choose(&FailoverInput {
+        only: None,
+        ..input.clone()
+    });
+    match among_all {
+        Ok(decision) if Some(decision.to) == input.only => Ok(decision),
+        Ok(_) | Err(_) => choose(&FailoverInput {
+            permission: Permission::None,
+            ..input
+        }),
+    }
+}
+
+/// As [`choose_automatically`], for a primary that has failed.
+///
+/// After a power cut, the machines come back one by one, and the first may have the oldest data. So
+/// a successor that has restarted or was not in sync gets the mode's permission only after the
+/// members in sync have answered. It waits while they load their data, and otherwise for the
+/// agent's grace.
+pub(super) fn choose_after_failure(
+    view: &View<'_>,
+    observed: &Observed,
+    input: FailoverInput<'_>,
+) -> Result<FailoverDecision, Blocker> {
+    let are_back = input.candidates.iter().filter(|other| other.is_back());
+    let are_back = Vec::from_iter(are_back.map(|other| other.node));
+    let decision = choose_automatically(view, input)?;
+    let (best, in_sync) = (decision.to, &view.assignment.in_sync);
+    let is_current = in_sync.contains(&best) && view.has_logged_data(best);
+    if decision.completeness.ground() != Ground::Permission || is_current {
+        return Ok(decision);
+    }
+    let started = view
+        .heard(best)
+        .and_then(|known| known.running_since(view.name));
+    let since = started.max(observed.failed_since).unwrap_or(view.now);
+    let is_early = view.now.since(since) < view.ctx.automation().agent_grace;
+    let is_awaited = |node: &NodeId| {
+        let health = view.status(*node).map(|status| status.report.health);
+        *node != best && !are_back.contains(node) && (is_early || health == Some(Health::Starting))
+    };
+    let awaited = in_sync.iter().copied().filter(is_awaited);
+    let awaited = view.names(awaited.take(CONSIDERED_MAX));
+    if awaited.is_empty() {
+        return Ok(decision);
+    }
+    Err(Blocker::MayHaveMore {
+        service: view.name.clone(),
+        best: view.ctx.name_of(best),
+        awaited,
+    })
 }

@@ -109,7 +109,7 @@ impl CutOff {
 
 /// Whether a replica has all of the primary's writes, or is receiving them. A link alone proves
 /// nothing, because a store takes long to notice that its packets are dropped.
-fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
+pub(super) fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
     let (Some(own), Some(primary)) = (view.status(node), view.primary_status()) else {
         return false;
     };

@@ -1,18 +1,16 @@
 //! Directives: what each instance of a service should be. Nothing here changes any state.
 
-use super::{ServiceState, Stage, View, assessment, replicas, restraint, serving};
+use super::{ServiceState, Stage, View, replicas, restraint};
+use crate::store::Acks;
 use crate::{
-    Cause, DesiredRole, Directive, Epoch, InstanceRole, InstanceStatus, LossPolicy, Member,
-    MembershipRecord, Millis, NodeId, Pledger, Presence, ReplicaKind, ServiceName, Writes,
-    decision::SwitchoverStep,
+    Cause, DesiredRole, Directive, Epoch, InstanceRole, Member, MembershipRecord, Millis, NodeId,
+    Pledger, Presence, ReplicaKind, ServiceName, decision::SwitchoverStep,
 };
 use std::collections::BTreeMap;
 
 /// Extra time for which the primary holds its writes back, beyond the switchover's budget. Without
 /// it the primary could resume writes before the leader cancels the switchover.
 const QUIESCE_SPARE: Millis = Millis(500);
-/// More replicas than a service can have, so that an interim primary refuses every write.
-const UNREACHABLE_ACKS: u32 = 1_000;
 
 impl ServiceState {
     pub(super) fn directive(&self, view: &View<'_>, member: Member) -> Directive {
@@ -21,10 +19,7 @@ impl ServiceState {
                 .assignment
                 .primary
                 .filter(|_| !view.policy.needs_quorum),
-            membership_record: Some(MembershipRecord::of(
-                view.assignment,
-                view.policy.acks_in_force(),
-            )),
+            membership_record: Some(MembershipRecord::of(view.assignment)),
             ..Directive::plain(view.name, view.assignment.epoch, DesiredRole::Standby)
         };
         if view.assignment.primary == Some(member) {
@@ -43,12 +38,18 @@ impl ServiceState {
             // The first primary has no predecessor to fence. Its assignment is committed, so it may
             // serve.
             Stage::Failover(failover) if failover.change.cause == Cause::First => None,
-            Stage::Failover(_) => return standby,
+            Stage::Failover(failover) => {
+                let survey = failover
+                    .survey
+                    .filter(|_| view.restarted_primary().is_some());
+                let survey = survey.map(|survey| survey.id);
+                return Directive { survey, ..standby };
+            }
             Stage::Switchover(switchover) => match switchover.step() {
                 SwitchoverStep::Approach | SwitchoverStep::CheckLog => None,
                 SwitchoverStep::WindDown => Some(view.policy.stop_timeout()),
                 SwitchoverStep::Quiesce | SwitchoverStep::CatchUp => {
-                    Some(view.ctx.automation().switchover.plus(QUIESCE_SPARE))
+                    Some(view.switchover_budget().plus(QUIESCE_SPARE))
                 }
                 SwitchoverStep::Fence | SwitchoverStep::Verify | SwitchoverStep::Commit => {
                     return standby;
@@ -66,17 +67,14 @@ impl ServiceState {
         let is_outdated = is_idle && restraint::later_epoch(view).is_err();
         // A lease for an instance that has left would only make its successor wait.
         let has_ended = view.primary_says(|facts| facts.ended);
-        if contested
-            || is_outdated
-            || has_ended
-            || is_last_to_stop(view)
-            || assessment::must_not_resume(view, &self.observed)
-        {
+        if contested || is_outdated || has_ended || view.has_primary_lost_data() {
             return standby;
         }
         Directive {
             quiesce,
-            wanted: as_primary(view, self.membership.detached),
+            lease: view.own_lease(),
+            survey: self.members.survey_id().filter(|_| quiesce.is_none()),
+            wanted: as_primary(view, self.members.acks(view), self.members.detached),
             ..standby
         }
     }
@@ -96,7 +94,7 @@ impl ServiceState {
             rebuild: rebuilds.find_map(|rebuild| rebuild.order_for(view, member.node)),
             ..standby
         };
-        match as_replica(view, member.node) {
+        match as_replica(view, member.node, self.members.acks(view)) {
             Some(wanted) => Directive {
                 wanted,
                 survey,
@@ -108,20 +106,7 @@ impl ServiceState {
     }
 }
 
-/// Whether the primary's agent is about to stop, and its writes fail because all replicas are gone,
-/// as in a planned power-down. A fence then costs nothing, and gives the agent the final position,
-/// by which it knows the data later.
-fn is_last_to_stop(view: &View<'_>) -> bool {
-    let fails = |status: &InstanceStatus| {
-        status.writes == Writes::Failing && status.report.facts.unfit.is_none()
-    };
-    view.primary().is_some_and(|known| known.beat.leaving)
-        && serving::acks_needed(view) > 0
-        && view.primary_status().is_some_and(fails)
-        && !view.others().any(|node| view.is_running(node))
-}
-
-fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> DesiredRole {
+fn as_primary(view: &View<'_>, acks: u32, detached: Option<NodeId>) -> DesiredRole {
     let pledger = |node: NodeId| {
         let member = view.ctx.member(node)?;
         let known = view.cluster.members.member(member);
@@ -138,16 +123,16 @@ fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> DesiredRole {
         .filter_map(pledger)
         .collect();
     let detached = detached.filter(|node| members.contains_key(node));
-    let (write_acks, strict) = match replicas::has_interim_primary(view) {
-        true => (UNREACHABLE_ACKS, true),
-        false => (
-            view.policy.write_acks,
-            view.policy.loss == LossPolicy::Never,
-        ),
+    let acks = match replicas::has_interim_primary(view) {
+        true => Acks::RefuseWrites,
+        false => Acks::WaitFor(acks),
     };
+    assert!(
+        acks.replicas() >= view.assignment.acks,
+        "P2: the primary must wait for the replicas that a proof counts"
+    );
     DesiredRole::Primary {
-        write_acks,
-        strict,
+        acks,
         members,
         detached: detached.into_iter().collect(),
     }
@@ -155,10 +140,11 @@ fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> DesiredRole {
 
 /// A replica may follow once the primary has confirmed its role and permits this replica to
 /// acknowledge writes. A replica that already follows keeps following while the primary is silent.
-fn as_replica(view: &View<'_>, node: NodeId) -> Option<DesiredRole> {
+fn as_replica(view: &View<'_>, node: NodeId, acks: u32) -> Option<DesiredRole> {
     let epoch = view.assignment.epoch;
     let primary = view.instance(view.primary_node()?)?;
-    let counts = view.assignment.acknowledgers().any(|member| member == node);
+    let counts = view.assignment.acknowledgers().any(|member| member == node)
+        && !replicas::copies_as_member(view, node, acks);
     let status = view.primary_status();
     let permits = status.is_some_and(|status| {
         status.report.role == Some((InstanceRole::Primary, epoch)) && status.permits.contains(&node)
@@ -208,6 +194,7 @@ impl Directive {
             leaseholder: None,
             membership_record: None,
             wanted,
+            lease: None,
             quiesce: None,
             survey: None,
             probe: false,

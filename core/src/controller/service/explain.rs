@@ -9,9 +9,7 @@ use super::{
     RETRY_AFTER, ServiceState, Stage, View, candidates, failed, paths, replicas, restraint,
     roll_call, serving, start,
 };
-use crate::controller::{
-    Explanation, Forecast, ServiceForecast, ServiceHealth, cluster::TAKEOVER, findings,
-};
+use crate::controller::{Explanation, Forecast, ServiceForecast, ServiceHealth, findings};
 use crate::decision::{
     Activity, Blocker, Fact, PassedOver, Pledge, ProofGap, ReplicaState, SwitchoverStep, Unusable,
 };
@@ -20,6 +18,9 @@ use crate::{InstanceStatus, Millis, NodeId, Position, Unfit};
 
 /// Time for a commit and a promotion, at best and at worst. A forecast adds it to the outage.
 const COMMIT: (Millis, Millis) = (Millis(2), Millis(50));
+
+/// The part of an outage objective that is reserved for the survey, the commit and the promotion.
+const TAKEOVER: Millis = Millis(50);
 
 /// A successor that applies writes this late is a finding.
 const LAG_MAX: Millis = Millis(3_000);
@@ -165,7 +166,7 @@ impl ServiceState {
         if !problems.is_empty() {
             problems.extend(readers(view));
         }
-        problems.extend(stranding(view));
+        problems.extend(stranding(view).chain(missed_objective(view)));
         problems.into_iter()
     }
 
@@ -317,13 +318,14 @@ impl ServiceState {
     fn successor(&self, view: &View<'_>) -> Result<NodeId, Blocker> {
         restraint::check(view)?;
         let mut input = candidates::from_heartbeats(view, &self.observed);
-        input.lossless = view
-            .primary_node()
-            .is_some_and(|node| view.cluster.would_be_storm(view.ctx, node));
+        let primary = view.primary_node();
+        if primary.is_some_and(|node| view.cluster.would_be_storm(view.ctx, node)) {
+            input.permission = crate::Permission::None;
+        }
         // Between heartbeats, positions differ by the writes in flight. A real survey comes after
         // the fence, when linked replicas have received them. So a linked replica counts as
         // complete, if its position can be compared.
-        let primary_at = input.primary.clone();
+        let (primary_at, in_sync) = (input.primary.clone(), &view.assignment.in_sync);
         for candidate in &mut input.candidates {
             // An agent that cannot detach its instance would not answer the survey.
             let report = view.status(candidate.node).map(|status| &status.report);
@@ -354,14 +356,13 @@ impl ServiceState {
             {
                 candidate.position.clone_from(&primary_at);
             }
-            if !view.is_linked(candidate.node) {
+            if !view.is_linked(candidate.node) && in_sync.contains(&candidate.node) {
                 // The primary serves, so the agent attaches this replica again. That may discard
                 // what the replica has acknowledged but not applied.
-                candidate.data_intact = false;
+                candidate.data = None;
             }
         }
         // Only an instance in sync can end the pledges that a silent primary may live on.
-        let in_sync = &view.assignment.in_sync;
         let ends_pledges = (input.candidates.iter()).any(|candidate| {
             candidate.answered
                 && candidate.position != Position::Unknown
@@ -392,7 +393,11 @@ impl ServiceState {
                 && (lost == gone || paths::obstacle(view, *node, gone).is_none())
         };
         let left = count(view.others().filter(would_follow));
-        let need = u32::try_from(serving::acks_needed(view)).unwrap_or(u32::MAX);
+        let need = if view.policy.mode.goes_on_alone() {
+            0
+        } else {
+            view.assignment.acks
+        };
         let node = view.ctx.name_of(lost);
         if left < need {
             Err(Blocker::TooFewLeft { node, left, need })
@@ -410,10 +415,7 @@ fn as_forecast(view: &View<'_>, mut blocker: Blocker) -> Blocker {
         ..
     } = &mut blocker
     {
-        let is_unlinked = |node: &NodeId| {
-            view.status(*node)
-                .is_some_and(|status| status.data_intact && !status.linked)
-        };
+        let is_unlinked = |node: &NodeId| view.has_logged_data(*node) && !view.is_linked(*node);
         let unlinked = view.names(view.others().filter(is_unlinked));
         for replica in missing {
             if replica.why == Unusable::Restarted && unlinked.contains(&replica.node) {
@@ -528,9 +530,8 @@ fn failover_activity(view: &View<'_>, failover: &Failover) -> Activity {
 }
 
 fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
-    let (loss, write_acks) = (view.policy.loss, view.policy.acks_in_force());
-    let mut facts =
-        Vec::from_iter((!view.policy.stateless).then_some(Fact::Policy { loss, write_acks }));
+    let (mode, acks) = (view.policy.mode, view.assignment.acks);
+    let mut facts = Vec::from_iter((!view.policy.stateless).then_some(Fact::Policy { mode, acks }));
     if let Some(primary) = view.primary_node() {
         let (node, epoch) = (view.ctx.name_of(primary), view.assignment.epoch);
         facts.push(Fact::Primary { node, epoch });
@@ -552,10 +553,9 @@ fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
         hears_majority: view.cluster.lease.hears(view.ctx),
     });
     facts.extend(view.is_storm().then_some(Fact::Storm));
-    facts.extend(service_lease_fact(view));
+    facts.extend(view.own_lease().map(|lease| Fact::Lease { lease }));
     if view.policy.outage_ms > Millis(0) {
         facts.push(objective_fact(view, observed));
-        facts.extend(view.nodes().filter_map(|node| lease_fact(view, node)));
     }
     facts
 }
@@ -563,80 +563,74 @@ fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
 /// How much longer a new leader would wait for the primary's lease. 0 if the leader cannot be lost
 /// with this node.
 fn wait_of_new_leader(view: &View<'_>, lost: NodeId) -> Millis {
-    let longest = view.ctx.automation().longest_lease();
-    let assumed = view.assignment.lease_limit.unwrap_or(longest);
     match view.ctx.leader_loss_with(lost) {
         Millis(0) => Millis(0),
-        wait => wait.plus(assumed.minus(view.intervals().0)),
+        wait => wait.plus(longer_for_new_leader(view)),
     }
 }
 
-/// The lease that a node gets at its next heartbeat.
-fn next_lease(view: &View<'_>, node: Option<NodeId>) -> Millis {
-    let fitted = |node| view.cluster.members.get(node)?.renewals.fit(view.ctx, node);
-    let lease = node
-        .and_then(fitted)
-        .unwrap_or(view.ctx.automation().fast_lease);
-    lease.max(node.map_or(view.policy.lease_ms, |node| view.ctx.service_lease(node)))
+/// By how much the lease that a new leader must assume exceeds the present one.
+fn longer_for_new_leader(view: &View<'_>) -> Millis {
+    let clusters = view.ctx.automation().longest_lease();
+    let assumed = view.assignment.lease_limit.longest(clusters);
+    assumed.minus(view.intervals().0)
 }
 
-/// Names the service whose policy sets the lease of the primary's node. None if no policy does.
-fn service_lease_fact(view: &View<'_>) -> Option<Fact> {
-    let known = view.primary()?;
-    let lease = known.service_lease;
-    if lease < known.intervals(view.ctx).0 {
-        return None;
-    }
-    let state = view.ctx.state;
-    let names = state.services_on(known.member.node);
-    let mut services = names.filter_map(|name| state.services().get(name));
-    let service = services.find(|service| service.policy.lease() == lease)?;
-    Some(Fact::ServiceLease {
-        node: view.ctx.name_of(known.member.node),
+/// The outage that the loss of the primary's node would cause.
+fn node_outage(view: &View<'_>, observed: &Observed) -> Millis {
+    // A longer lease from an earlier grant still runs until it expires.
+    let primary = view.assignment.primary;
+    let left = primary.map(|primary| observed.leases.until(primary).since(view.now));
+    let longer = left.filter(|left| *left > view.primary_lease());
+    longer.unwrap_or(view.intervals().0).plus(TAKEOVER)
+}
+
+/// What the loss of the leader adds to that, if a server shares the primary's machine.
+fn leader_loss(view: &View<'_>) -> Millis {
+    let primary = view.primary_node();
+    primary.map_or(Millis(0), |node| view.ctx.leader_loss_with(node))
+}
+
+/// Recommends a lease if the present one is too long for the outage objective.
+fn missed_objective(view: &View<'_>) -> Option<Problem> {
+    let objective = Some(view.policy.outage_ms).filter(|objective| *objective > Millis(0))?;
+    let reserved = TAKEOVER.plus(leader_loss(view));
+    let expected = view.intervals().0.plus(reserved);
+    // Promise 7: a primary without pledges would stop at each election.
+    let election = view.ctx.server.raft_lease.plus(view.ctx.server.raft_lease);
+    let lease = Some(objective.minus(reserved)).filter(|lease| *lease > election.max(Millis(100)));
+    (expected > objective).then_some(Problem::ObjectiveMissed {
+        objective,
+        expected,
         lease,
-        service: service.name.clone(),
     })
 }
 
 fn objective_fact(view: &View<'_>, observed: &Observed) -> Fact {
-    let (objective, automation) = (view.policy.outage_ms, view.ctx.automation());
-    let next = next_lease(view, view.primary_node());
-    // A longer lease from an earlier grant still runs until it expires. The prediction must use
-    // that lease.
-    let left = view
-        .assignment
-        .primary
-        .map(|primary| observed.leases.until(primary).since(view.now));
-    let longer = left.filter(|left| *left > view.ctx.with_drift(next));
-    let node_lost = longer.unwrap_or(next).plus(TAKEOVER);
-    let leader_loss = view
-        .primary_node()
-        .map(|node| view.ctx.leader_loss_with(node));
+    let (objective, node_lost) = (view.policy.outage_ms, node_outage(view, observed));
+    let with_leader = node_lost
+        .plus(view.ctx.server.raft_lease)
+        .plus(longer_for_new_leader(view));
+    let expected = if leader_loss(view) > Millis(0) {
+        with_leader
+    } else {
+        node_lost
+    };
     Fact::Objective {
         objective,
-        met: node_lost.plus(leader_loss.unwrap_or_default()) <= objective,
+        met: expected <= objective,
         node_lost,
-        with_leader: node_lost.plus(view.ctx.server.raft_lease),
+        with_leader,
         exited: TAKEOVER,
         // A frozen store fails the switchover and confirms no fence. Then the leader waits for its
         // lease.
         stuck: view
             .stuck_after()
-            .plus(automation.switchover)
+            .plus(view.switchover_budget())
             .plus(RETRY_AFTER)
-            .plus(next)
+            .plus(view.intervals().0)
             .plus(TAKEOVER),
     }
-}
-
-fn lease_fact(view: &View<'_>, node: NodeId) -> Option<Fact> {
-    let (shortest, limit) = view.heard(node)?.renewals.shortest(view.ctx);
-    Some(Fact::Lease {
-        node: view.ctx.name_of(node),
-        lease: next_lease(view, Some(node)),
-        shortest,
-        limit,
-    })
 }
 
 fn instance_fact(view: &View<'_>, id: NodeId) -> Fact {

@@ -4,7 +4,7 @@
 //! 1. **Fence.** The leader obtains a fence proof for the old primary (promise 2).
 //! 2. **Survey.** Every other instance detaches from the old primary and reports its replication
 //!    position. From then on it gives the old primary no more pledges, which could otherwise keep
-//!    that primary running.
+//!    that primary running. The old primary answers too if its store has restarted.
 //! 3. **Choice.** The planner's function `choose` picks the new primary, or says why there is none.
 //! 4. **Commit.** The leader proposes the command `Promote`, whose log entry includes the receipt.
 //!    In `apply`, every server checks the fence proof and the proof of completeness again.
@@ -13,14 +13,14 @@
 
 use super::candidates::{self, Initiator};
 use super::change::{Change, Promotion};
-use super::choice::{choose_automatically, choose_or_interim};
+use super::choice::{choose_after_failure, choose_or_interim};
 use super::observed::Observed;
 use super::{View, assessment, replicas};
 use crate::controller::{TICK, effects::Effects};
 use crate::decision::{Blocker, Evidence};
 use crate::planner::failover::FailoverDecision;
 use crate::{
-    Cause, FenceProof, InstanceStatus, LossPolicy, Millis, Moment, NodeId, Phase, Presence,
+    Cause, FenceProof, InstanceStatus, Millis, Moment, NodeId, Permission, Phase, Presence,
 };
 
 /// How long a survey waits for a late answer if no instance is proven complete without that answer.
@@ -35,8 +35,10 @@ pub(super) struct Failover {
     pub survey: Option<Survey>,
     /// The only node that may take over, if an operator has named one or keeps the role there.
     pub only: Option<NodeId>,
-    /// Whether the failover must lose no acknowledged write, even if the policy allows loss.
-    pub lossless: bool,
+    /// The node for which a switchover was meant, if this failover has taken over from one.
+    pub intended: Option<NodeId>,
+    /// What the failover may lose without a proof or a best survivor.
+    pub permission: Permission,
     /// Whether an operator vouches that the old primary takes no more writes.
     pub vouched: bool,
 }
@@ -50,7 +52,8 @@ impl Failover {
             fence: None,
             survey: None,
             only: None,
-            lossless: false,
+            intended: None,
+            permission: Permission::None,
             vouched: false,
         }
     }
@@ -62,13 +65,12 @@ impl Failover {
         observed: &Observed,
         effects: &mut Effects,
     ) -> Result<(), Blocker> {
-        // A first primary, or one that goes on, needs no survey. A blocker here would leave its
-        // receipt unconfirmed.
+        // A first primary needs no survey. A blocker here would leave its receipt unconfirmed.
         if self.change.is_proposed() {
             return Ok(());
         }
         if view.assignment.primary != Some(self.change.primary) {
-            return Err(Blocker::FailoverOvertaken);
+            return Err(Blocker::Overtaken);
         }
         self.change.mark(Phase::Detected, self.since);
         if self.fence.is_none() {
@@ -106,11 +108,10 @@ impl Failover {
     }
 
     /// Goes on after the promotion has become void. The fence and the answers to the survey still
-    /// hold. A first primary, or one that goes on, was chosen without them, on evidence that may
-    /// have changed.
+    /// hold. A first primary was chosen without them, on evidence that may have changed.
     pub fn choose_again(&mut self) -> Result<(), Blocker> {
         self.change.proposed = None;
-        self.survey.map(drop).ok_or(Blocker::FailoverOvertaken)
+        self.survey.map(drop).ok_or(Blocker::Overtaken)
     }
 
     /// Whether an answer that has missed the survey's time may still improve the decision.
@@ -136,7 +137,7 @@ impl Failover {
         let over = view.now >= observed.leases.until(self.change.primary);
         // A heartbeat from before the failover began proves nothing. The leader had not told the
         // primary to stop yet.
-        let heard = view.primary().filter(|known| known.is_heard(view.ctx));
+        let heard = view.primary().filter(|known| view.is_heard(known));
         let known = heard.filter(|known| known.heard_at >= self.since);
         let status = known.and_then(|known| known.status(view.name));
         if let Some(status) =
@@ -172,46 +173,17 @@ impl Failover {
         };
         let mut input = candidates::input(view, observed, Some(survey.id), initiator);
         input.only = self.only;
-        input.lossless = self.lossless;
-        if self.evidence.contains(&Evidence::Reseeded) {
-            input.policy.loss = LossPolicy::Available;
-        }
+        input.intended = self.intended;
+        input.permission = self.permission;
         // A primary that was not fenced may go on taking writes. So its last report bounds nothing.
         input.bounds_loss &= self.is_stopped(view);
         if self.change.cause == Cause::NodeLost {
             input.avoid = view.ctx.zone_of(self.change.primary.node);
         }
-        if initiator == Initiator::Operator {
-            return choose_or_interim(view, &input);
+        match initiator {
+            Initiator::Operator => choose_or_interim(view, &input),
+            Initiator::Leader => choose_after_failure(view, observed, input),
         }
-        let decision = choose_automatically(view, input)?;
-        if !decision.completeness.is_lossless() {
-            self.primary_has_less(view, observed, decision.to)?;
-            candidates::none_awaited(view, decision.to, Some(survey.id), self.change.base)?;
-        }
-        Ok(decision)
-    }
-
-    /// Ends the failover if the primary has restarted with more data than `best`. The next attempt
-    /// lets it go on.
-    ///
-    /// The leader begins a failover if it expects a proof, and a replica may then fail to answer.
-    fn primary_has_less(
-        &self,
-        view: &View<'_>,
-        observed: &Observed,
-        best: NodeId,
-    ) -> Result<(), Blocker> {
-        let lacks = |status| assessment::lacks_after_restart(view, observed, status);
-        let restarted = assessment::may_go_on(view, observed);
-        if !restarted.is_some_and(|restarted| view.policy.loss.allows(lacks(restarted.status))) {
-            return Ok(());
-        }
-        Err(candidates::primary_may_have_more(
-            view,
-            self.change.primary.node,
-            best,
-        ))
     }
 
     /// Whether the old primary has stopped, as far as the leader knows. Without its agent, nothing
@@ -267,11 +239,15 @@ impl Failover {
             return;
         };
         let covered = self.covered(view, observed, fence, &decision);
-        let interim = replicas::opt_out(view, decision.to).map(|_| Evidence::Interim);
-        let behind = |node: &NodeId| view.is_running(*node) && !decision.equals.contains(node);
+        let is_interim = match decision.to == self.change.primary.node {
+            true => replicas::has_interim_primary(view),
+            false => replicas::opt_out(view, decision.to).is_some(),
+        };
+        let interim = is_interim.then_some(Evidence::Interim);
+        let behind = |node: &NodeId| is_surveyed(view, *node) && !decision.equals.contains(node);
         let promotion = Promotion {
             to,
-            syncing: view.others().filter(behind).collect(),
+            syncing: view.candidates().filter(behind).collect(),
             in_sync: decision.equals,
             fence,
             completeness: decision.completeness,
@@ -289,6 +265,11 @@ impl Failover {
     }
 }
 
+/// Whether an instance runs, so that it should answer a survey and follow the next primary.
+fn is_surveyed(view: &View<'_>, node: NodeId) -> bool {
+    view.is_running(node) || view.restarted_primary() == Some(node)
+}
+
 /// A survey: the leader asks every candidate for its position.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Survey {
@@ -300,9 +281,9 @@ impl Survey {
     /// Whether every running instance has answered, or the time has run out. The survey waits
     /// longer while a pledge may run.
     fn is_over(self, view: &View<'_>, fence: FenceProof) -> bool {
-        // A freshly booted node refuses promotion for a while. So the survey waits for the old
-        // primary's node only if that node has the only instance.
-        let awaited = |node| view.primary_node() != Some(node) || view.nodes().count() == 1;
+        // A freshly booted node refuses promotion for a while. So the old primary's node is awaited
+        // only if the others give no proof.
+        let awaited = |node| view.primary_node() != Some(node);
         let (mut complete, mut is_pledged) = (true, false);
         for node in view
             .others()
@@ -317,7 +298,7 @@ impl Survey {
         let automation = view.ctx.automation();
         let mut time_limit = automation.survey;
         if is_pledged || self.may_live_on_pledges(view, fence) {
-            time_limit = time_limit.plus(view.ctx.with_drift(automation.longest_lease()));
+            time_limit = time_limit.plus(view.longest_lease());
         }
         (complete && !is_pledged) || view.now.since(self.since) >= time_limit
     }
@@ -328,10 +309,13 @@ impl Survey {
             let healthy = view
                 .status(*other)
                 .is_some_and(|status| status.report.health.serves());
-            healthy && view.is_running(*other) && view.answer(*other, self.id).is_none()
+            let answer = view.answer(*other, self.id);
+            let is_booting = view.primary_node() == Some(*other)
+                && answer.is_some_and(|answer| answer.pledged > Millis(0));
+            healthy && is_surveyed(view, *other) && (answer.is_none() || is_booting)
         };
         let may_answer = view.now.since(self.since) < NEEDED_ANSWER_WITHIN;
-        view.others()
+        view.candidates()
             .filter(move |node| may_answer && is_late(node))
     }
 

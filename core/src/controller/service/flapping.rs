@@ -3,7 +3,7 @@
 use super::View;
 use crate::decision::Blocker;
 use crate::status::count;
-use crate::{Cause, Millis, Phase, Timestamp};
+use crate::{Cause, Epoch, Millis, NodeId, Phase, Timestamp};
 
 /// From this many crashes on, the starts of a program are a second apart. Each further crash
 /// doubles that.
@@ -67,6 +67,24 @@ pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
             pause,
         }),
     }
+}
+
+/// The latest epoch in which a node has failed as primary, if that was a short while ago. Among
+/// equals, the node that failed longest ago comes first, so a program that is broken on two machines
+/// reaches the third.
+pub(super) fn failed_in(view: &View<'_>, node: NodeId) -> Option<Epoch> {
+    if view.policy.stateless && view.primary_node() == Some(node) {
+        return Some(view.assignment.epoch);
+    }
+    let window = CRASHES_COUNT_FOR.max(view.policy.anti_flap_ms);
+    let mut receipts = view.ctx.state.receipts(view.name).rev();
+    let failure = receipts.find(|receipt| {
+        receipt.account.is_failover()
+            && !receipt.acknowledged
+            && receipt.from.is_some_and(|from| from.node == node)
+    })?;
+    let is_recent = window_left(view, failure.stamp, window) > Millis(0);
+    is_recent.then(|| Epoch(failure.epoch.0.saturating_sub(1)))
 }
 
 /// The rest of a window that began at `stamp`.

@@ -1,27 +1,18 @@
-//! Membership: which instances may acknowledge writes.
+//! Decides when the members of a service change. `core/src/planner/members.rs` has the steps
+//! themselves, and `docs/concepts/protocol.md` says why they are safe.
 //!
-//! Under the policy `never`, a write is acknowledged once it is on the primary and on `write_acks`
-//! other instances. To keep promise 3, the leader must know which instances those can be, so a
-//! service's assignment in the log names two sets. The instances in `in_sync` have every write that
-//! was acknowledged before the set was committed. Those in `syncing` may acknowledge new writes,
-//! but may lack older ones.
-//!
-//! | Change | Allowed when |
-//! |---|---|
-//! | A new instance joins `syncing`. | It is running, and does not replicate from the primary yet. |
-//! | An instance moves from `syncing` to `in_sync`. | It has reached a position that the primary reported after the latest change of the sets, and a granted lease covers the primary's earlier pledges. |
-//! | An instance leaves both sets. | The primary has detached it, and all other in-sync instances have what the primary had at that time. |
-//!
-//! If a new policy makes writes wait for more replicas, or an instance is removed, only the primary
-//! stays in sync. The other instances count again once the primary waits for that many, and they
-//! have caught up with it.
+//! Most steps need a barrier. The leader asks the primary for one with a survey, which its agent
+//! answers once the rest of the same directive is in force. No timer in this file matters for
+//! safety: they only decide how long a member may be unfit.
 
 use super::proposal::{Fate, OpenProposal};
-use super::{View, observed::Observed};
+use super::{View, cut_off, replicas};
 use crate::controller::effects::Effects;
+use crate::planner::members::{Barrier, Changes, Heard, Premise};
+use crate::status::count;
 use crate::{
-    Assignment, Command, Epoch, Health, InstanceRole, InstanceStatus, Millis, Moment, NodeId,
-    Outcome, Position, Presence, Revision,
+    Command, Epoch, Health, InstanceRole, Membership, Millis, Moment, NodeId, Outcome, Position,
+    Presence, Writes,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,64 +21,99 @@ use std::collections::{BTreeMap, BTreeSet};
 /// ever.
 const CRASHES_MAX: u32 = 3;
 
-/// The in-sync set and the syncing set.
-type Sets = (BTreeSet<NodeId>, BTreeSet<NodeId>);
-
 #[derive(Debug, Clone, Default)]
-pub(super) struct Membership {
-    /// The change of membership that the log may still commit. Meanwhile nothing else changes here.
-    /// A member that was attached again could acknowledge writes alone, and then be dropped.
+pub(super) struct Members {
+    /// The change that the log may still commit. Meanwhile nothing else changes here. A member that
+    /// was attached again could acknowledge writes alone, and then be removed.
     pub proposed: Option<OpenProposal>,
-    /// The member that the primary must detach before the log can drop it.
+    /// The member that the primary must detach before the log can remove it.
     pub detached: Option<NodeId>,
-    /// The latest grant number when the leader chose that member.
-    detached_after: u64,
-    /// The primary's position once it had detached that member.
-    detached_at: Option<Position>,
+    /// For how many replicas the primary must wait before the log can record that number.
+    raising: u32,
+    /// The barrier that the next step needs.
+    asked: Option<AskedBarrier>,
+    /// Since when the primary's writes have failed.
+    failing_since: Option<Moment>,
     /// The members that are silent, failing or not linked.
     unfit: BTreeMap<NodeId, Unfit>,
     /// How often each member's store has exited since it last had a link.
     crashes: BTreeMap<NodeId, u32>,
-    /// The revision that set the current membership, and the latest grant number when this leader
-    /// first saw that revision.
-    stated: Option<(Revision, u64)>,
-    /// The position that each member must reach to be in sync, with the membership revision for
-    /// which it was set.
-    goals: BTreeMap<NodeId, (Revision, Position)>,
     /// When instances that did not link may become members again.
     retries: BTreeMap<NodeId, Retry>,
 }
 
-impl Membership {
-    /// Proposes the next change of membership, if the primary serves and a change is due. The
-    /// instances in `leaving` are dropped without a grace, and stay out.
-    pub fn step(
-        &mut self,
-        view: &View<'_>,
-        observed: &mut Observed,
-        leaving: &[NodeId],
-        effects: &mut Effects,
-    ) {
+#[derive(Debug, Clone)]
+struct AskedBarrier {
+    survey_id: u64,
+    premise: Premise,
+    /// The primary's answer.
+    position: Option<Position>,
+}
+
+impl Members {
+    /// Proposes the next change, if the primary serves and a change is due. The instances in
+    /// `leaving` are removed without a grace.
+    pub fn step(&mut self, view: &View<'_>, leaving: &[NodeId], effects: &mut Effects) {
         if self.proposed.is_some() || !view.may_grant() || !view.is_confirmed() {
             return;
         }
         self.note_unfit(view, leaving);
-        self.note_goals(view, observed, effects.latest_number());
-        let next = without_departed(view)
-            .or_else(|| self.with_newcomers(view, leaving))
-            .or_else(|| self.with_synced(view, observed))
-            .or_else(|| self.without_lost(view, leaving, effects.latest_number()));
-        let Some((in_sync, syncing)) = next else {
+        let (changes, able) = (changes(view), self.able_to_acknowledge(view, leaving));
+        self.raising = self.raising.min(able);
+        self.detached = self.next_to_remove(view, leaving);
+        let primary = view.primary_status().map(|status| &status.report.position);
+        let primary = view.position(primary.unwrap_or(&Position::Unknown));
+        let next = changes
+            .lower(able)
+            .filter(|_| view.policy.mode.goes_on_alone())
+            .or_else(|| without_departed(view))
+            .or_else(|| changes.admit(&self.newcomers(view, leaving), primary))
+            .or_else(|| self.after_barrier(view, &changes, able, effects));
+        if let Some(members) = next {
+            self.propose(view, members, effects);
+        }
+    }
+
+    /// Records the data of a primary that an operator has named, and the acknowledgements for which
+    /// its store waits already. It gets no directive before that.
+    pub fn name_primary(&mut self, view: &View<'_>, effects: &mut Effects) {
+        if self.proposed.is_some() || !view.may_grant() || !view.awaits_identity() {
+            return;
+        }
+        let data = view.primary_status().and_then(|status| status.data);
+        let Some((primary, data)) = view.primary_node().zip(data) else {
             return;
         };
+        let mut members = view.assignment.membership();
+        members.identities.insert(primary, data.into());
+        members.acks = view.adopted_acks(primary);
+        self.propose(view, members, effects);
+    }
+
+    fn propose(&mut self, view: &View<'_>, members: Membership, effects: &mut Effects) {
+        assert!(
+            members.acks <= self.acks(view) || view.awaits_identity(),
+            "P2: the log must not count more replicas than the primary waits for"
+        );
         let command = Command::SetMembers {
             service: view.name.clone(),
             epoch: view.assignment.epoch,
             expected: view.assignment.modified,
-            in_sync,
-            syncing,
+            members,
         };
         self.proposed = Some(OpenProposal::propose(view, command, effects));
+    }
+
+    /// For how many replicas the primary is told to wait. That is never less than the log says.
+    pub fn acks(&self, view: &View<'_>) -> u32 {
+        let raising = self.raising.min(view.policy.wanted_acks());
+        view.assignment.acks.max(raising)
+    }
+
+    /// The survey with which the leader asks the primary for a barrier.
+    pub fn survey_id(&self) -> Option<u64> {
+        let open = self.asked.as_ref().filter(|asked| asked.position.is_none());
+        open.map(|asked| asked.survey_id)
     }
 
     pub fn on_outcome(&mut self, number: u64, outcome: Option<&Outcome>) {
@@ -102,24 +128,108 @@ impl Membership {
             .take_if(|proposal| !matches!(proposal.settle(view, effects), Fate::Open));
     }
 
-    /// Discards a restarted member's goal: the position that it must reach to be in sync. It needs
-    /// a new one.
-    pub fn on_heartbeat(&mut self, view: &View<'_>, node: NodeId) {
-        if view.status(node).is_some_and(|status| !status.data_intact) {
-            self.goals.remove(&node);
-        }
-    }
-
     /// Lets an instance that did not link try again at once.
     pub fn readmit(&mut self, node: NodeId) {
         self.retries.remove(&node);
     }
 
     pub fn on_new_primary(&mut self) {
-        self.detached = None;
-        self.unfit.clear();
-        self.crashes.clear();
-        self.goals.clear();
+        *self = Self::default();
+    }
+
+    /// Takes a step that needs a barrier, and asks for the barrier if a step waits for one.
+    fn after_barrier(
+        &mut self,
+        view: &View<'_>,
+        changes: &Changes<'_>,
+        able: u32,
+        effects: &mut Effects,
+    ) -> Option<Membership> {
+        let premise = changes.premise(self.acks(view), self.detached);
+        let most = view.policy.wanted_acks().min(able);
+        let is_needed = premise.detached.is_some()
+            || !premise.replaced.is_empty()
+            || !premise.following.is_subset(&view.assignment.in_sync)
+            || view.assignment.acks < most.min(count(premise.following.iter()));
+        if !is_needed {
+            (self.asked, self.raising) = (None, 0);
+            return None;
+        }
+        let position = self.barrier_position(view, &premise, effects)?;
+        let barrier = Barrier {
+            premise: &premise,
+            position: &position,
+        };
+        let possible = most.min(count(changes.caught_up(barrier).iter()));
+        if possible > premise.acks {
+            self.raising = possible;
+            self.barrier_position(view, &changes.premise(possible, self.detached), effects);
+            return None;
+        }
+        // Promise 1: if a member in sync has pledged nothing, a failover concludes that the primary
+        // has no pledges. A new member was not asked for the earlier ones, so it must wait until a
+        // granted lease covers them.
+        let may_confirm = !view.primary_status()?.has_uncovered_pledges;
+        let confirmed = changes.confirm(barrier).filter(|_| may_confirm);
+        confirmed.or_else(|| changes.replace(barrier)).or_else(|| {
+            let next = changes.remove(barrier)?;
+            self.delay_retry(view, premise.detached?);
+            Some(next)
+        })
+    }
+
+    /// The primary's answer to a survey that was begun under this premise.
+    fn barrier_position(
+        &mut self,
+        view: &View<'_>,
+        premise: &Premise,
+        effects: &mut Effects,
+    ) -> Option<Position> {
+        let status = view.primary_status()?;
+        // Nobody could reach a position in a history that the primary has left.
+        let present = view.position(&status.report.position);
+        let is_outdated = |position: &Position| {
+            *present != Position::Unknown
+                && (*position == Position::Unknown || position.history() != present.history())
+        };
+        self.asked.take_if(|asked| {
+            asked.premise != *premise || asked.position.as_ref().is_some_and(is_outdated)
+        });
+        let asked = self.asked.get_or_insert_with(|| AskedBarrier {
+            survey_id: effects.next_number(),
+            premise: premise.clone(),
+            position: None,
+        });
+        if let Some(answer) = view.answer(view.primary_node()?, asked.survey_id) {
+            asked.position = Some(view.position(&answer.position).clone());
+        }
+        let position = asked.position.clone();
+        position.filter(|position| *position != Position::Unknown)
+    }
+
+    /// How many members the primary's writes can count on.
+    ///
+    /// While writes succeed, that is all of them, because a replica goes on acknowledging when its
+    /// agent is away. Otherwise it is those that run and are not being copied, and after the grace
+    /// only those that really receive the writes.
+    fn able_to_acknowledge(&mut self, view: &View<'_>, leaving: &[NodeId]) -> u32 {
+        let fails = view.primary_status().map(|status| status.writes) == Some(Writes::Failing)
+            && view.cluster.lease.has_listened(view.ctx);
+        self.failing_since = fails.then(|| self.failing_since.unwrap_or(view.now));
+        let is_able = |node: &NodeId| {
+            if leaving.contains(node) && replicas::has_no_substitute(view) {
+                return false;
+            }
+            let Some(since) = self.failing_since else {
+                return true;
+            };
+            let is_copied = view
+                .status(*node)
+                .is_some_and(|status| status.report.health == Health::Starting && !status.linked);
+            let is_overdue = view.now.since(since) >= view.ctx.automation().replica_grace;
+            view.is_running(*node) && !is_copied && (!is_overdue || cut_off::keeps_up(view, *node))
+        };
+        count(view.assignment.acknowledgers().filter(is_able))
     }
 
     fn note_unfit(&mut self, view: &View<'_>, leaving: &[NodeId]) {
@@ -128,10 +238,9 @@ impl Membership {
         self.crashes.retain(|node, _| counts.contains(node));
         self.retries
             .retain(|node, _| view.instance(*node).is_some());
-        self.detached = self.detached.filter(|node| counts.contains(node));
         for node in view.others().filter(|node| counts.contains(node)) {
             let status = view.status(node);
-            let is_fit = keeps_up(view, node) && !leaving.contains(&node);
+            let is_fit = is_linked_or_copied(view, node) && !leaving.contains(&node);
             if is_fit && status.is_some_and(|status| status.linked) {
                 self.crashes.remove(&node);
                 self.retries.remove(&node);
@@ -139,9 +248,6 @@ impl Membership {
             let crashes = self.crashes.entry(node).or_default();
             if is_fit && *crashes < CRASHES_MAX {
                 self.unfit.remove(&node);
-                if self.detached == Some(node) {
-                    self.detached = None;
-                }
                 continue;
             }
             let unfit = self.unfit.entry(node).or_insert(Unfit {
@@ -158,204 +264,63 @@ impl Membership {
         }
     }
 
-    /// Adds every running instance that is in neither set to `syncing`. The leader tells its agent
-    /// to follow only after the commit.
+    /// The running instances that are in neither set.
     ///
-    /// An instance that reports `Failing`, or did not link the last time, would only be dropped
+    /// An instance that reports `Failing`, or did not link the last time, would only be removed
     /// again. So a failing instance waits until it is healthy. An instance that did not link waits
     /// for its retry delay.
-    fn with_newcomers(&self, view: &View<'_>, leaving: &[NodeId]) -> Option<Sets> {
-        let known = |node: NodeId| {
-            view.assignment.in_sync.contains(&node) || view.assignment.syncing.contains(&node)
-        };
-        let new: BTreeSet<NodeId> = view
-            .others()
-            .filter(|node| !known(*node) && self.detached != Some(*node) && !leaving.contains(node))
-            .filter(|node| {
-                let retry = self.retries.get(node);
-                let retry = retry.filter(|retry| retry.epoch == view.assignment.epoch);
-                retry.is_none_or(|retry| view.now >= retry.at)
-            })
-            .filter(|node| view.is_running(*node))
-            .filter(|node| {
-                let status = view.status(*node);
-                status.is_some_and(|status| status.report.health != Health::Failing)
-            })
-            .collect();
-        if new.is_empty() {
-            return None;
-        }
-        let syncing = view.assignment.syncing.union(&new).copied().collect();
-        Some((view.assignment.in_sync.clone(), syncing))
-    }
-
-    /// Sets the position that each waiting member must reach to be in sync. It is the primary's
-    /// position when the member is first seen to follow.
-    ///
-    /// A goal that moves with the primary is never reached: under steady load a replica is always a
-    /// little behind. Each change of membership sets new goals. A dropped member may have
-    /// acknowledged writes that this member lacks.
-    fn note_goals(&mut self, view: &View<'_>, observed: &mut Observed, latest: u64) {
-        let Assignment {
-            epoch,
-            modified,
-            syncing,
-            ..
-        } = view.assignment;
-        self.stated = self
-            .stated
-            .filter(|(by, _)| by == modified)
-            .or(Some((*modified, latest)));
-        let counts: BTreeSet<NodeId> = view.assignment.acknowledgers().collect();
-        observed.restarted.retain(|node, _| counts.contains(node));
-        let restarted = observed.restarted.keys().copied();
-        let waited_for: BTreeSet<NodeId> = syncing.iter().copied().chain(restarted).collect();
-        self.goals.retain(|node, _| waited_for.contains(node));
-        for node in waited_for {
-            let status = view.status(node);
-            let follows = status.is_some_and(|status| {
-                status.linked
-                    && status.data_intact
-                    && status.report.role == Some((InstanceRole::Replica, *epoch))
+    fn newcomers(&self, view: &View<'_>, leaving: &[NodeId]) -> BTreeSet<NodeId> {
+        let may_join = |node: &NodeId| {
+            let retry = self.retries.get(node);
+            let retry = retry.filter(|retry| retry.epoch == view.assignment.epoch);
+            let is_fit = view.status(*node).is_some_and(|status| {
+                status.presence == Presence::Running
+                    && status.report.health != Health::Failing
+                    && (status.data.is_some() || view.policy.stateless)
             });
-            let at = follows.then(|| self.next_goal(view, observed, node, latest));
-            let Some(at) = at.flatten() else {
-                self.goals.remove(&node);
-                continue;
-            };
-            let goal = self.goals.get(&node);
-            let stands =
-                goal.is_some_and(|(by, goal)| by == modified && goal.history() == at.history());
-            if !stands {
-                self.goals.insert(node, (*modified, at));
-            }
-            if self.has_caught_up(view, node) {
-                observed.restarted.remove(&node);
-            }
-        }
-    }
-
-    /// The primary's position, if reported after the current membership was committed. The report
-    /// must also show that the primary lets only members acknowledge writes. Such a position covers
-    /// every write that an earlier membership acknowledged.
-    ///
-    /// For a restarted member, the report must also be newer than the heartbeat in which the member
-    /// follows again. Only then does the position cover what the member had acknowledged before.
-    fn next_goal(
-        &self,
-        view: &View<'_>,
-        observed: &mut Observed,
-        node: NodeId,
-        latest: u64,
-    ) -> Option<Position> {
-        let (_, stated) = self.stated?;
-        let since = match observed.restarted.get_mut(&node) {
-            Some(since) => stated.max(*since.get_or_insert(latest)),
-            None => stated,
+            is_fit
+                && !view.assignment.is_member(*node)
+                && !leaving.contains(node)
+                && !replicas::is_reader(view, *node)
+                && retry.is_none_or(|retry| view.now >= retry.at)
         };
-        let primary = view.primary()?;
-        let status = primary.status(view.name)?;
-        let at = present_position(view, status)?;
-        let permits = &status.permits;
-        let member = |node: &NodeId| {
-            view.assignment
-                .acknowledgers()
-                .any(|member| member == *node)
-        };
-        let alone = !permits.is_empty() && permits.iter().all(member);
-        (alone && primary.beat.heard > (view.cluster.term, since)).then_some(at)
+        view.others().filter(may_join).collect()
     }
 
-    fn has_caught_up(&self, view: &View<'_>, node: NodeId) -> bool {
-        let goal = self.goals.get(&node);
-        goal.is_some_and(|(_, goal)| has(view, node, goal))
-    }
-
-    /// Moves each syncing member that has reached its goal to the in-sync set.
-    ///
-    /// Promise 1: if an in-sync member has pledged nothing, a failover concludes that the primary
-    /// has no pledges. A new member was not asked for the earlier ones, so it must wait until a
-    /// granted lease covers them.
-    fn with_synced(&self, view: &View<'_>, observed: &Observed) -> Option<Sets> {
-        if view.primary_status()?.has_uncovered_pledges {
-            return None;
-        }
-        let caught_up = |node: &&NodeId| {
-            let restarted = observed.restarted.contains_key(*node);
-            !restarted && self.has_caught_up(view, **node)
-        };
-        let (synced, syncing): Sets = view.assignment.syncing.iter().partition(caught_up);
-        (!synced.is_empty()).then(|| (&view.assignment.in_sync | &synced, syncing))
-    }
-
-    /// Drops a member that was silent, failing or not linked for longer than the replica grace.
-    /// Enough in-sync members must remain to acknowledge writes.
-    ///
-    /// First the primary detaches the member. Then every remaining in-sync member must reach the
-    /// primary's position. Only then does the leader propose the change.
-    fn without_lost(&mut self, view: &View<'_>, leaving: &[NodeId], latest: u64) -> Option<Sets> {
+    /// A member that is leaving, or was unfit for longer than the replica grace, if enough others
+    /// are in sync.
+    fn next_to_remove(&self, view: &View<'_>, leaving: &[NodeId]) -> Option<NodeId> {
         let grace = view.ctx.automation().replica_grace;
-        let overdue = |node: &NodeId| {
+        let is_overdue = |node: &NodeId| {
             let unfit = self.unfit.get(node);
             leaving.contains(node)
                 || unfit.is_some_and(|unfit| view.now.since(unfit.since) >= grace)
         };
-        let lost = view.assignment.acknowledgers().find(overdue)?;
-        let mut stay = view.assignment.in_sync.clone();
-        stay.remove(&lost);
-        let primary = view.assignment.primary?.node;
-        let needed = usize::try_from(view.policy.write_acks)
-            .unwrap_or(usize::MAX)
-            .max(1);
+        let lost = view.assignment.acknowledgers().find(is_overdue)?;
         // With two lost replicas, the primary could detach the one that returns first. Then no
         // write could be acknowledged. So only members that are not lost count as remaining.
-        let fit = stay
-            .iter()
-            .filter(|node| **node != primary && !overdue(node));
-        if fit.count() < needed {
-            self.detached = None;
-            return None;
-        }
-        if self.detached.replace(lost) != Some(lost) {
-            (self.detached_after, self.detached_at) = (latest, None);
-        }
-        let at_primary = view.status(primary)?;
-        // An older report may show an earlier detach of this member. A grant that withdrew it may
-        // still be on its way.
-        let is_fresh = view.primary()?.beat.heard > (view.cluster.term, self.detached_after);
-        if !is_fresh {
-            return None;
-        }
-        let others = stay.iter().filter(|node| **node != primary);
-        let permits = |node: &NodeId| at_primary.permits.contains(node);
-        if permits(&lost) || !others.clone().all(permits) {
-            return None;
-        }
-        let now_at = present_position(view, at_primary)?;
-        let known = self.detached_at.take();
-        let known = known.filter(|at| at.history() == now_at.history());
-        let at = self.detached_at.insert(known.unwrap_or(now_at));
-        let all_have = others.clone().all(|node| has(view, *node, at));
-        if !all_have {
-            return None;
-        }
-        if view.assignment.syncing.contains(&lost) {
-            self.delay_retry(view, lost, grace);
-        }
-        let mut syncing = view.assignment.syncing.clone();
-        syncing.remove(&lost);
-        Some((stay, syncing))
+        let remaining = view
+            .assignment
+            .acknowledgers()
+            .filter(|node| view.assignment.in_sync.contains(node) && !is_overdue(node));
+        // Only a member in sync can end the pledges of a primary that is lost. A primary that has
+        // gone on alone is not replaced anyway, and must not need a dead node's pledge.
+        let witnesses = u32::from(!matches!(view.policy.mode, crate::Mode::Synchronous { .. }));
+        (count(remaining) >= self.acks(view).max(witnesses)).then_some(lost)
     }
 
     /// Decides when an instance that did not link may become a member again. The delay doubles each
     /// time, from 2 to 16 times the replica grace, because no other instance can be proven complete
-    /// while an unlinked one is a member.
+    /// while a silent one is a member.
     ///
     /// An instance that was down during the grace has not had that long to link, as when it
     /// restarts after a copy. It may try again at once, but only the first time. Otherwise one that
     /// keeps crashing would always be a member.
-    fn delay_retry(&mut self, view: &View<'_>, node: NodeId, grace: Millis) {
-        let epoch = view.assignment.epoch;
+    fn delay_retry(&mut self, view: &View<'_>, node: NodeId) {
+        if !view.assignment.syncing.contains(&node) || replicas::is_reader(view, node) {
+            return;
+        }
+        let (epoch, grace) = (view.assignment.epoch, view.ctx.automation().replica_grace);
         let was_down = self.unfit.get(&node).is_some_and(|unfit| unfit.was_down);
         let shortest = Millis(grace.0.saturating_mul(2));
         let longest = Millis(grace.0.saturating_mul(16));
@@ -369,12 +334,29 @@ impl Membership {
     }
 }
 
-/// Drops the standbys that have left. They have no data, and the primary would ask them for pledges
-/// in vain.
+fn changes<'a>(view: &View<'a>) -> Changes<'a> {
+    let heard = |node| {
+        let status = view.status(node)?;
+        let role = Some((InstanceRole::Replica, view.assignment.epoch));
+        let heard = Heard {
+            data: view.data(node),
+            position: view.position(&status.report.position).clone(),
+            follows: status.linked && status.report.role == role,
+        };
+        Some((node, heard))
+    };
+    Changes {
+        assignment: view.assignment,
+        heard: view.others().filter_map(heard).collect(),
+    }
+}
+
+/// Removes the standbys that have left. They have no data, and the primary would ask them for
+/// pledges in vain.
 ///
 /// The last in-sync one stays if it may come back. Should the primary die meanwhile, only its word
 /// can prove that.
-fn without_departed(view: &View<'_>) -> Option<Sets> {
+fn without_departed(view: &View<'_>) -> Option<Membership> {
     if !view.policy.stateless {
         return None;
     }
@@ -383,13 +365,10 @@ fn without_departed(view: &View<'_>) -> Option<Sets> {
             .is_some_and(|instance| view.ctx.state.has_left(instance))
     };
     let mut departed: BTreeSet<NodeId> = view.assignment.acknowledgers().filter(has_left).collect();
-    let Assignment {
-        in_sync, syncing, ..
-    } = view.assignment;
     let witnesses = || {
         view.assignment
             .acknowledgers()
-            .filter(|node| in_sync.contains(node))
+            .filter(|node| view.assignment.in_sync.contains(node))
     };
     if !view.policy.needs_quorum
         && view.policy.replicas > 0
@@ -398,13 +377,16 @@ fn without_departed(view: &View<'_>) -> Option<Sets> {
     {
         departed.remove(&last);
     }
-    let without = |set: &BTreeSet<NodeId>| set.difference(&departed).copied().collect();
-    (!departed.is_empty()).then(|| (without(in_sync), without(syncing)))
+    (!departed.is_empty()).then(|| {
+        let mut next = view.assignment.membership();
+        departed.into_iter().for_each(|node| next.remove(node));
+        next
+    })
 }
 
 /// When an instance that did not link to the primary of this epoch may become a member again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Retry {
+struct Retry {
     epoch: Epoch,
     pause: Millis,
     at: Moment,
@@ -420,12 +402,9 @@ struct Unfit {
     has_exited: bool,
 }
 
-/// Whether an instance follows the primary, or is in its first synchronisation.
-///
-/// A member that never links blocks every failover: no survey can prove that the others hold what
-/// it acknowledged. A first synchronisation may take hours, and its agent reports `Starting`
-/// meanwhile.
-fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
+/// Whether an instance follows the primary, or is in its first synchronisation. That may take
+/// hours, and its agent reports `Starting` meanwhile.
+fn is_linked_or_copied(view: &View<'_>, node: NodeId) -> bool {
     let syncing = view.assignment.syncing.contains(&node);
     view.status(node)
         .is_some_and(|status| match status.report.health {
@@ -433,20 +412,4 @@ fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
             Health::Starting => status.linked || syncing,
             Health::Unknown | Health::Failing => false,
         })
-}
-
-/// The position of a primary, if it covers every write that was acknowledged before this report.
-///
-/// An agent that cannot read its instance repeats an old position, and the primary may have
-/// acknowledged more since.
-fn present_position(view: &View<'_>, primary: &InstanceStatus) -> Option<Position> {
-    let position = view.position(&primary.report.position);
-    let is_read = primary.presence == Presence::Running && primary.report.health.serves();
-    (is_read && *position != Position::Unknown).then(|| position.clone())
-}
-
-/// Whether an instance has everything up to a position.
-fn has(view: &View<'_>, node: NodeId, goal: &Position) -> bool {
-    let status = view.status(node);
-    status.is_some_and(|status| view.position(&status.report.position).covers(goal))
 }

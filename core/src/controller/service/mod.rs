@@ -9,6 +9,8 @@
 //!            drain, stuck primary, or operator asks
 //! ```
 //!
+//! A switchover whose fence has cost the primary its data goes on as a failover.
+//!
 //! A new era begins with the stage RollCall, which ends in Steady.
 //!
 //! Every change of stage is in this file. [`start`] decides whether a change of primary begins.
@@ -28,7 +30,6 @@ mod failed;
 mod failover;
 mod flapping;
 mod lag;
-mod lease_limit;
 mod leases;
 mod membership;
 mod observed;
@@ -36,7 +37,6 @@ mod paths;
 mod proposal;
 mod rebuild;
 mod replicas;
-mod restarted;
 mod restraint;
 mod roll_call;
 mod serving;
@@ -49,14 +49,13 @@ pub(super) use view::View;
 use super::{Moved, OperatorRequest, effects::Effects};
 use crate::decision::{Blocker, BlockerKind, Notice, SwitchoverStep};
 use crate::{
-    DesiredRole, Directive, Member, Millis, Moment, NodeId, Outcome, Position, ServiceName,
+    Cause, DesiredRole, Directive, Member, Millis, Moment, NodeId, Outcome, Position, ServiceName,
 };
 use assessment::Assessment;
 use change::{Change, Unconfirmed};
 use cut_off::CutOff;
 use failover::Failover;
-use lease_limit::LeaseLimit;
-use membership::Membership;
+use membership::Members;
 use observed::Observed;
 use proposal::Fate;
 use rebuild::Rebuild;
@@ -78,8 +77,7 @@ pub(super) struct ServiceState {
     /// Whether the primary lacks replicas that another instance would have.
     cut_off: CutOff,
     /// Which instances are about to join or leave the in-sync set.
-    membership: Membership,
-    lease_limit: LeaseLimit,
+    members: Members,
     /// The orders to rebuild a replica that its agent has not answered yet.
     rebuilds: Vec<Rebuild>,
     /// The latest decision not to act, and when the leader made it.
@@ -126,10 +124,10 @@ impl ServiceState {
         self.unconfirmed
             .take_if(|unconfirmed| unconfirmed.complete(view, effects));
         self.end_roll_call(view, effects);
-        self.membership.settle(view, effects);
-        // A new limit changes the assignment's revision, and would void the promotion.
+        self.members.settle(view, effects);
+        // The entry changes the assignment's revision, and would void a promotion.
         if !self.is_changing() {
-            self.lease_limit.step(view, &self.observed, effects);
+            self.members.name_primary(view, effects);
         }
         self.answer_rebuilds(view, effects);
         self.observed.lags.measure(view);
@@ -151,7 +149,7 @@ impl ServiceState {
             let Some(outcome) = rebuild.outcome(view) else {
                 return true;
             };
-            self.membership.readmit(rebuild.replica);
+            self.members.readmit(rebuild.replica);
             effects.answer(rebuild.ask, outcome);
             false
         });
@@ -177,7 +175,9 @@ impl ServiceState {
         if let Some(primary) = view.assignment.primary {
             // An earlier leader may have granted a lease until the primary's agent heard of this
             // era.
-            let lease = view.ctx.with_drift(view.ctx.automation().longest_lease());
+            let lease = view
+                .ctx
+                .with_drift(view.ctx.state.longest_lease_on(primary.node));
             self.observed.leases.granted(primary, view.now.after(lease));
             // Otherwise the leader would stop the primary, for fear that an unknown member has a
             // lease.
@@ -216,6 +216,11 @@ impl ServiceState {
         if !self.is_changing() {
             self.stage = self.watch_primary(view, effects)?;
         }
+        if let Stage::Switchover(switchover) = &self.stage
+            && let Some(failover) = switchover.as_failover(view)
+        {
+            self.stage = Stage::Failover(failover);
+        }
         match &mut self.stage {
             Stage::Steady | Stage::RollCall(_) => Ok(()),
             Stage::Failover(failover) => failover.advance(view, &self.observed, effects),
@@ -231,18 +236,27 @@ impl ServiceState {
         else {
             return match &mut self.stage {
                 Stage::Failover(failover) => failover.choose_again(),
-                Stage::Switchover(_) => Err(Blocker::SwitchoverOvertaken),
+                Stage::Switchover(_) => Err(Blocker::Overtaken),
                 Stage::Steady | Stage::RollCall(_) => Ok(()),
             };
         };
         if let Some(ask) = self.open_request() {
-            effects.answer(ask, Ok(moved));
+            let is_back = change.cause == Cause::Switchover && moved.to == change.primary.node;
+            let node = view.ctx.name_of(moved.to);
+            effects.answer(
+                ask,
+                if is_back {
+                    Err(Blocker::WentAway { node })
+                } else {
+                    Ok(moved)
+                },
+            );
         }
         self.unconfirmed = Some(change.committed(moved.epoch, view.now));
         self.stage = Stage::Steady;
         self.blocked = None;
         self.observed.on_new_primary(view.now);
-        self.membership.on_new_primary();
+        self.members.on_new_primary();
         Ok(())
     }
 
@@ -250,7 +264,13 @@ impl ServiceState {
     fn watch_primary(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<Stage, Blocker> {
         self.observed.note_idle(view);
         let may_retry = view.now >= self.retry_at;
-        match assessment::judge(view, &self.observed, self.cut_off) {
+        let assessment = assessment::judge(view, &self.observed, self.cut_off);
+        self.observed.failed_since = match assessment {
+            Assessment::Failed(_) => self.observed.failed_since.or(Some(view.now)),
+            Assessment::Watching(_) | Assessment::AgentGrace(_) => self.observed.failed_since,
+            Assessment::Fine => None,
+        };
+        match assessment {
             Assessment::Failed(failed) if may_retry => {
                 // After the pause of a crash loop, another machine gets its turn as usual.
                 let is_held = !matches!(self.blocked, None | Some((Blocker::CrashLoop { .. }, _)));
@@ -268,12 +288,9 @@ impl ServiceState {
             Assessment::AgentGrace(blocker) => self.blocked = Some((blocker, view.now)),
             Assessment::Fine => {
                 let leaving = self.rebuilds.iter().filter(|rebuild| rebuild.must_leave);
-                let readers = view
-                    .others()
-                    .filter(|node| replicas::is_reader(view, *node));
+                let readers = replicas::leaving_readers(view);
                 let leaving = Vec::from_iter(leaving.map(|rebuild| rebuild.replica).chain(readers));
-                self.membership
-                    .step(view, &mut self.observed, &leaving, effects);
+                self.members.step(view, &leaving, effects);
                 if may_retry && !self.would_pause_in_vain(view) {
                     self.blocked = None;
                     return start::if_due(view, &self.observed, effects);
@@ -334,7 +351,6 @@ impl ServiceState {
 
     pub fn on_heartbeat(&mut self, view: &View<'_>, member: Member) {
         self.observed.on_heartbeat(view, member);
-        self.membership.on_heartbeat(view, member.node);
     }
 
     pub fn on_request(
@@ -350,7 +366,7 @@ impl ServiceState {
             }
             roll_call::result(view, Absent::AssumeOff)?;
             if let Some(earlier) = self.call_roll().vouched.replace(Vouched { ask, request }) {
-                effects.answer(earlier.ask, Err(Blocker::FailoverOvertaken));
+                effects.answer(earlier.ask, Err(Blocker::Overtaken));
             }
             return Ok(());
         }
@@ -371,7 +387,7 @@ impl ServiceState {
 
     /// Passes an outcome to the part that has made the proposal. None means that it is unknown.
     pub fn on_outcome(&mut self, number: u64, outcome: Option<&Outcome>) {
-        self.membership.on_outcome(number, outcome);
+        self.members.on_outcome(number, outcome);
         if let Some(proposed) = self
             .change_mut()
             .and_then(|change| change.proposed.as_mut())
@@ -400,16 +416,14 @@ impl ServiceState {
         changed
     }
 
-    /// The longest lease that a member may get, if it is the primary and there is such a limit.
-    pub fn lease_limit(&self, view: &View<'_>, member: Member) -> Option<Millis> {
-        let is_primary = view.assignment.primary == Some(member);
-        self.lease_limit.in_force(view).filter(|_| is_primary)
-    }
-
     /// Hands out a member's directive for a grant. Records a primary's lease before the grant is
     /// sent.
     pub fn issue(&mut self, view: &View<'_>, member: Member) -> Option<Directive> {
-        let is_silent = matches!(self.stage, Stage::RollCall(_)) || roll_call::is_due(view);
+        let is_silent = matches!(self.stage, Stage::RollCall(_))
+            || roll_call::is_due(view)
+            || (view.awaits_identity()
+                && view.assignment.primary == Some(member)
+                && !self.is_changing());
         let directive = self.directives.get(&member.node).filter(|_| !is_silent)?;
         if matches!(directive.wanted, DesiredRole::Primary { .. }) && view.may_grant() {
             // The member counts from the heartbeat that the grant answers. If the leader counted
@@ -418,6 +432,14 @@ impl ServiceState {
             let answered = view.cluster.members.member(member);
             let since = answered.map_or(view.now, |known| known.heard_at);
             let until = since.after(view.primary_lease());
+            assert!(
+                !self.observed.leases.others(member, view.now),
+                "P1: no lease is granted while another may run"
+            );
+            assert!(
+                view.primary_lease() <= view.longest_lease(),
+                "P1: a new leader must know the longest lease"
+            );
             self.observed.leases.granted(member, until);
         }
         Some(directive.clone())
@@ -463,7 +485,7 @@ impl ServiceState {
     /// Whether a commit may let this service continue.
     pub fn is_busy(&self) -> bool {
         !matches!(self.stage, Stage::Steady)
-            || self.membership.proposed.is_some()
+            || self.members.proposed.is_some()
             || self.unconfirmed.is_some()
     }
 }

@@ -4,10 +4,10 @@ use super::View;
 use super::lag::Lags;
 use super::leases::OutstandingLeases;
 use crate::{
-    Cause, Epoch, HistoryId, InstanceRole, InstanceStatus, Member, Moment, NodeId, Phase, Position,
+    Cause, Epoch, HistoryId, InstanceRole, InstanceStatus, Member, Moment, Phase, Position,
     Presence, PrimaryState,
 };
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// How many offsets of the primary the leader remembers. They span 4 s of heartbeats or more.
 const TRAIL_MAX: usize = 40;
@@ -32,9 +32,8 @@ pub(super) struct Observed {
     /// The latest epoch whose primary has said that it wrote alone. That report may not be in the
     /// log yet.
     wrote_alone_in: Option<Epoch>,
-    /// Restarted members that may lack writes which they had acknowledged. The value is the latest
-    /// grant number when the leader first heard the member follow again.
-    pub restarted: BTreeMap<NodeId, Option<u64>>,
+    /// Since when the leader has held the primary to have failed.
+    pub failed_since: Option<Moment>,
 }
 
 #[derive(Debug, Clone)]
@@ -71,12 +70,8 @@ impl Observed {
         else {
             return;
         };
-        if !status.data_intact {
-            self.restarted.insert(member.node, None);
-        } else if status.report.facts.has_caught_up {
-            self.restarted.remove(&member.node);
-        }
-        let inherited = view.cluster.lease.inherited_until(view.ctx, None);
+        let limit = view.assignment.lease_limit;
+        let inherited = view.cluster.lease.inherited_until(view.ctx, limit);
         let is_assigned = view.assignment.primary == Some(member);
         if is_assigned {
             self.note_history(view, &status.report.position);
@@ -90,7 +85,7 @@ impl Observed {
                 let until = if hears { Moment(0) } else { inherited };
                 // A new agent process cannot release the previous process's lease. That lease must
                 // expire.
-                let before = known.succeeded.map(|at| view.ctx.primary_lease_end(at));
+                let before = known.succeeded.map(|at| at.after(view.longest_lease()));
                 let until = until.max(before.unwrap_or_default());
                 self.leases.release(member, until);
             }
@@ -226,7 +221,7 @@ impl Observed {
         self.promoted_at = Some(now);
         self.last = None;
         self.idle_since = None;
-        self.restarted.clear();
+        self.failed_since = None;
     }
 
     /// The latest moment at which the leader heard of a position of the primary that `has` covers.
@@ -271,7 +266,7 @@ fn links_a_replica(view: &View<'_>, primary: &Position, history: &HistoryId) -> 
 /// Promise 7: whether the leader's grants are late at every instance. That is no fault of the
 /// primary, and a successor could not serve either.
 fn is_leader_late(view: &View<'_>) -> bool {
-    let round_trip = |node| Some(view.heard(node)?.renewals.round_trip(view.now));
+    let round_trip = |node| Some(view.heard(node)?.round_trip.at(view.now));
     let (Some(own), Some(slowest_other)) = (
         view.primary_node().and_then(round_trip),
         view.others().filter_map(round_trip).max(),
@@ -281,7 +276,7 @@ fn is_leader_late(view: &View<'_>) -> bool {
     let mut heard = view.nodes().filter_map(|node| view.heard(node));
     // A primary that gets no grants at all is worse off than the others.
     heard.all(|known| known.gets_grants_late(view.ctx))
-        && own <= slowest_other.plus(view.primary_lease())
+        && own <= slowest_other.plus(view.patience())
 }
 
 /// Whether the primary is the service's first one, and has not confirmed its role yet.

@@ -3,16 +3,13 @@
 //! order on, and waits until the replica's driver has noted it. The copy itself is an ordinary
 //! attach.
 
-use super::{View, serving, start::find};
+use super::{View, replicas, serving, start::find};
 use crate::controller::{Moved, effects::Effects};
 use crate::decision::Blocker;
-use crate::{InstanceStatus, Millis, Moment, NodeId, NodeRef, Note, Position};
+use crate::{Millis, Moment, NodeId, NodeRef, Note};
 
 /// How long the leader waits for the agent, which may be in the middle of another request.
 const ANSWERED_WITHIN: Millis = Millis(5_000);
-/// How long the leader waits for the replica to report its data as given up. Not every driver does
-/// that before the copy.
-const GIVEN_UP_WITHIN: Millis = Millis(2_000);
 
 #[derive(Debug, Clone)]
 pub(super) struct Rebuild {
@@ -47,7 +44,7 @@ impl Rebuild {
         let others = in_sync.filter(|node| *node != replica).filter(is_linked);
         let needed = serving::acks_needed(view);
         let must_leave = needed > 0 && is_linked(&replica);
-        if must_leave && others.count() < needed {
+        if must_leave && others.count() < needed && !replicas::has_no_substitute(view) {
             return Err(Blocker::NotSpare { node });
         }
         Ok(Self {
@@ -78,17 +75,6 @@ impl Rebuild {
         (node == self.replica && !is_early && self.has_source(view)).then_some(self.order)
     }
 
-    /// Whether the replica should stay out a little longer. If it reported the loss of its data as
-    /// a member, that would block a failover for as long as the copy takes.
-    fn is_giving_up(&self, view: &View<'_>) -> bool {
-        let has_given_up = |status: &InstanceStatus| {
-            !status.data_intact && status.before_restart == Position::Empty
-        };
-        self.must_leave
-            && view.now.since(self.since) < GIVEN_UP_WITHIN
-            && !view.status(self.replica).is_some_and(has_given_up)
-    }
-
     /// The answer for the operator. None while the leader waits.
     pub fn outcome(&self, view: &View<'_>) -> Option<Result<Moved, Blocker>> {
         if !self.has_source(view) {
@@ -99,7 +85,6 @@ impl Rebuild {
             .status(self.replica)
             .and_then(|status| status.rebuild.as_ref());
         let refusal = match answer.filter(|answer| answer.order == self.order) {
-            Some(_) if self.is_giving_up(view) => return None,
             Some(answer) => answer.refusal.clone(),
             None if view.now.since(self.since) < ANSWERED_WITHIN => return None,
             None => Some(Note::default()),

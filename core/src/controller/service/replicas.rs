@@ -7,10 +7,13 @@
 //! replica stays a member. If it alone has the latest writes after a failure, it becomes an
 //! *interim primary*, which refuses all writes until another instance has caught up from it. A
 //! switchover with the cause `caught_up` then moves the role there.
+//!
+//! A replica that needs a full copy becomes a reader in the same way, and its driver begins the copy
+//! only then. So a repair never takes a replica that writes need, and blocks no failover.
 
 use super::{View, observed::Observed};
 use crate::decision::{PassedOver, Replica, ReplicaState};
-use crate::{AckControl, NodeId, OptOut, Problem};
+use crate::{AckControl, CopyNeed, NodeId, OptOut, Problem};
 
 pub(super) fn evaluate(view: &View<'_>, observed: &Observed, node: NodeId) -> Replica {
     let lag = observed.lags.of(view, node);
@@ -64,10 +67,43 @@ pub(super) fn opt_out(view: &View<'_>, node: NodeId) -> Option<PassedOver> {
     }
 }
 
-/// Whether a replica should follow without acknowledging. It stays a member for as long as writes
-/// need it.
+/// Whether a replica should follow without acknowledging, because it must not take over or needs a
+/// full copy. It stays a member for as long as writes need it.
 pub(super) fn is_reader(view: &View<'_>, node: NodeId) -> bool {
-    ack_control(view, node) == Some(AckControl::PerReplica) && opt_out(view, node).is_some()
+    ack_control(view, node) == Some(AckControl::PerReplica)
+        && (opt_out(view, node).is_some() || copy_need(view, node).is_some())
+}
+
+fn copy_need(view: &View<'_>, node: NodeId) -> Option<CopyNeed> {
+    view.facts(node)?.needs_copy
+}
+
+/// The readers that are still members. Those that wait for a copy, and acknowledge writes meanwhile,
+/// go one at a time. Otherwise none of them would count as the replica that remains.
+pub(super) fn leaving_readers(view: &View<'_>) -> Vec<NodeId> {
+    let readers = view
+        .assignment
+        .acknowledgers()
+        .filter(|node| is_reader(view, *node));
+    let (waiting, mut leaving): (Vec<NodeId>, Vec<NodeId>) = readers.partition(|node| {
+        copy_need(view, *node) == Some(CopyNeed::Soon) && opt_out(view, *node).is_none()
+    });
+    leaving.extend(waiting.first());
+    leaving
+}
+
+/// Whether a member may begin its copy before the log has removed it, because no write depends on
+/// it. `acks` is the number for which the primary waits.
+pub(super) fn copies_as_member(view: &View<'_>, node: NodeId, acks: u32) -> bool {
+    is_reader(view, node)
+        && copy_need(view, node).is_some_and(|need| need == CopyNeed::ToFollow || acks == 0)
+}
+
+/// Whether the primary may go on alone while a replica leaves, because the service has no other
+/// instance for which it would be worth waiting.
+pub(super) fn has_no_substitute(view: &View<'_>) -> bool {
+    view.policy.mode.goes_on_alone()
+        && crate::status::count(view.others()) <= view.policy.wanted_acks()
 }
 
 pub(super) fn ack_control(view: &View<'_>, node: NodeId) -> Option<AckControl> {

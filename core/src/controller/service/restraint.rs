@@ -12,7 +12,7 @@ use super::observed::Observed;
 use super::{View, candidates};
 use crate::controller::cluster::AgentEvidence;
 use crate::decision::Blocker;
-use crate::{Cause, LossPolicy, Millis, NodeId, PinKind, Scope, Subject};
+use crate::{Cause, Millis, NodeId, Permission, PinKind, Scope, Subject};
 
 /// Whether an automatic failover may begin now.
 pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
@@ -47,7 +47,7 @@ pub(super) fn not_leaving(view: &View<'_>) -> Result<(), Blocker> {
     }
     Err(Blocker::Paused {
         scope: Subject::of_scope(view.ctx.state, &Scope::Service(view.name.clone())),
-        reason: crate::Note::truncated(crate::Pause::LEAVING),
+        reason: crate::Note::truncated(crate::wording::LEAVING),
     })
 }
 
@@ -62,7 +62,7 @@ pub(super) fn check_after(
     cause: Cause,
 ) -> Result<(), Blocker> {
     let has_no_known_loss = || {
-        view.policy.loss == LossPolicy::Never
+        view.policy.mode.permission() == Permission::None
             || choose_automatically(view, candidates::from_heartbeats(view, observed)).is_ok()
     };
     match check(view) {
@@ -77,18 +77,23 @@ pub(super) fn check_after(
 
 /// As [`check_after`]. Returns the only node that may take over, if there is such a limit.
 ///
-/// A pause or a pin keeps the role where it is. So a stateless primary goes on when its node has
-/// joined again.
+/// A pause, a pin and the anti-flap window keep the role where it is. So a primary that has restarted
+/// goes on, if it has a ground of its own.
 pub(super) fn limit_after(
     view: &View<'_>,
     observed: &Observed,
     cause: Cause,
 ) -> Result<Option<NodeId>, Blocker> {
-    let now = view.primary_node().and_then(|node| view.ctx.member(node));
-    let is_back = view.policy.stateless && now.is_some() && now != view.assignment.primary;
     match check_after(view, observed, cause) {
-        Err(Blocker::Paused { .. } | Blocker::PinnedUp { .. }) if is_back => {
-            Ok(view.primary_node())
+        Err(
+            held @ (Blocker::Paused { .. } | Blocker::PinnedUp { .. } | Blocker::AntiFlap { .. }),
+        ) => {
+            let mut input = candidates::from_heartbeats(view, observed);
+            input.only = view.restarted_primary();
+            let goes_on = input
+                .only
+                .and_then(|_| choose_automatically(view, input).ok());
+            goes_on.map(|decision| Some(decision.to)).ok_or(held)
         }
         checked => checked.map(|()| None),
     }

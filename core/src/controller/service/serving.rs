@@ -20,7 +20,9 @@ fn reported(view: &View<'_>, status: &InstanceStatus) -> Writes {
     match status.primary_state {
         _ if status.report.health == Health::Failing => Writes::Failing,
         // The first primary may have taken writes all along.
-        PrimaryState::Idle(_) if super::observed::is_adopting(view) && status.data_intact => {
+        PrimaryState::Idle(_)
+            if super::observed::is_adopting(view) && !view.has_primary_lost_data() =>
+        {
             Writes::Unknown
         }
         PrimaryState::Idle(_) | PrimaryState::Quiesced(_) => Writes::Failing,
@@ -75,5 +77,5 @@ fn may_be_linked(status: &InstanceStatus) -> bool {
 
 /// How many replicas must have a write before the primary may confirm it.
 pub(super) fn acks_needed(view: &View<'_>) -> usize {
-    usize::try_from(view.policy.acks_in_force()).unwrap_or(usize::MAX)
+    usize::try_from(view.assignment.acks).unwrap_or(usize::MAX)
 }

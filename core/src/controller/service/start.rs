@@ -1,14 +1,12 @@
 //! Decides whether a change of primary begins: after a failure, for a drain, or at an operator's
 //! request.
 
-use super::assessment;
 use super::candidates::{self, Initiator};
 use super::change::{Change, OpenRequest, Promotion};
-use super::choice::choose_automatically;
+use super::choice::choose_after_failure;
 use super::failed::Failed;
 use super::failover::Failover;
 use super::observed::Observed;
-use super::restarted::Restarted;
 use super::switchover::Switchover;
 use super::{Stage, View, flapping, restraint};
 use crate::controller::{OperatorRequest, effects::Effects};
@@ -16,8 +14,8 @@ use crate::decision::{Blocker, Evidence, Notice, ProofGap};
 use crate::planner::failover::choose;
 use crate::status::count;
 use crate::{
-    Cause, Completeness, Considered, FenceProof, InstanceStatus, Lifecycle, LossPolicy, Member,
-    Millis, Moment, NodeId, NodeRef, Phase, Position, Unmanaged,
+    Cause, Completeness, FenceProof, InstanceStatus, Lifecycle, Millis, Moment, NodeId, NodeRef,
+    Permission, Position, Unmanaged,
 };
 
 /// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
@@ -39,25 +37,22 @@ pub(super) fn on_failure(
     if cause == Cause::Exited && !matches!(failed.evidence[..], [Evidence::Resigned { .. }]) {
         flapping::crash_loop(view)?;
     }
-    // A new epoch records a restart. It does not help a stuck primary, which would get one after
-    // the other.
-    if cause == Cause::Exited
-        && let Some(stage) = after_restart(view, observed, primary, &failed, is_blocked, effects)?
-    {
-        return Ok(stage);
-    }
     let only = restraint::limit_after(view, observed, cause)?;
     // A failover that cannot succeed would detach every replica on each retry. It would also fence
     // a stuck primary that still holds its role, and cut its clients off. So the leader first does
     // a dry run on the latest reports.
-    let dry_run = || {
+    let still_holds = cause == Cause::Stuck && failed.fence.is_none();
+    let expected = if is_blocked || cause == Cause::Stuck {
         let mut input = candidates::from_heartbeats(view, observed);
         input.only = only;
-        choose_automatically(view, input)
+        choose_after_failure(view, observed, input).map(drop)
+    } else {
+        Ok(())
     };
-    let still_holds = cause == Cause::Stuck && failed.fence.is_none();
-    if is_blocked || still_holds {
-        dry_run()?;
+    // A switchover loses nothing, so it need not wait for instances that may have more.
+    let may_switch = still_holds && matches!(expected, Err(Blocker::MayHaveMore { .. }));
+    if (is_blocked || still_holds) && !may_switch {
+        expected.clone()?;
     }
     // A stuck primary may still cooperate, and then a switchover loses no write.
     let tried = is_blocked && aborted_at.is_some_and(|at| view.now.since(at) < SWITCHOVER_TRIED);
@@ -68,21 +63,12 @@ pub(super) fn on_failure(
     {
         return Ok(Stage::Switchover(switchover));
     }
-    // A stuck primary may only be slow, and a stale replica would overwrite its data. So it gets
-    // the agent's grace. The wait comes before the fence, because each fence would interrupt the
-    // primary and begin the grace anew.
+    // A stuck primary may only be slow, so a stale replica must wait for it. That comes before the
+    // fence, because each fence would interrupt the primary and begin the wait anew.
     if cause == Cause::Stuck
-        && !tried
-        && view.now.since(failed.base) < view.ctx.automation().agent_grace
-        && let Ok(expected) = dry_run()
-        && !expected.completeness.is_lossless()
-        && !candidates::is_current(view, expected.to)
+        && let Err(blocker @ Blocker::MayHaveMore { .. }) = expected
     {
-        return Err(candidates::primary_may_have_more(
-            view,
-            primary.node,
-            expected.to,
-        ));
+        return Err(blocker);
     }
     if !is_blocked && let Some(evidence) = failed.evidence.first().cloned() {
         let service = view.name.clone();
@@ -100,79 +86,12 @@ pub(super) fn on_failure(
     Ok(Stage::Failover(Failover {
         fence: failed.fence.filter(|_| !may_serve),
         only,
-        lossless: view.is_storm(),
+        permission: match view.is_storm() && only.is_none() {
+            true => Permission::None,
+            false => view.policy.mode.permission(),
+        },
         ..Failover::new(change, failed.evidence, view.now)
     }))
-}
-
-/// Lets a restarted primary go on in a new epoch, if it may. A replica that is proven complete
-/// comes first, because the others can follow it without a copy.
-fn after_restart(
-    view: &View<'_>,
-    observed: &Observed,
-    primary: Member,
-    failed: &Failed,
-    is_blocked: bool,
-    effects: &mut Effects,
-) -> Result<Option<Stage>, Blocker> {
-    let kept = Restarted::of(view).filter(|restarted| restarted.has_kept_all(view));
-    let Some(restarted) = kept.or_else(|| assessment::may_go_on(view, observed)) else {
-        return Ok(None);
-    };
-    let other = restraint::check_after(view, observed, failed.cause)
-        .and_then(|()| choose_automatically(view, candidates::from_heartbeats(view, observed)));
-    let is_detour = |to| kept.is_some() && super::replicas::opt_out(view, to).is_some();
-    if !is_blocked
-        && other.is_ok_and(|choice| choice.completeness.is_lossless() && !is_detour(choice.to))
-    {
-        return Ok(None);
-    }
-    restraint::log_is_current(view)?;
-    let (completeness, old_primary) = match kept {
-        Some(_) => (Completeness::Kept, &restarted.status.before_restart),
-        None => match allowed_loss(view, observed, primary.node, restarted.status, failed) {
-            Err(Blocker::NotProven { .. }) if view.others().next().is_some() => return Ok(None),
-            loss => (loss?, observed.primary_position(view)),
-        },
-    };
-    let claim = Claim {
-        completeness,
-        evidence: failed.evidence.clone(),
-        old_primary: old_primary.clone(),
-    };
-    let change = Change::new(Cause::Exited, primary, failed.base, None);
-    Ok(Some(restarted.go_on(view, change, claim, effects)))
-}
-
-/// Promise 4: what the receipt must say that a restarted primary has lost. Fails if it must not go
-/// on with that loss.
-fn allowed_loss(
-    view: &View<'_>,
-    observed: &Observed,
-    primary: NodeId,
-    status: &InstanceStatus,
-    failed: &Failed,
-) -> Result<Completeness, Blocker> {
-    if view.policy.stateless {
-        return Ok(Completeness::Stateless);
-    }
-    let lacks = assessment::lacks_after_restart(view, observed, status);
-    if !view.policy.loss.allows(lacks) {
-        return Err(Blocker::NotProven {
-            service: view.name.clone(),
-            gap: ProofGap::Restarted {
-                best: view.ctx.name_of(primary),
-            },
-            loss: view.policy.loss,
-            storm: false,
-        });
-    }
-    candidates::none_awaited(view, primary, None, failed.base)?;
-    Ok(
-        lacks.map_or(Completeness::Unknown, |lacks| Completeness::Bounded {
-            lacks,
-        }),
-    )
 }
 
 /// The node that becomes the first primary of a stateless service. With no data at stake, no
@@ -328,34 +247,27 @@ fn fail_over(
         alive_at.unwrap_or(view.now),
         Some(request),
     );
-    let (evidence, allows_any_loss) = match loss {
-        Accepted::Nothing => (vec![Evidence::OperatorAsked], false),
-        Accepted::ByPolicy => (vec![Evidence::OperatorAsked], view.policy.loss.allows(None)),
-        Accepted::Anything => (vec![Evidence::Reseeded], true),
+    let (evidence, permission) = match loss {
+        Accepted::Nothing => (Evidence::OperatorAsked, Permission::None),
+        Accepted::ByPolicy => (Evidence::OperatorAsked, view.policy.mode.permission()),
+        Accepted::Anything => (Evidence::Reseeded, Permission::Any),
     };
-    if to == Some(primary.node)
-        && allows_any_loss
-        && !view.policy.stateless
-        && let Some(restarted) = Restarted::of(view)
-    {
-        let claim = Claim {
-            completeness: Completeness::Unknown,
-            evidence,
-            old_primary: observed.primary_position(view).clone(),
-        };
-        return Ok(restarted.go_on(view, change, claim, effects));
-    }
     check_candidate(view, observed, to)?;
     // No survey could prove anything, so the leader would fence the primary in vain.
-    if loss == Accepted::Nothing && view.policy.loss != LossPolicy::Never {
-        let (service, loss) = (view.name.clone(), view.policy.loss);
-        return Err(Blocker::LossNotAccepted { service, loss });
+    let is_unprotected = view.assignment.acks == 0 && !view.policy.stateless;
+    if is_unprotected && permission == Permission::None && view.restarted_primary().is_none() {
+        return Err(Blocker::NotProven {
+            service: view.name.clone(),
+            gap: ProofGap::NoWriteAcks,
+            mode: view.policy.mode,
+            storm: false,
+        });
     }
     Ok(Stage::Failover(Failover {
         only: to,
-        lossless: loss == Accepted::Nothing,
+        permission,
         vouched,
-        ..Failover::new(change, evidence, view.now)
+        ..Failover::new(change, vec![evidence], view.now)
     }))
 }
 
@@ -366,7 +278,7 @@ fn check_candidate(
     observed: &Observed,
     to: Option<NodeId>,
 ) -> Result<(), Blocker> {
-    if let Some(node) = to.filter(|_| to == view.primary_node()) {
+    if let Some(node) = to.filter(|_| to == view.primary_node() && to != view.restarted_primary()) {
         let node = view.ctx.name_of(node);
         return Err(Blocker::AlreadyPrimary { node });
     }
@@ -512,48 +424,5 @@ pub(super) fn find(view: &View<'_>, node: NodeRef) -> Result<NodeId, Blocker> {
     match view.ctx.state.find_node(&node) {
         Some(found) => Ok(found.id),
         None => Err(Blocker::NoSuchNode { node }),
-    }
-}
-
-/// What the receipt of the new epoch says.
-pub(super) struct Claim {
-    pub completeness: Completeness,
-    pub evidence: Vec<Evidence>,
-    pub old_primary: Position,
-}
-
-impl<'a> Restarted<'a> {
-    /// Proposes the new epoch. The role stays where it is, so no pause, pin or anti-flap window
-    /// holds this back.
-    pub fn go_on(
-        self,
-        view: &View<'_>,
-        mut change: Change,
-        claim: Claim,
-        effects: &mut Effects,
-    ) -> Stage {
-        let node = self.member.node;
-        let interim = super::replicas::has_interim_primary(view).then_some(Evidence::Interim);
-        let promotion = Promotion {
-            to: self.member,
-            in_sync: [node].into(),
-            syncing: view
-                .nodes()
-                .filter(|other| *other != node && view.is_running(*other))
-                .collect(),
-            fence: FenceProof::Exited,
-            considered: vec![Considered {
-                node,
-                position: view.position(&self.status.report.position).clone(),
-                passed_over: None,
-                restarted: claim.completeness != Completeness::Kept,
-            }],
-            completeness: claim.completeness,
-            evidence: claim.evidence.into_iter().chain(interim).collect(),
-            old_primary: claim.old_primary,
-        };
-        change.mark(Phase::Detected, view.now);
-        change.propose(view, promotion, effects);
-        Stage::Failover(Failover::new(change, Vec::new(), view.now))
     }
 }

@@ -9,8 +9,10 @@
 //!    position after the fence.
 //! 5. The leader proposes `Promote`.
 //!
-//! If writes are paused for longer than the setting `switchover` allows, the leader cancels the
-//! switchover, and the old primary resumes. Once `Promote` is proposed, however, only the log can
+//! If writes are paused for longer than the service's `switchover` budget, the leader cancels the
+//! switchover, and the old primary resumes. A store whose fence is a restart may exit in step 3, and
+//! is compared once it is back with the identity of its data. If it is not, the switchover goes on
+//! as a failover that may lose nothing. Once `Promote` is proposed, however, only the log can
 //! end the pause, and the health is CRITICAL when that time is over.
 //!
 //! A program has no data, so there is nothing to catch up. The leader asks the program to stop, and
@@ -22,6 +24,7 @@ use super::{
     View,
     candidates::{self, Initiator},
     change::{Change, OpenRequest, Promotion},
+    failover::Failover,
 };
 use crate::controller::effects::{Effects, Proposal};
 use crate::decision::{Blocker, Evidence, SwitchoverStep};
@@ -105,7 +108,7 @@ fn goal_of(status: &InstanceStatus) -> Option<&Position> {
 /// No candidate has to catch up with a stateless primary, but it may take the rest of its lease to
 /// stop.
 fn stateless_fence_time(view: &View<'_>) -> Millis {
-    view.ctx.automation().switchover.plus(view.primary_lease())
+    view.switchover_budget().plus(view.primary_lease())
 }
 
 impl Switchover {
@@ -119,7 +122,7 @@ impl Switchover {
     ) -> Result<Self, Blocker> {
         let service = view.name.clone();
         let Some(primary) = view.assignment.primary else {
-            return Err(Blocker::NoPrimaryToMove { service });
+            return Err(Blocker::NoPrimary { service });
         };
         if !view.may_grant() {
             return Err(Blocker::NoQuorum);
@@ -141,10 +144,7 @@ impl Switchover {
         // for.
         let (step, budget) = match goal_of(status).filter(|_| !is_stuck && !view.policy.stateless) {
             Some(at) => (Step::Approach(Goal::new(at, view.now, effects)), APPROACH),
-            None => (
-                Step::CheckLog(LogCheck::Due),
-                view.ctx.automation().switchover,
-            ),
+            None => (Step::CheckLog(LogCheck::Due), view.switchover_budget()),
         };
         Ok(Self {
             change: Change::new(cause, primary, view.now, request),
@@ -203,10 +203,43 @@ impl Switchover {
         Ok(())
     }
 
+    fn has_fence_begun(&self) -> bool {
+        matches!(self.step, Step::Fence | Step::Verify(_))
+    }
+
+    /// The failover that takes over if the fence has begun, and the primary cannot tell its final
+    /// position any more. To cancel the switchover then would not bring the primary back.
+    pub fn as_failover(&self, view: &View<'_>) -> Option<Failover> {
+        let from = self.change.primary;
+        if view.policy.stateless || !self.has_fence_begun() || view.assignment.primary != Some(from)
+        {
+            return None;
+        }
+        let is_lost = self.step() == SwitchoverStep::Fence
+            && view
+                .data(from.node)
+                .is_some_and(|_| !view.has_logged_data(from.node));
+        let is_gone = view
+            .status(from.node)
+            .is_none_or(|status| status.presence == Presence::Exited && view.now >= self.until);
+        let (service, node) = (view.name.clone(), view.ctx.name_of(from.node));
+        let evidence = match view.status(from.node) {
+            Some(_) => Evidence::Exited { service, node },
+            None => Evidence::Silent {
+                node,
+                silent: view.now.since(self.since),
+            },
+        };
+        (is_lost || is_gone).then(|| Failover {
+            intended: Some(self.to.node),
+            ..Failover::new(self.change.clone(), vec![evidence], self.since)
+        })
+    }
+
     /// Whether the switchover can continue.
     fn check(&self, view: &View<'_>) -> Result<(), Blocker> {
         if view.assignment.primary != Some(self.change.primary) {
-            return Err(Blocker::SwitchoverOvertaken);
+            return Err(Blocker::Overtaken);
         }
         let (from, to) = (self.change.primary.node, self.to.node);
         let name = |node| view.ctx.name_of(node);
@@ -218,10 +251,11 @@ impl Switchover {
                 waited: view.now.since(self.since),
             });
         }
-        let primary = view.status(from);
-        // A stateless primary may well obey the fence by ending its process.
-        if primary
-            .is_none_or(|status| status.presence == Presence::Exited && !view.policy.stateless)
+        // A primary may well obey the fence by ending its process.
+        let may_exit = view.policy.stateless || self.has_fence_begun();
+        if view
+            .status(from)
+            .is_none_or(|status| status.presence == Presence::Exited && !may_exit)
         {
             return Err(Blocker::WentAway { node: name(from) });
         }
@@ -237,7 +271,7 @@ impl Switchover {
     /// them. The pause would be too short for that, and the switchover would have stopped writes
     /// for nothing.
     fn end_approach_if_near(&mut self, view: &View<'_>, effects: &mut Effects) {
-        let (now, pause) = (view.now, view.ctx.automation().switchover);
+        let (now, pause) = (view.now, view.switchover_budget());
         let primary = view.status(self.change.primary.node);
         if now.since(self.since) <= Millis(pause.0 / 2) {
             self.step = Step::CheckLog(LogCheck::Due);
@@ -272,7 +306,7 @@ impl Switchover {
     fn stop_primary(&mut self, view: &View<'_>) {
         let is_program = view.primary_says(|facts| facts.program.is_some());
         let (step, budget) = if !view.policy.stateless {
-            (Step::Quiesce, view.ctx.automation().switchover)
+            (Step::Quiesce, view.switchover_budget())
         } else if is_program && self.change.cause != Cause::Stuck {
             // The node itself ends the lease after `stop_timeout`. A stuck program does no work
             // that is worth the wait.
@@ -294,8 +328,12 @@ impl Switchover {
 
     /// The primary's state and position by that status.
     fn reply<'a>(&self, view: &View<'a>) -> Option<(PrimaryState, &'a Position)> {
-        let status = self.status(view)?;
-        Some((status.primary_state, goal_of(status)?))
+        // The agent of a process that has exited repeats an old position.
+        let status = self.status(view).filter(|status| {
+            status.presence != Presence::Exited || status.report.health.serves()
+        })?;
+        view.has_logged_data(self.change.primary.node)
+            .then_some((status.primary_state, goal_of(status)?))
     }
 
     /// Starts a new survey if the candidate has answered that it is still behind.
@@ -340,17 +378,13 @@ impl Switchover {
                 node: self.to.node,
                 position,
                 passed_over: None,
-                restarted: view
-                    .status(self.to.node)
-                    .is_some_and(|status| !status.data_intact),
+                restarted: !view.policy.stateless && !view.has_logged_data(self.to.node),
             }],
             old_primary,
         };
         self.change.propose(view, promotion, effects);
         // A program that has stopped early must not leave the rest of its time to the log.
-        self.until = self
-            .until
-            .min(view.now.after(view.ctx.automation().switchover));
+        self.until = self.until.min(view.now.after(view.switchover_budget()));
     }
 
     /// Whether the primary was told to pause or to stop, and the budget for that is not spent yet.

@@ -5,9 +5,9 @@ use crate::controller::{
     cluster::{Cluster, MemberState},
 };
 use crate::{
-    Assignment, ControlLoss, Epoch, Instance, InstanceFacts, InstanceRole, InstanceStatus, Member,
-    Millis, Moment, NodeId, NodeName, Policy, Position, Presence, PrimaryPolicy, ServiceName,
-    Surveyed, limits::CONSIDERED_MAX,
+    Assignment, ControlLoss, DataId, Epoch, Instance, InstanceFacts, InstanceRole, InstanceStatus,
+    Member, Millis, Moment, NodeId, NodeName, Policy, Position, Presence, PrimaryPolicy,
+    ServiceName, Surveyed, limits::CONSIDERED_MAX,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -106,11 +106,35 @@ impl<'a> View<'a> {
 
     /// The lease and the heartbeat interval of the assigned primary.
     pub fn intervals(&self) -> (Millis, Millis) {
-        if let Some(known) = self.primary() {
-            return known.intervals(self.ctx);
-        }
         let (lease, heartbeat) = self.ctx.tempo(true);
-        (lease.max(self.policy.lease_ms), heartbeat)
+        let own = self.primary().map(|known| known.intervals(self.ctx).1);
+        (self.own_lease().unwrap_or(lease), own.unwrap_or(heartbeat))
+    }
+
+    /// The lease that the policy sets, if any.
+    pub fn own_lease(&self) -> Option<Millis> {
+        Some(self.policy.lease_ms).filter(|lease| *lease > Millis(0))
+    }
+
+    /// The longest lease or pledge that the primary may hold, with the clock drift added.
+    pub fn longest_lease(&self) -> Millis {
+        let clusters = self.ctx.automation().longest_lease();
+        self.ctx
+            .with_drift(self.assignment.lease_limit.own.max(clusters))
+    }
+
+    /// The longer of the service's lease and the cluster's. A short lease hastens only the verdict
+    /// on the primary's silence.
+    pub fn patience(&self) -> Millis {
+        self.primary_lease().max(self.ctx.primary_lease())
+    }
+
+    /// How long a switchover may hold writes back.
+    pub fn switchover_budget(&self) -> Millis {
+        match self.policy.switchover_ms {
+            Millis(0) => self.ctx.automation().switchover,
+            own => own,
+        }
     }
 
     /// How long the primary may take no write before it counts as stuck.
@@ -137,7 +161,7 @@ impl<'a> View<'a> {
         let role = self.primary_status().and_then(|status| status.report.role);
         // The last heartbeat of a node that has rebooted since may still be recent.
         let lives = |known: &MemberState| {
-            known.is_heard(self.ctx) && self.ctx.member(known.member.node) == Some(known.member)
+            self.is_heard(known) && self.ctx.member(known.member.node) == Some(known.member)
         };
         role == Some((InstanceRole::Primary, self.assignment.epoch))
             && self.primary().is_some_and(lives)
@@ -156,15 +180,77 @@ impl<'a> View<'a> {
             && !self.primary_node().is_some_and(has_role)
     }
 
-    /// Whether the primary is from an earlier era, and may have got its role in the lost part of
-    /// the log.
-    pub fn has_lost_receipt(&self) -> bool {
-        (2..self.ctx.state.era().floor()).contains(&self.assignment.epoch.0)
-    }
-
     /// A node's member, if the leader heard it within its lease.
     pub fn heard(&self, node: NodeId) -> Option<&'a MemberState> {
-        self.cluster.heard(self.ctx, node)
+        let known = self.cluster.members.member(self.ctx.member(node)?);
+        known.filter(|known| self.is_heard(known))
+    }
+
+    /// Whether the leader has heard a member within the service's lease.
+    pub fn is_heard(&self, known: &MemberState) -> bool {
+        let is_primary = self.assignment.primary == Some(known.member);
+        known.silent(self.now)
+            < if is_primary {
+                self.primary_lease()
+            } else {
+                self.patience()
+            }
+    }
+
+    /// The identity of an instance's data. A service without data has none.
+    pub fn data(&self, node: NodeId) -> Option<DataId> {
+        self.status(node)?.data.filter(|_| !self.policy.stateless)
+    }
+
+    /// Whether a member reports the data with which it has joined.
+    pub fn has_logged_data(&self, node: NodeId) -> bool {
+        self.assignment.names(node, self.data(node))
+    }
+
+    /// Whether an operator has named the primary, and the log does not know its data yet.
+    pub fn awaits_identity(&self) -> bool {
+        let is_unknown = |node| !self.assignment.identities.contains_key(&node);
+        !self.policy.stateless && self.primary_node().is_some_and(is_unknown)
+    }
+
+    /// The acknowledgements with which a first primary begins: those for which its store waits.
+    pub fn adopted_acks(&self, node: NodeId) -> u32 {
+        let found = self.facts(node).and_then(|facts| facts.unmanaged);
+        let waits_for = found.map_or(0, |found| found.waits_for);
+        waits_for
+            .max(self.assignment.acks)
+            .min(self.policy.wanted_acks())
+    }
+
+    /// Whether the primary takes no writes, and has other data than those for which it was chosen.
+    pub fn has_primary_lost_data(&self) -> bool {
+        let status = self.primary_node().zip(self.primary_status());
+        !self.policy.stateless
+            && !self.awaits_identity()
+            && status.is_some_and(|(node, status)| {
+                status.primary_state.writes_in().is_none()
+                    && !self.assignment.names(node, status.data)
+            })
+    }
+
+    /// The primary's node, if its store runs again after a restart of the store or of the machine.
+    /// It can go on only in a new epoch, so it is a candidate like any other.
+    pub fn restarted_primary(&self) -> Option<NodeId> {
+        let primary = self.assignment.primary?;
+        let known = self.heard(primary.node)?;
+        let status = known.status(self.name)?;
+        let has_restarted = known.member != primary
+            || status.presence == Presence::Exited
+            || self.has_primary_lost_data();
+        let is_back = status.has_process() && status.primary_state.writes_in().is_none();
+        (has_restarted && is_back).then_some(primary.node)
+    }
+
+    /// The nodes that a failover surveys: all but a primary that has not restarted.
+    pub fn candidates(&self) -> impl Iterator<Item = NodeId> {
+        let restarted = self.restarted_primary();
+        let restarted = restarted.filter(|node| self.others().all(|other| other != *node));
+        self.others().chain(restarted)
     }
 
     /// An instance's status, if the leader heard its node within its lease.
@@ -201,8 +287,7 @@ impl<'a> View<'a> {
 
     /// Whether the leader's grants reach a node. A silent node gets the benefit of the doubt.
     pub fn hears_grants(&self, node: NodeId) -> bool {
-        let hears =
-            |known: &MemberState| self.now.since(known.hears_at) < known.unfitted_lease(self.ctx);
+        let hears = |known: &MemberState| self.now.since(known.hears_at) < self.patience();
         self.heard(node).is_none_or(hears)
     }
 

@@ -2,7 +2,7 @@
 //! data.
 
 use super::{Candidate, FailoverInput};
-use crate::{Position, TestWrite, decision::Unusable};
+use crate::{Epoch, HistoryId, Position, TestWrite, decision::Unusable};
 use std::cmp::Reverse;
 
 /// A candidate that has answered.
@@ -14,6 +14,15 @@ pub(super) struct Answer<'a> {
     /// Why a proof must not use this answer. None if it may.
     pub unusable: Option<Unusable>,
     pub data: Data,
+    /// Whether the instance is a newcomer that has received nothing from the primary yet.
+    is_unreached: bool,
+}
+
+impl Answer<'_> {
+    /// Whether `chosen` has every write that this instance can have acknowledged.
+    pub fn is_covered_by(&self, chosen: &Self) -> bool {
+        self.is_unreached || chosen.position.covers(&self.position)
+    }
 }
 
 /// How much data an instance is expected to have. More is greater, and the fields count in their
@@ -31,6 +40,9 @@ pub(super) struct Data {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SurveyEvidence {
+    /// The latest epoch that the data record. What an earlier primary has beyond its successor was
+    /// never acknowledged, or was given up.
+    epoch: Option<Epoch>,
     test_write: Option<TestWrite>,
     has_data: bool,
     /// A member that cannot tell its position has still received writes for longer than an instance
@@ -51,8 +63,8 @@ enum SyncStatus {
     Following,
     /// The old primary itself, after a restart.
     Primary,
-    /// A replica that is in sync, and whose position shows how much of the old primary's writes it
-    /// has.
+    /// A replica that is in sync, and has kept running, or whose position shows how much of the old
+    /// primary's writes it has.
     Measured,
 }
 
@@ -76,6 +88,7 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
         candidate.test_write.is_some() || *position == Position::Empty
     });
     let evidence = |(candidate, position): &(&Candidate, Position)| SurveyEvidence {
+        epoch: position.history().and_then(HistoryId::epoch),
         test_write: candidate.test_write.filter(|_| have_test_writes),
         has_data: *position != Position::Empty,
         is_member: is_member(candidate),
@@ -89,6 +102,7 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
             candidate,
             position: position.clone(),
             unusable: unusable(input, candidate, position),
+            is_unreached: is_unreached(input, candidate),
             data: Data {
                 evidence: covered.clone().map(evidence).fold(evidence(own), Ord::max),
                 covered: covered.count(),
@@ -101,8 +115,11 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
         let is_avoided = input.avoid.is_some() && candidate.zone == input.avoid;
         let preference = (
             candidate.unfit.is_some(),
+            input.intended != Some(candidate.node),
             is_avoided,
+            candidate.failed_in,
             candidate.rank(),
+            !input.is_old_primary(candidate.node),
             &candidate.name,
         );
         (Reverse(answer.data), preference)
@@ -115,7 +132,7 @@ fn unusable(
     candidate: &Candidate,
     position: &Position,
 ) -> Option<Unusable> {
-    if !candidate.data_intact {
+    if input.has_other_data(candidate) {
         return Some(Unusable::Restarted);
     }
     match position {
@@ -126,8 +143,15 @@ fn unusable(
             let is_in_sync = input.assignment.in_sync.contains(&candidate.node);
             is_in_sync.then_some(Unusable::NoData)
         }
+        Position::Known { .. } if is_unreached(input, candidate) => None,
         Position::Known { .. } => is_foreign(input, position).then_some(Unusable::OtherHistory),
     }
+}
+
+fn is_unreached(input: &FailoverInput<'_>, candidate: &Candidate) -> bool {
+    let identity = input.assignment.identities.get(&candidate.node);
+    input.assignment.syncing.contains(&candidate.node)
+        && identity.is_some_and(|identity| identity.is_unreached(&candidate.position))
 }
 
 /// Whether a position has nothing in common with the old primary. Somebody has then replaced the
@@ -153,10 +177,7 @@ fn standing(input: &FailoverInput<'_>, candidate: &Candidate, position: &Positio
         || position.shared_with(&input.primary).is_some();
     if is_in_sync && has_older_writes {
         SyncStatus::Measured
-    } else if assignment
-        .primary
-        .is_some_and(|primary| primary.node == node)
-    {
+    } else if input.is_old_primary(node) {
         SyncStatus::Primary
     } else if follows_primary {
         SyncStatus::Following

@@ -1,6 +1,6 @@
 //! Says what a proof of completeness lacks. This only explains; it decides nothing.
 
-use super::{FailoverInput, answers::Answer};
+use super::{FailoverInput, answers::Answer, restarted};
 use crate::{
     Comparison, NodeId,
     decision::{Missing, PassedOver, ProofGap, Unusable},
@@ -13,7 +13,18 @@ pub(super) fn of(input: &FailoverInput<'_>, answers: &[Answer<'_>], best: &Answe
     if input.primary_wrote_alone {
         return ProofGap::PrimaryWroteAlone;
     }
-    let acks = usize::try_from(input.policy.acks_in_force()).unwrap_or(usize::MAX);
+    let of_replicas = of_replicas(input, answers, best);
+    // An operator can end this gap without a loss, which is better than any survivor.
+    if matches!(of_replicas, ProofGap::AheadButUnfit { .. }) {
+        return of_replicas;
+    }
+    restarted::old_primary(input, answers)
+        .and_then(|_| restarted::obstacle(input, answers, best))
+        .unwrap_or(of_replicas)
+}
+
+fn of_replicas(input: &FailoverInput<'_>, answers: &[Answer<'_>], best: &Answer<'_>) -> ProofGap {
+    let acks = usize::try_from(input.assignment.acks).unwrap_or(usize::MAX);
     if acks == 0 {
         return ProofGap::NoWriteAcks;
     }
@@ -43,7 +54,7 @@ pub(super) fn of(input: &FailoverInput<'_>, answers: &[Answer<'_>], best: &Answe
         return ProofGap::NoneInSyncHeard { missing };
     }
     let name = best.candidate.name.clone();
-    let mut uncovered = usable.filter(|answer| !best.position.covers(&answer.position));
+    let mut uncovered = usable.filter(|answer| !answer.is_covered_by(best));
     match uncovered.next() {
         Some(other) if other.position.compare(&best.position) == Comparison::Ahead => {
             ProofGap::AheadButUnfit {

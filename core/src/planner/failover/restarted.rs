@@ -1,0 +1,97 @@
+//! The two grounds that need the old primary back: it has kept the identity of its data, or all
+//! members have answered and one of them is the best survivor.
+
+use super::{FailoverInput, answers::Answer};
+use crate::decision::{Missing, PassedOver, ProofGap, Unusable};
+use crate::status::count;
+use crate::{Comparison, NodeId, Position};
+
+/// The answer of the old primary, if its store runs again.
+pub(super) fn old_primary<'a>(
+    input: &FailoverInput<'_>,
+    answers: &'a [Answer<'a>],
+) -> Option<&'a Answer<'a>> {
+    let own = answers
+        .iter()
+        .find(|answer| input.is_old_primary(answer.candidate.node));
+    own.filter(|own| own.candidate.is_back())
+}
+
+/// Whether the old primary still has every write that it had taken.
+///
+/// Its identity says so, but would also come back with an image of its running machine. So as many
+/// members as a write needs must be back with data, and nothing may show that it once had more.
+pub(super) fn has_kept_all(
+    input: &FailoverInput<'_>,
+    answers: &[Answer<'_>],
+    own: &Answer<'_>,
+) -> bool {
+    let (assignment, own) = (input.assignment, own.candidate);
+    let others = || {
+        let all = answers.iter().map(|answer| answer.candidate);
+        all.filter(|other| other.node != own.node)
+    };
+    let has_later_data = others().any(|other| {
+        let test_writes = other.test_write.zip(own.test_write);
+        // A former primary may go beyond it with writes that were never acknowledged.
+        let is_comparable = assignment.in_sync.contains(&other.node)
+            || other.position.history() == own.position.history();
+        (is_comparable && other.position.goes_beyond(&own.position))
+            || test_writes.is_some_and(|(theirs, own)| theirs > own)
+    });
+    let are_back = others().filter(|other| {
+        assignment.is_member(other.node) && other.is_back() && other.position != Position::Empty
+    });
+    let needed = assignment.acks.min(count(assignment.acknowledgers()));
+    assignment.names(own.node, own.data)
+        && own.position.history().is_some()
+        && own.position.compare(&input.primary) != Comparison::Behind
+        && count(are_back) >= needed
+        && !has_later_data
+}
+
+/// Why `best`, which has the most data among those that may take over, is not the best survivor.
+/// None if it is.
+pub(super) fn obstacle(
+    input: &FailoverInput<'_>,
+    answers: &[Answer<'_>],
+    best: &Answer<'_>,
+) -> Option<ProofGap> {
+    let (assignment, name) = (input.assignment, best.candidate.name.clone());
+    if input.primary_wrote_alone {
+        return Some(ProofGap::PrimaryWroteAlone);
+    }
+    let candidate = |node: NodeId| input.candidates.iter().find(|other| other.node == node);
+    let members = || assignment.in_sync.union(&assignment.syncing).copied();
+    if !members().all(|node| candidate(node).is_some_and(super::Candidate::is_back)) {
+        let away = members()
+            .filter_map(candidate)
+            .filter(|other| !other.is_back());
+        let missing = away.map(|other| Missing {
+            node: other.name.clone(),
+            why: match other.is_running() {
+                true => Unusable::NoPosition,
+                false => Unusable::NoAnswer,
+            },
+        });
+        let missing = missing.collect();
+        return Some(ProofGap::NotAllBack { missing });
+    }
+    // The disks of these may only be missing, and may have the writes that all others lack.
+    let in_sync = assignment.in_sync.iter().copied().filter_map(candidate);
+    let empty = in_sync.filter(|other| other.position == Position::Empty && !other.is_volatile);
+    let nodes = Vec::from_iter(empty.map(|other| other.name.clone()));
+    if count(nodes.iter()) > assignment.acks {
+        return Some(ProofGap::ReturnedEmpty { nodes });
+    }
+    let mut are_back = answers.iter().filter(|other| other.candidate.is_back());
+    if let Some(ahead) = are_back.find(|other| other.data > best.data) {
+        return Some(ProofGap::AheadButUnfit {
+            node: ahead.candidate.name.clone(),
+            best: name,
+            why: (ahead.candidate.unfit.clone()).unwrap_or(PassedOver::NotNamed),
+        });
+    }
+    let is_chosen = input.policy.best_survivor && best.candidate.is_back();
+    (!is_chosen).then_some(ProofGap::Restarted { best: name })
+}

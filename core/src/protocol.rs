@@ -1,0 +1,8 @@
+//! The decisions of the failover protocol that need neither a clock nor the leader's memory.
+//!
+//! They are public so that the models in `tests/models` can check the code that runs.
+//! `docs/concepts/protocol.md` states the protocol under the same names.
+
+pub use crate::agent::KnownData;
+pub use crate::planner::failover::{Candidate, FailoverDecision, FailoverInput, choose};
+pub use crate::planner::members::{Barrier, Changes, Heard, Premise};
