@@ -56,27 +56,6 @@ struct InTransit {
     arrives: Moment,
 }
 
-/// A replica's way back after a loss of writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Recovery {
-    Complete,
-    /// It has not attached since.
-    Due,
-    /// It is starting until its log has this length.
-    Until(usize),
-}
-
-/// Whether the present agent knows whom this run follows. Only then can it see the store catch up,
-/// because it needs a primary to compare it with.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KnownToFollow {
-    No,
-    /// The store follows, but the answer of a slow driver is still on its way. It is lost if the
-    /// agent ends.
-    Soon,
-    Yes,
-}
-
 #[derive(Debug, Clone)]
 pub struct Store {
     pub flavor: Flavor,
@@ -86,18 +65,10 @@ pub struct Store {
     /// Counts only the restarts. `run` also grows when a replica discards writes that it has
     /// acknowledged.
     pub restarts: u64,
-    /// Whether the process has ended with all its data on disk, and its driver will be able to
-    /// prove that.
-    is_saved: bool,
+    /// Whether the process has synced each write, and its driver knows that.
+    is_synced: bool,
     /// The run whose data this process has loaded completely, until it is attached or promoted.
     continues: Option<u64>,
-    /// The latest run in which an agent could see that the store lacks none of the writes that it
-    /// has acknowledged.
-    seen_complete: u64,
-    /// The latest run that an agent has seen complete in its role. Unlike the proof of an orderly
-    /// restart, that outlasts the agent's process.
-    seen_in_role: u64,
-    pub known_to_follow: KnownToFollow,
     /// How far each write moves the offset.
     pub bytes_per_write: u64,
     /// The replica has no login with which it could attach. A link or a copy that it has goes on.
@@ -140,7 +111,8 @@ pub struct Store {
     pub is_remote: bool,
     /// The epoch of the primary to which the replica was linked last.
     received_in: Option<Epoch>,
-    recovery: Recovery,
+    /// Whether the process has neither followed a primary nor been one since it restarted.
+    is_fresh: bool,
     /// The position that the agent observed last. It repeats that while the store does not answer.
     shown_position: Position,
     /// Whether the store was promoted, and in which epoch.
@@ -189,11 +161,8 @@ impl Store {
             process: Process::Running,
             run: 1,
             restarts: 0,
-            is_saved: false,
+            is_synced: false,
             continues: None,
-            seen_complete: 0,
-            seen_in_role: 0,
-            known_to_follow: KnownToFollow::No,
             bytes_per_write: 1,
             lacks_login: false,
             overwritten: Vec::new(),
@@ -213,7 +182,7 @@ impl Store {
             is_broken: false,
             is_remote: false,
             received_in: None,
-            recovery: Recovery::Complete,
+            is_fresh: false,
             shown_position: Position::Unknown,
             log: Vec::new(),
             writable: false,
@@ -277,11 +246,11 @@ impl Store {
                         Position::Unknown
                     };
                 };
-                let forks = written
-                    .windows(2)
-                    .rev()
-                    .map(|pair| (pair[0].history, pair[1].from));
-                Position::descended(name(latest.history), offset, forks.map(ancestor))
+                let forks = written.windows(2).rev().map(|pair| Ancestor {
+                    history: HistoryId::of_epoch(pair[0].epoch),
+                    until: self.offset_at(pair[1].from),
+                });
+                Position::descended(HistoryId::of_epoch(latest.epoch), offset, forks)
             }
         }
     }
@@ -315,8 +284,7 @@ impl Store {
     }
 
     fn reported_health(&self, now: Moment) -> Health {
-        let is_catching_up = self.linked && matches!(self.recovery, Recovery::Until(_));
-        if now < self.loads_until || self.copying_since.is_some() || is_catching_up {
+        if now < self.loads_until || self.copying_since.is_some() {
             return Health::Starting;
         }
         if self.is_broken && (self.fenced || !self.writable) {
@@ -372,7 +340,6 @@ impl Store {
         seen.health = self.reported_health(now);
         seen.facts = InstanceFacts {
             test_write: self.test_write(),
-            has_caught_up: self.run > 1 && self.recovery == Recovery::Complete,
             ..self.facts.clone()
         };
         if self.is_peer {
@@ -382,7 +349,9 @@ impl Store {
         seen.position = self.position(now);
         self.shown_position = seen.position.clone();
         seen.continues = self.continues.filter(|_| seen.position.history().is_some());
-        self.note_evidence(&seen);
+        if self.is_open() && seen.position.history().is_some() {
+            self.untold_histories.clear();
+        }
         seen.role = if self.writable && self.fenced {
             Observed::Fenced
         } else if self.writable {
@@ -391,7 +360,7 @@ impl Store {
             let linked = self.linked;
             Observed::Following { linked }
         };
-        let is_restarted = self.recovery == Recovery::Due && self.follows.is_none();
+        let is_restarted = self.is_fresh && self.follows.is_none();
         let stands_alone = seen.role == Observed::Fenced || is_restarted;
         if self.flavor == Flavor::Redis && stands_alone && self.compares_for > 0 {
             seen.role = Observed::Fenced;
@@ -416,24 +385,6 @@ impl Store {
         if self.stops_at.is_some_and(|at| now >= at) {
             self.fence(FenceKind::Full);
             self.facts.resigned = true;
-        }
-    }
-
-    /// Notes what an agent can know after this observation.
-    fn note_evidence(&mut self, seen: &Observation) {
-        // The position of a replica that fails to apply its writes does not show that it has caught
-        // up.
-        let is_known = self.known_to_follow == KnownToFollow::Yes || self.run == 1;
-        let follows = self.linked && !self.is_broken && is_known;
-        let has_role = self.recovery == Recovery::Complete && (follows || self.is_open());
-        if has_role {
-            self.seen_in_role = self.run;
-        }
-        if has_role || seen.continues == Some(self.seen_complete) {
-            self.seen_complete = self.run;
-        }
-        if self.is_open() && seen.position.history().is_some() {
-            self.untold_histories.clear();
         }
     }
 
@@ -462,23 +413,16 @@ impl Store {
         self.spans.iter().any(|span| span.epoch == epoch)
     }
 
-    /// Whether an agent could see that this process has every write that the store has ever
-    /// acknowledged.
-    pub fn is_provably_complete(&self) -> bool {
-        self.seen_complete == self.run
-            && (self.recovery == Recovery::Complete || self.continues.is_some())
-    }
-
-    /// Saves the data before an orderly stop. An SQL replica may still lose what is only in its
-    /// relay log.
-    pub fn save(&mut self) {
+    /// Says that the store has synced each write before it acknowledged it. An SQL replica may still
+    /// lose what is only in its relay log.
+    pub fn have_synced(&mut self) {
         let keeps_all = self.flavor != Flavor::Sql || self.writable || self.continues.is_some();
-        self.is_saved |= self.process == Process::Running && keeps_all;
+        self.is_synced |= self.process == Process::Running && keeps_all;
     }
 
-    /// Restarts the process, which loses the last `lost` writes unless they were saved.
+    /// Restarts the process, which loses the last `lost` writes unless they were synced.
     pub fn restart(&mut self, lost: usize) {
-        self.continues = std::mem::take(&mut self.is_saved).then_some(self.run);
+        self.continues = std::mem::take(&mut self.is_synced).then_some(self.run);
         let lost = if self.continues.is_some() { 0 } else { lost };
         self.process = Process::Running;
         self.run += 1;
@@ -496,8 +440,7 @@ impl Store {
         if kept < self.base || (kept == 0 && self.flavor != Flavor::Plain) {
             self.wipe();
         }
-        (self.received_in, self.recovery) = (None, Recovery::Due);
-        self.known_to_follow = KnownToFollow::No;
+        (self.received_in, self.is_fresh) = (None, true);
         (self.writable, self.fenced, self.permits) = (false, false, None);
         self.follows = None;
         self.unlink();
@@ -517,10 +460,6 @@ impl Store {
 
     /// A new agent does not know what its predecessor has observed.
     pub fn forget_observations(&mut self) {
-        self.known_to_follow = KnownToFollow::No;
-        if self.continues.is_none() {
-            self.seen_complete = self.seen_complete.min(self.seen_in_role);
-        }
         self.shown_position = Position::Unknown;
         if let Some(last) = &mut self.unseen {
             (last.role, last.position) = (Observed::Nothing, Position::Unknown);
@@ -529,7 +468,7 @@ impl Store {
 
     /// Erases all data.
     pub fn wipe(&mut self) {
-        (self.is_saved, self.continues) = (false, None);
+        (self.is_synced, self.continues) = (false, None);
         self.log.clear();
         self.spans.clear();
         (self.history, self.parent, self.base) = (0, None, 0);
@@ -573,9 +512,7 @@ impl Store {
         self.spans.clone_from(&primary.spans);
         (self.linked, self.received_in) = (true, Some(primary.epoch));
         self.in_transit = InTransit::default();
-        if self.recovery != Recovery::Complete {
-            self.recovery = Recovery::Until(primary.log.len());
-        }
+        self.is_fresh = false;
     }
 
     fn can_continue(&self, primary: &Self) -> bool {
@@ -602,10 +539,6 @@ impl Store {
             return false;
         }
         self.log.clone_from(&primary.log);
-        // The proof of an orderly restart was about the replaced data.
-        if self.recovery != Recovery::Complete {
-            self.seen_complete = 0;
-        }
         (self.parent, self.base) = (None, primary.base);
         (self.copying_since, self.needs_copy, self.loads_until) = (None, false, now);
         true
@@ -616,7 +549,6 @@ impl Store {
     fn discard(&mut self, epoch: Epoch) {
         if self.received_in.take() == Some(epoch) {
             self.run += 1;
-            (self.recovery, self.known_to_follow) = (Recovery::Due, KnownToFollow::No);
         }
         self.wipe();
     }
@@ -633,9 +565,6 @@ impl Store {
         };
         let new = primary.log.get(self.log.len()..arrived);
         self.log.extend_from_slice(new.unwrap_or_default());
-        if matches!(self.recovery, Recovery::Until(goal) if self.log.len() >= goal) {
-            self.recovery = Recovery::Complete;
-        }
     }
 
     /// Why the store refuses every command. A frozen one does not even refuse.
@@ -730,7 +659,7 @@ impl Store {
         if !self.writable {
             self.cut_off();
         }
-        (self.recovery, self.loads_until) = (Recovery::Complete, Moment(0));
+        (self.is_fresh, self.loads_until) = (false, Moment(0));
         self.epoch = epoch;
         (self.writable, self.fenced, self.permits) = (true, false, None);
         self.quiesced_until = Moment(0);

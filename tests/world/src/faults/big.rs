@@ -5,7 +5,7 @@ use super::{
     setting::{has_broken_clocks, is_named_by_hand},
 };
 use crate::world::{Place, World};
-use tenure_core::{Automation, Command, LossPolicy, Millis, NodeId, Note, Outcome, Scope};
+use tenure_core::{Automation, Command, Millis, Mode, NodeId, Note, Scope};
 
 /// Every node of a node's zone loses its power.
 pub fn zone_lost(world: &mut World, node: u64) {
@@ -177,24 +177,31 @@ pub fn change_service_lease(world: &mut World) {
     world.count("lease of a service changed");
 }
 
-/// Sometimes makes writes wait for replicas, or lets them go on without.
-pub fn change_loss_policy(world: &mut World) {
+/// Sometimes changes whether writes wait for replicas, and for how many.
+pub fn change_mode(world: &mut World) {
     if !has_leader(world) || !world.dice.percent(30) {
         return;
     }
-    let loss = match world.loss() {
-        LossPolicy::Never => LossPolicy::Available,
-        LossPolicy::Bounded(_) | LossPolicy::Available => LossPolicy::Never,
+    let acks = if world.nodes.len() > 2 && world.dice.percent(30) {
+        2
+    } else {
+        1
     };
-    if matches!(world.try_set_loss(loss), Outcome::Done(_)) {
-        world.count("loss policy changed");
-    }
+    let modes = [
+        Mode::Strict { acks },
+        Mode::Synchronous { acks },
+        Mode::ASYNCHRONOUS,
+    ];
+    let mode = world.dice.pick(modes).expect("not empty");
+    world.set_mode(mode);
+    world.count("mode changed");
 }
 
-pub fn change_objective(world: &mut World) {
+/// Gives the first service a lease that is shorter than most clusters', or takes that back.
+pub fn shorten_lease(world: &mut World) {
     if has_leader(world) {
-        let objective = world.dice.pick([0, 100, 400, 700]).expect("not empty");
-        world.set_objective(Millis(objective));
+        let lease = world.dice.pick([0, 400, 500, 700]).expect("not empty");
+        world.set_lease(&world.services[0].clone(), Millis(lease));
     }
 }
 

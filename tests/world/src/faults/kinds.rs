@@ -138,8 +138,8 @@ pub const FAULTS: &[FaultKind] = &[
     (2, "resumed", |world, _, _| big::resume(world)),
     (2, "acknowledged", |world, _, _| big::acknowledge(world)),
     (2, "lease changed", |world, _, _| big::change_lease(world)),
-    (3, "objective changed", |world, _, _| {
-        big::change_objective(world)
+    (3, "lease shortened", |world, _, _| {
+        big::shorten_lease(world)
     }),
     (2, "loss accepted", |world, _, _| {
         if !world.is_strict() {

@@ -18,7 +18,7 @@ use std::{
     ops::RangeInclusive,
     panic::{AssertUnwindSafe, catch_unwind},
 };
-use tenure_core::{LossPolicy, Millis};
+use tenure_core::{Millis, Mode};
 
 /// A copy of the world is left to settle after one in this many steps. Each trial costs as much as
 /// several steps.
@@ -88,10 +88,8 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
     }
     let began = world.comes(heals_within(world), World::is_whole);
     assert!(began, "the primary never started to serve");
-    // Few leaders last until they have measured the nodes. So some runs begin with fitted leases.
     if plan.seed.is_multiple_of(5) {
-        world.set_objective(Millis(400));
-        world.run(Millis(10_000));
+        world.set_lease(&world.services[0].clone(), Millis(400));
     }
     world.writing = true;
     let mut shown = world.notes.len();
@@ -109,7 +107,7 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
             stalls::sometimes(world);
         }
         if has_policy_changes(plan.seed) {
-            big::change_loss_policy(world);
+            big::change_mode(world);
         }
         world.count(step.kind().1);
         world.run(step.span);
@@ -148,10 +146,10 @@ fn comes_to_rest(world: &mut World) {
     let whole = world.comes(within, World::is_whole)
         || (world.overrule_other_restore() && world.comes(within, World::is_whole));
     world.outages.add(&world.outage_since(before));
-    let has_admitted_loss = has_policy_changes(world.seed) && world.assignment().loss.0 > 0;
-    let strict = world.is_strict() && !has_admitted_loss;
+    // Only a best survivor can lose writes in these modes, and then the loss number says so.
+    let strict = world.is_strict() && world.assignment().loss.0 == 0;
     if !whole {
-        let any = world.loss() == LossPolicy::Available;
+        let any = world.mode() == Mode::ASYNCHRONOUS;
         assert!(
             !any,
             "not recovered within {within}, although any loss is allowed"
@@ -169,7 +167,7 @@ fn comes_to_rest(world: &mut World) {
         if world.dice.percent(50) {
             world.reseed(world.primary());
         } else {
-            world.set_loss(LossPolicy::Available);
+            world.set_mode(Mode::ASYNCHRONOUS);
         }
         let whole = world.comes(within, World::is_whole);
         assert!(

@@ -6,7 +6,7 @@ use crate::{
     world::{Setup, World, policy},
 };
 use tenure_core::{
-    Automation, ControlLoss, CopiesPolicy, Health, LossPolicy, Millis, Policy, PrimaryPolicy,
+    Automation, ControlLoss, CopiesPolicy, Health, Millis, Mode, Policy, PrimaryPolicy,
     copies::repair::Limits,
 };
 
@@ -67,28 +67,37 @@ pub fn stays_cut(seed: u64) -> bool {
     seed % STAYS_CUT == 1
 }
 
+/// One of this many seeds has the synchronous mode in place of the strict one, as all pairs have.
+const SYNCHRONOUS: u64 = 6;
+
 pub fn setting(seed: u64) -> Setup {
     let mut dice = Dice::new(seed ^ 0x005e_7715_e771);
     let nodes = dice.pick([2, 3, 3, 3, 3, 4, 5, 6]).expect("not empty");
     let replicas = u32::try_from(nodes - 1).expect("in range");
-    let loss = match dice.below(20) {
-        0..13 => LossPolicy::Never,
-        13..16 => LossPolicy::Bounded(dice.below(200)),
-        _ => LossPolicy::Available,
+    let asynchronous = match dice.below(20) {
+        0..13 => None,
+        13..16 => Some(Mode::Asynchronous {
+            max_loss: Some(dice.below(200)),
+        }),
+        _ => Some(Mode::ASYNCHRONOUS),
     };
+    let acks = if replicas > 1 && dice.percent(30) {
+        2
+    } else {
+        1
+    };
+    let mode = asynchronous.unwrap_or(match nodes == 2 || seed % SYNCHRONOUS == 5 {
+        true => Mode::Synchronous { acks },
+        false => Mode::Strict { acks },
+    });
     let of_first = PrimaryPolicy {
         replicas,
-        write_acks: if replicas > 1 && dice.percent(30) {
-            2
-        } else {
-            1
-        },
         anti_flap_ms: Millis(if dice.percent(25) {
             dice.below(6_000)
         } else {
             0
         }),
-        ..policy(loss)
+        ..policy(mode)
     };
     let mut setup = Setup::of(seed, nodes, of_first);
     setup.automation = automation(&mut dice);
@@ -106,7 +115,7 @@ pub fn setting(seed: u64) -> Setup {
     if nodes > 2 && dice.percent(25) {
         let beside = PrimaryPolicy {
             replicas: 1,
-            write_acks: 1,
+            mode: asynchronous.unwrap_or(Mode::STRICT),
             ..of_first
         };
         setup = setup.with("beside", Policy::Primary(beside), &[nodes, 1, 2]);

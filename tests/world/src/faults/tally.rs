@@ -37,7 +37,7 @@ pub const SOMETIMES: &[&str] = &[
     "proposal lost",
     "log stalled at a promotion",
     "log stalled at a change of members",
-    "loss policy changed",
+    "mode changed",
     "pledged",
     "pledge refused",
     "lived on pledges",
@@ -76,6 +76,7 @@ pub const SOMETIMES: &[&str] = &[
     "outage ended by itself",
     "outage excused: NotProvable",
     "primary kept its data",
+    "best survivor chosen",
     "bound checked",
     "second fault at: Decision",
     "second fault at: FirstWrite",
@@ -137,6 +138,9 @@ impl Tally {
                 self.add(format!("fence: {fence}"), 1);
                 let is_kept = account.completeness == Completeness::Kept;
                 self.add("primary kept its data", is_kept.into());
+                let is_survivor =
+                    account.completeness.ground() == tenure_core::Ground::BestSurvivor;
+                self.add("best survivor chosen", is_survivor.into());
                 let lossless = account.completeness.is_lossless();
                 if !lossless {
                     self.add("loss allowed and counted", 1);

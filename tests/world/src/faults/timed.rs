@@ -3,7 +3,7 @@
 
 use super::setting::heals_within;
 use crate::world::{Place, Weather, World};
-use tenure_core::{LossPolicy, Millis, Outcome};
+use tenure_core::{Millis, Mode, Outcome};
 
 /// An operator names another primary by hand while the agents act on their first grants. Usually
 /// the first primary is unreachable. The log accepts the command until an agent has reported a
@@ -95,10 +95,9 @@ pub fn outlives_a_cut_that_stays(world: &mut World) {
         world.count("moved off a cut that stays");
         return;
     }
-    let may_be_blocked = match world.loss() {
-        LossPolicy::Never => world.gap().is_some(),
-        LossPolicy::Bounded(_) => true,
-        LossPolicy::Available => false,
+    let may_be_blocked = match world.mode() {
+        Mode::Strict { .. } | Mode::Synchronous { .. } => world.gap().is_some(),
+        Mode::Asynchronous { max_loss } => max_loss.is_some(),
     };
     assert!(
         may_be_blocked,

@@ -3,7 +3,7 @@
 use super::{World, service};
 use std::sync::Arc;
 use tenure_core::{
-    Assignment, Cause, Command, Epoch, LossPolicy, Millis, NodeId, NodeRef, Note, Outcome, Policy,
+    Assignment, Cause, Command, Epoch, Millis, Mode, NodeId, NodeRef, Note, Outcome, Policy,
     PrimaryPolicy, Receipt, Revision, Service, ServiceName,
     controller::{Blocker, Explanation, Forecast, Moved, OperatorRequest},
     decision::{PassedOver, ProofGap},
@@ -67,14 +67,33 @@ impl World {
         let now = self.assignment();
         let primary = self.primary();
         let mut others = self.node_ids().filter(|node| *node != primary);
+        let replicas = u32::try_from(now.acknowledgers().count()).expect("in range");
         self.serves()
+            && now.acks >= self.first_policy().1.wanted_acks().min(replicas)
             && others.all(|node| {
-                self.store_of(node, 0)
-                    .is_none_or(|store| store.linked && now.in_sync.contains(&NodeId(node)))
+                self.store_of(node, 0).is_none_or(|store| {
+                    store.linked
+                        && now.in_sync.contains(&NodeId(node))
+                        && self.has_logged_data(node)
+                })
             })
     }
 
-    /// Whether the first service may lose nothing.
+    /// Whether the log names the data that a node's store of the first service has now.
+    pub fn has_logged_data(&self, node: u64) -> bool {
+        let (machine, store) = (self.node(node), self.store(node));
+        let saved = machine
+            .kept
+            .as_ref()
+            .and_then(|kept| kept.services.get(&self.services[0]));
+        let known = saved
+            .and_then(|saved| saved.data)
+            .filter(|_| store.shown == store.run);
+        let id = known.and_then(|known| known.id_in(saved?.run, self.member(node).incarnation));
+        store.is_stateless || self.assignment().names(NodeId(node), id)
+    }
+
+    /// Whether the mode of the first service permits no loss.
     pub fn is_strict(&self) -> bool {
         self.is_strict_of(&self.services[0])
     }
@@ -213,36 +232,23 @@ impl World {
         (known, policy)
     }
 
-    pub fn loss(&self) -> LossPolicy {
-        self.first_policy().1.loss
+    pub fn mode(&self) -> Mode {
+        self.first_policy().1.mode
     }
 
-    /// Changes the loss policy of the first service, as an operator who accepts a loss does.
-    pub fn set_loss(&mut self, loss: LossPolicy) {
-        let outcome = self.try_set_loss(loss);
-        assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+    /// Changes the mode of the first service. Every receipt that admits no loss is still checked.
+    pub fn set_mode(&mut self, mode: Mode) {
+        self.change_policy(|policy| policy.mode = mode);
     }
 
-    /// Asks for another loss policy. Every receipt that admits no loss is still checked.
-    pub fn try_set_loss(&mut self, loss: LossPolicy) -> Outcome {
-        let (known, policy) = self.first_policy();
-        self.commit(Command::UpdateService {
-            name: known.name.clone(),
-            expected: known.modified,
-            policy: Policy::Primary(PrimaryPolicy { loss, ..policy }),
-        })
-    }
-
-    /// Changes the outage objective of the first service.
-    pub fn set_objective(&mut self, outage_ms: Millis) {
-        let (known, policy) = self.first_policy();
+    /// Changes the policy of the first service.
+    pub fn change_policy(&mut self, edit: impl FnOnce(&mut PrimaryPolicy)) {
+        let (known, mut policy) = self.first_policy();
+        edit(&mut policy);
         self.must(Command::UpdateService {
             name: known.name.clone(),
             expected: known.modified,
-            policy: Policy::Primary(PrimaryPolicy {
-                outage_ms,
-                ..policy
-            }),
+            policy: Policy::Primary(policy),
         });
     }
 

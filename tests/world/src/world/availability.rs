@@ -5,7 +5,7 @@
 use super::{Place, World};
 use crate::store::{Flavor, Process, common};
 use tenure_core::decision::{Activity, SwitchoverStep};
-use tenure_core::{Lifecycle, LossPolicy, Millis, NodeId, PinKind};
+use tenure_core::{Lifecycle, Millis, Mode, NodeId, PinKind, Position};
 
 /// The time for retries and for late answers to a survey.
 const RETRIES: Millis = Millis(4_000);
@@ -19,11 +19,11 @@ pub enum Excuse {
     RollCall,
     /// An operator has paused automation, or has pinned the primary.
     HeldByOperator,
-    /// The working instances are too few for `write_acks`, or do not all reach each other.
+    /// The working instances are too few for the acknowledgements in force, or do not all reach each other.
     TooFewInstances,
     /// An acknowledged write may be only on instances that are away, or that have crashed since.
     NotProvable,
-    /// Under `loss=bounded`, only a leader that has heard the primary to its end can bound the
+    /// Under a bound on the loss, only a leader that has heard the primary to its end can bound the
     /// loss.
     BoundNotShown,
     /// The replica with the most data must not become primary.
@@ -117,7 +117,12 @@ impl World {
         if store.process == Process::Running && store.unseen.is_some() {
             return Some(Excuse::PrimaryUnobserved);
         }
-        self.excuse_for_no_failover(&replicas)
+        let usable = Vec::from_iter(self.node_ids().filter(is_usable));
+        let of_survivor = self
+            .after_restart_of_all(primary, &usable)
+            .filter(|_| !store.is_stateless);
+        let of_replicas = self.excuse_for_no_failover(&replicas);
+        of_replicas.and(of_survivor.unwrap_or(of_replicas))
     }
 
     /// Whether a store works, and its agent can carry out what the leader decides.
@@ -135,10 +140,9 @@ impl World {
 
     /// How many replicas a write needs.
     pub(super) fn acks_needed(&self) -> usize {
-        let (_, policy) = self.first_policy();
-        match policy.loss {
-            LossPolicy::Never => policy.write_acks as usize,
-            LossPolicy::Bounded(_) | LossPolicy::Available => 0,
+        match self.mode().goes_on_alone() {
+            true => 0,
+            false => self.assignment().acks as usize,
         }
     }
 
@@ -147,36 +151,67 @@ impl World {
         let reached = replicas
             .iter()
             .filter(|replica| self.net.talk(Place::Node(primary), Place::Node(**replica)));
-        // Only a replica can show that somebody has restored a backup during a restart. If none was
-        // in sync yet, the unacknowledged writes of its predecessor look like the sign of such a
-        // restore.
-        let is_outrun = self.assignment().in_sync.len() == 1
-            && self
-                .node_ids()
-                .any(|node| self.store(node).log.last() > store.log.last());
-        let is_checked = store.is_open() || (!replicas.is_empty() && !is_outrun);
-        store.is_provably_complete()
+        store.writable
+            && self.has_logged_data(primary)
             && !store.is_stateless
-            && is_checked
             && reached.count() >= self.acks_needed()
     }
 
-    fn excuse_for_no_failover(&self, replicas: &[u64]) -> Option<Excuse> {
+    /// Whether the old primary has restarted and all members are back, so that one of them is the
+    /// best survivor. Returns what may still keep that one from serving.
+    fn after_restart_of_all(&self, primary: u64, usable: &[u64]) -> Option<Option<Excuse>> {
+        let assignment = self.assignment();
+        let mut members = assignment
+            .acknowledgers()
+            .map(|node| node.0)
+            .chain([primary]);
+        let has_position = |node: u64| self.store(node).position(self.now) != Position::Unknown;
+        if self.store(primary).writable
+            || !members.all(|node| usable.contains(&node) && has_position(node))
+        {
+            return None;
+        }
+        let is_empty = |node: &&NodeId| self.store(node.0).log.is_empty();
+        let is_barred = |node: &u64| *node != primary && !self.is_eligible(NodeId(*node));
+        Some(
+            if assignment.in_sync.iter().filter(is_empty).count() > assignment.acks as usize {
+                Some(Excuse::NotProvable)
+            } else if usable.len() <= self.acks_needed() || !self.are_connected(usable) {
+                Some(Excuse::TooFewInstances)
+            } else {
+                usable
+                    .iter()
+                    .any(is_barred)
+                    .then_some(Excuse::BestIsIneligible)
+            },
+        )
+    }
+
+    fn are_connected(&self, nodes: &[u64]) -> bool {
         let talk = |a: u64, b: u64| self.net.talk(Place::Node(a), Place::Node(b));
-        let are_connected = replicas
-            .iter()
-            .all(|a| replicas.iter().all(|b| talk(*a, *b)));
-        if replicas.len() <= self.acks_needed() || !are_connected {
+        nodes.iter().all(|a| nodes.iter().all(|b| talk(*a, *b)))
+    }
+
+    fn is_eligible(&self, node: NodeId) -> bool {
+        let pin = self.state.pins().get(&node);
+        self.state.nodes()[&node].lifecycle == Lifecycle::Active
+            && pin.is_none_or(|pin| pin.kind != PinKind::Down)
+    }
+
+    fn excuse_for_no_failover(&self, replicas: &[u64]) -> Option<Excuse> {
+        if replicas.len() <= self.acks_needed() || !self.are_connected(replicas) {
             return Some(Excuse::TooFewInstances);
         }
         let (assignment, (_, policy)) = (self.assignment(), self.first_policy());
-        if matches!(policy.loss, LossPolicy::Bounded(_)) {
+        if matches!(policy.mode, Mode::Asynchronous { max_loss: Some(_) }) {
             return Some(Excuse::BoundNotShown);
         }
         let (witnesses, missing): (Vec<NodeId>, Vec<NodeId>) = assignment
             .acknowledgers()
             .partition(|node| replicas.contains(&node.0) && self.can_testify(node.0));
-        let has_recent_writes = policy.stateless || missing.len() < policy.write_acks as usize;
+        let has_recent_writes = policy.stateless
+            || policy.mode == Mode::ASYNCHRONOUS
+            || missing.len() < assignment.acks as usize;
         let stores = || witnesses.iter().map(|witness| self.store(witness.0));
         let are_comparable = stores().all(|a| stores().all(|b| a.is_comparable_with(b)));
         if !has_recent_writes
@@ -191,12 +226,10 @@ impl World {
             let mut others = witnesses.iter().map(|witness| self.store(witness.0));
             others.all(|other| common(self.store(node.0), other) == other.log.len())
         };
-        let is_eligible = |node: &NodeId| {
-            let pin = self.state.pins().get(node);
-            self.state.nodes()[node].lifecycle == Lifecycle::Active
-                && pin.is_none_or(|pin| pin.kind != PinKind::Down)
-        };
-        let has_successor = witnesses.iter().filter(has_most).any(is_eligible);
+        let has_successor = witnesses
+            .iter()
+            .filter(has_most)
+            .any(|node| self.is_eligible(*node));
         (!has_successor).then_some(Excuse::BestIsIneligible)
     }
 
@@ -207,6 +240,6 @@ impl World {
         let is_comparable = store.follows_history_of(self.assignment().epoch)
             && !store.has_untold_origin(self.store(self.primary()))
             && (store.flavor != Flavor::Redis || store.offset_at(store.log.len()) > 0);
-        store.is_stateless || (store.is_provably_complete() && is_comparable)
+        store.is_stateless || (self.has_logged_data(node) && is_comparable)
     }
 }

@@ -3,7 +3,7 @@
 use super::World;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    Assignment, Epoch, FenceProof, Millis, Moment,
+    Assignment, Completeness, Considered, Epoch, FenceProof, Millis, Moment, Position,
     agent::{AgentInput, WriteRight},
 };
 
@@ -205,6 +205,7 @@ impl World {
 
     /// Promise 3: a store that begins to take writes has every acknowledged write.
     pub(super) fn check_promoted(&mut self, node: u64, service: usize) {
+        self.check_survivor(node, service);
         if !self.claims_no_loss(node, service) {
             self.checks.latest.remove(&service);
             return;
@@ -216,6 +217,37 @@ impl World {
             let (epoch, has) = (store.epoch, store.log.len());
             let what = format!("n{node} begins epoch {epoch} with {has}, and lacks {latest:?}");
             self.broken(&what);
+        }
+    }
+
+    /// Promise 4: if the receipt of a best survivor says so, it has every acknowledged write of its
+    /// predecessor that any instance in the survey still has.
+    fn check_survivor(&self, node: u64, service: usize) {
+        let store = self.store_of(node, service).expect("it was promoted");
+        let receipt = self.state.receipt(&self.services[service], store.epoch);
+        let claim = Completeness::BestSurvivor {
+            has_all_that_survived: true,
+        };
+        let Some(receipt) = receipt.filter(|receipt| receipt.account.completeness == claim) else {
+            return;
+        };
+        let acked = self.checks.acked.get(&service).into_iter().flatten().rev();
+        let lacked = acked
+            .take_while(|ack| ack.epoch.next() >= store.epoch)
+            .filter(|ack| {
+                ack.epoch < store.epoch && store.log.get(ack.at - 1) != Some(&ack.number)
+            });
+        for ack in lacked {
+            let has = |row: &&Considered| {
+                let other = self.store_of(row.node.0, service).expect("it was surveyed");
+                row.position != Position::Unknown && other.log.get(ack.at - 1) == Some(&ack.number)
+            };
+            if let Some(row) = receipt.account.considered.iter().find(has) {
+                self.broken(&format!(
+                    "the best survivor n{node} lacks {ack:?}, which n{} has",
+                    row.node
+                ));
+            }
         }
     }
 

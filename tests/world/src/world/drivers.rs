@@ -8,7 +8,7 @@ use super::{
     model::{At, Model, OneStep, refused},
     queue::Order,
 };
-use crate::store::{KnownToFollow, Process};
+use crate::store::Process;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -204,14 +204,14 @@ impl<M: Model> Driver<M> {
                 }
                 Next::Reached(proof) => {
                     world.check_same_process(order);
-                    let known = &mut world.store_at(at).known_to_follow;
-                    if matches!(goal, Goal::Replica { .. }) && *known == KnownToFollow::No {
-                        *known = KnownToFollow::Soon;
-                    }
                     self.model.fulfilled(at, &order.request, Some(&facts));
                     return Progress::Ended(Ok(proof));
                 }
-                Next::NotYet(why) => return Progress::Ended(Err(unknown(&why))),
+                Next::NotYet(why) => {
+                    return Progress::Ended(Err(RequestError::NotYet(
+                        tenure_core::Note::truncated(&why),
+                    )));
+                }
                 Next::Blocked(why) => return Progress::Ended(Err(refused(&why))),
                 Next::Wait(pause) => return Progress::Pause(Millis::from(pause).max(Millis(1))),
                 Next::CloseIntent => {
@@ -328,11 +328,6 @@ impl<M: Model> Driver<M> {
 impl<M: Model> AnyDriver for Driver<M> {
     fn begin(&mut self, world: &mut World, order: &Order) -> Progress {
         self.instance(order.at).running = None;
-        // The agent ignores the answer to a request that it has replaced.
-        let known = &mut world.store_at(order.at).known_to_follow;
-        if *known == KnownToFollow::Soon {
-            *known = KnownToFollow::No;
-        }
         let shown = world.store_at(order.at).shown;
         if order.only_run.is_some_and(|run| run != shown) {
             return Progress::Ended(Err(refused("restarted since the request was made")));
@@ -347,10 +342,7 @@ impl<M: Model> AnyDriver for Driver<M> {
                 let noted = self.model.rebuild(world, order.at, *epoch);
                 Progress::Ended(noted.map(|()| Proof::at(Position::Unknown)))
             }
-            StoreRequest::Reach { goal, aspect } => {
-                if !matches!(goal, Goal::Replica { .. }) {
-                    world.store_at(order.at).known_to_follow = KnownToFollow::No;
-                }
+            StoreRequest::Reach { aspect, .. } => {
                 self.follow_lifecycle(world, order.at);
                 self.instance(order.at).running = Some(Running {
                     attempt: Attempt::new(*aspect),
@@ -593,10 +585,6 @@ impl World {
 
     pub(super) fn conclude(&mut self, order: &Order, outcome: &Result<Proof, RequestError>) {
         if self.is_current(order) {
-            let known = &mut self.store_at(order.at).known_to_follow;
-            if *known == KnownToFollow::Soon {
-                *known = KnownToFollow::Yes;
-            }
             let reporter = self.node_mut(order.at.node).reporter(order.at.service);
             reporter.conclude(outcome);
             let conclusion = Conclusion {

@@ -5,8 +5,8 @@
 use super::{Event, Place, World};
 use std::collections::BTreeMap;
 use tenure_core::{
-    Command, Envelope, LossPolicy, Millis, Moment, Note, Outcome, Policy,
-    controller::ControllerInput, invariants,
+    Command, Envelope, Millis, Moment, Note, Outcome, Policy, controller::ControllerInput,
+    invariants,
 };
 
 /// Outside a stall, the leader hears after this time that a proposal's outcome is unknown.
@@ -262,7 +262,7 @@ impl World {
     pub(super) fn is_strict_of(&self, service: &tenure_core::ServiceName) -> bool {
         let of = self.state.services().get(service);
         of.is_some_and(
-            |service| matches!(service.policy, Policy::Primary(policy) if policy.loss == LossPolicy::Never),
+            |service| matches!(service.policy, Policy::Primary(policy) if policy.mode.acks() > 0),
         )
     }
 }

@@ -183,7 +183,7 @@ impl Model for OneStep {
                 world.permit(at, Some(goal.members.keys().copied().collect()));
             }
             (Goal::Primary(goal), _) => {
-                world.promote_store(at, goal.epoch, goal.acks.enforced());
+                world.promote_store(at, goal.epoch, goal.acks.replicas());
                 if !goal.members.is_empty() {
                     world.permit(at, Some(goal.members.keys().copied().collect()));
                 }

@@ -85,7 +85,7 @@ impl World {
             return;
         };
         let came = match outcome {
-            Err(RequestError::Unknown(why)) => why.to_string(),
+            Err(RequestError::Unknown(why) | RequestError::NotYet(why)) => why.to_string(),
             Err(RequestError::Refused(why)) => format!("fails: {why}"),
             Ok(proof) => shown(request, proof),
         };
@@ -224,25 +224,24 @@ fn sentences(command: &Command) -> Vec<String> {
 fn sentence(command: &Command) -> String {
     if let Command::Promote {
         to,
-        in_sync,
-        syncing,
+        members,
         succeeds,
         account,
         ..
     } = command
     {
-        let (in_sync, syncing) = (names(in_sync), names(syncing));
+        let (in_sync, syncing) = (names(&members.in_sync), names(&members.syncing));
         return format!(
             "PROMOTE n{} after epoch {succeeds} ({}); in sync: {in_sync}; syncing: {syncing}",
             to.node, account.cause
         );
     }
-    if let Command::SetMembers {
-        in_sync, syncing, ..
-    } = command
-    {
-        let (in_sync, syncing) = (names(in_sync), names(syncing));
-        return format!("members: in sync {in_sync}; syncing {syncing}");
+    if let Command::SetMembers { members, .. } = command {
+        let (in_sync, syncing) = (names(&members.in_sync), names(&members.syncing));
+        return format!(
+            "members: in sync {in_sync}; syncing {syncing}; acks {}",
+            members.acks
+        );
     }
     if let Command::ReportInstance { member, report, .. } = command {
         let role = match report.role {

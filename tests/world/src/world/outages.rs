@@ -8,7 +8,7 @@
 use super::{Place, World, availability::Excuse};
 use crate::store::Process;
 use std::{collections::BTreeMap, fmt};
-use tenure_core::{LossPolicy, Millis};
+use tenure_core::{Millis, Mode};
 
 /// Clients write every few milliseconds, so this long without an acknowledgement is an outage.
 const SILENCE: Millis = Millis(100);
@@ -109,7 +109,7 @@ impl World {
         let policy = self.first_policy().1;
         let has_the_data = |node: u64| {
             let has = |number| self.store(node).log.contains(number);
-            policy.loss == LossPolicy::Available
+            policy.mode == Mode::ASYNCHRONOUS
                 || self.acked().last().is_none_or(|ack| has(&ack.number))
         };
         let is_enough = |server: u64| {

@@ -5,8 +5,8 @@ use super::{Place, Weather, World, outages::Sight};
 use crate::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    Epoch, FenceProof, Finding, Lifecycle, LossPolicy, Millis, Moment, NodeId, PinKind, Policy,
-    PrimaryPolicy, Problem, Severity, decision::Evidence, stopping,
+    Epoch, FenceProof, Finding, Lifecycle, Millis, Moment, NodeId, PinKind, Policy, Problem,
+    Severity, decision::Evidence, stopping,
 };
 
 /// How often the prober compares the health with the stores.
@@ -98,7 +98,7 @@ impl World {
                 && pin.is_none_or(|pin| pin.kind != PinKind::Down)
         };
         match self.policy_of(service) {
-            Policy::Primary(policy) => self.confirms_a_write(service, policy),
+            Policy::Primary(_) => self.confirms_a_write(service),
             Policy::Peers(policy) => {
                 let serving = self.node_ids().filter(runs).filter(is_active);
                 Some(serving.count() >= policy.healthy_min as usize)
@@ -110,7 +110,7 @@ impl World {
         }
     }
 
-    fn confirms_a_write(&self, service: usize, policy: PrimaryPolicy) -> Option<bool> {
+    fn confirms_a_write(&self, service: usize) -> Option<bool> {
         let assignment = self.assignment_of(&self.services[service]);
         let Some(primary) = assignment.primary else {
             return assignment.recovering.is_none().then_some(false);
@@ -123,11 +123,7 @@ impl World {
                 .is_some_and(|store| store.linked);
             linked && self.upstream(*replica, service) == Some(node)
         };
-        let needed = if policy.loss == LossPolicy::Never {
-            policy.write_acks as usize
-        } else {
-            0
-        };
+        let needed = store.acks_needed;
         if !self.runs(node)
             || !store.takes_writes(self.now)
             || self.node_ids().filter(confirms).count() < needed

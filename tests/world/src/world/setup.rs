@@ -3,8 +3,8 @@
 use super::{MakeDriver, ONE_STEP, World, nodes::Node};
 use crate::store::{Flavor, Store};
 use tenure_core::{
-    Attributes, Automation, Command, Endpoint, Epoch, Incarnation, LossPolicy, Millis, NodeId,
-    NodeName, NodeRef, Note, Outcome, Policy, PrimaryPolicy, Revision, ServiceName, Zone,
+    Attributes, Automation, Command, Endpoint, Epoch, Incarnation, Millis, Mode, NodeId, NodeName,
+    NodeRef, Note, Outcome, Policy, PrimaryPolicy, Revision, ServiceName, Zone,
 };
 
 /// The name of the default service.
@@ -12,11 +12,10 @@ pub fn service() -> ServiceName {
     ServiceName::new("redis-server").expect("a valid value")
 }
 
-pub fn policy(loss: LossPolicy) -> PrimaryPolicy {
+pub fn policy(mode: Mode) -> PrimaryPolicy {
     PrimaryPolicy {
-        loss,
+        mode,
         replicas: 2,
-        write_acks: 1,
         anti_flap_ms: Millis(0),
         ..PrimaryPolicy::default()
     }
@@ -44,8 +43,8 @@ pub struct Setup {
 
 impl Setup {
     /// Three nodes in three zones, and one service on all of them.
-    pub fn new(seed: u64, loss: LossPolicy) -> Self {
-        Self::of(seed, 3, policy(loss))
+    pub fn new(seed: u64, mode: Mode) -> Self {
+        Self::of(seed, 3, policy(mode))
     }
 
     /// `nodes` nodes, and one service on all of them.

@@ -59,9 +59,9 @@ impl World {
         self.at(self.now, look);
     }
 
-    /// Stops the first service's store in order, so that it saves its data.
+    /// Stops the first service's store, which has synced each write.
     pub fn stop_store(&mut self, node: u64) {
-        self.store_mut(node).save();
+        self.store_mut(node).have_synced();
         self.kill_store(node);
     }
 
@@ -85,6 +85,7 @@ impl World {
     pub fn restart_store_of(&mut self, node: u64, service: usize) {
         let lost = match self.dice.below(10) {
             0 => usize::MAX,
+            1 => 0,
             tens => usize::try_from(tens * 4).expect("in range"),
         };
         self.unlink_from(node, service);
