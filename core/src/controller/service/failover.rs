@@ -134,6 +134,13 @@ impl Failover {
 
     /// Promise 2: the proof that the old primary no longer serves. None while there is no proof.
     fn fence_proof(&self, view: &View<'_>, observed: &Observed) -> Option<FenceProof> {
+        // No process of the old incarnation is left once the node has joined again.
+        let node = self.change.primary.node;
+        if view.ctx.member(node) != Some(self.change.primary)
+            && view.status(node).is_some_and(|status| status.primary_state.writes_in().is_none())
+        {
+            return Some(FenceProof::Exited);
+        }
         let over = view.now >= observed.leases.until(self.change.primary);
         // A heartbeat from before the failover began proves nothing. The leader had not told the
         // primary to stop yet.

@@ -5,7 +5,7 @@ use super::{Place, Weather, World, outages::Sight};
 use crate::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    Epoch, FenceProof, Finding, Lifecycle, Millis, Moment, NodeId, PinKind, Policy, Problem,
+    Epoch, FenceProof, Finding, Lifecycle, Millis, Mode, Moment, NodeId, PinKind, Policy, Problem,
     Severity, decision::Evidence, stopping,
 };
 
@@ -258,8 +258,8 @@ impl World {
         Some(obstacles.is_empty() && stopping::of_cluster(&findings).is_empty())
     }
 
-    /// Switches off a node that may stop. Without a replica, writes must not even pause. The world
-    /// itself checks that no write is lost.
+    /// Switches off a node that may stop. Without a replica, writes must not even pause, unless the
+    /// synchronous mode needed that one. The world itself checks that no write is lost.
     fn check_may_stop(&mut self, settled: &Self) {
         // The dice must stay as they are, or this check would change the faults of each seed.
         let node = 1 + settled.state.revision().0 % settled.node_ids().end();
@@ -278,6 +278,12 @@ impl World {
             copy.comes(within, |world| {
                 world.epoch() > epoch && world.works(0) == Some(true)
             })
+        } else if matches!(copy.mode(), Mode::Synchronous { .. }) {
+            // Writes wait until the leader has missed the replica, and has lowered the number.
+            copy.power_off(node);
+            copy.run(Millis(20));
+            let within = copy.longest_lease.plus(Millis(1_500));
+            copy.comes(within, |world| world.works(0) != Some(false))
         } else {
             copy.power_off(node);
             !copy.comes(Millis(1_500), |world| world.works(0) == Some(false))
