@@ -11,7 +11,7 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
     panic::{AssertUnwindSafe, catch_unwind},
 };
-use tenure_core::{ControlLoss, LossPolicy, Millis};
+use tenure_core::{ControlLoss, Mode, Millis};
 use tenure_world::{
     faults::{at_once, keep_quiet, number, words},
     store::Process,
@@ -244,7 +244,7 @@ fn explore(
 /// Worlds of two and three nodes. Without servers, the primary fences or asks for pledges.
 fn worlds() -> Vec<World> {
     let of = |nodes, control_loss| {
-        let mut setup = Setup::of(7, nodes, policy(LossPolicy::Never));
+        let mut setup = Setup::of(7, nodes, policy(Mode::STRICT));
         setup.automation.control_loss = control_loss;
         setup.automation.agent_grace = Millis(1_500);
         setup.automation.replica_grace = Millis(1_500);

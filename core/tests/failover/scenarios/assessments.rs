@@ -5,7 +5,7 @@
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
-    Command, Completeness, ControlLoss, Endpoint, Epoch, Health, Lifecycle, LossPolicy, Millis,
+    Command, Completeness, ControlLoss, Endpoint, Epoch, Health, Lifecycle, Mode, Millis,
     NodeId, NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, ServiceKind, Unfit,
     Unmanaged, agent::AgentInput, controller::Blocker,
 };
@@ -92,7 +92,7 @@ fn the_last_replica_is_no_spare() {
 
 #[test]
 fn peers_count_only_while_they_report_and_take_load() {
-    let mut setup = Setup::of(304, 2, policy(LossPolicy::Never));
+    let mut setup = Setup::of(304, 2, policy(Mode::STRICT));
     setup.services.clear();
     let mut world =
         World::new(&setup.with("web", Policy::default_for(ServiceKind::Peers), &[1, 2]));
@@ -237,9 +237,7 @@ fn no_replica_may_stop_once_a_failover_is_ordered() {
 
 #[test]
 fn no_replica_may_stop_while_the_agent_of_the_primary_waits_to_hand_over() {
-    let mut policy = policy(LossPolicy::Available);
-    policy.write_acks = 0;
-    let mut world = begun(&Setup::of(327, 3, policy));
+    let mut world = begun(&Setup::of(327, 3, policy(Mode::ASYNCHRONOUS)));
     (2..=3).for_each(|node| world.net.cut_both(Place::Node(1), Place::Node(node)));
     world.run(Millis(600));
     world.tell_agent(1, AgentInput::Leave);
@@ -272,7 +270,7 @@ fn a_primary_that_no_server_hears_is_said_to_need_its_pledges() {
 #[test]
 fn a_primary_that_may_not_ask_for_pledges_is_not_said_to_need_them() {
     for (control_loss, needs_them) in [(ControlLoss::Pledge, true), (ControlLoss::Fence, false)] {
-        let mut setup = Setup::new(323, LossPolicy::Never);
+        let mut setup = Setup::new(323, Mode::STRICT);
         setup.automation.control_loss = control_loss;
         let mut world = begun(&setup);
         (1..=3).for_each(|server| world.net.cut(Place::Server(server), Place::Node(1)));
@@ -327,7 +325,7 @@ fn a_successor_that_lags_or_lacks_a_right_is_named() {
 
 #[test]
 fn a_restarted_primary_goes_on_in_a_new_epoch_with_a_receipt() {
-    let mut world = begun(&Setup::new(306, LossPolicy::Available));
+    let mut world = begun(&Setup::new(306, Mode::ASYNCHRONOUS));
     (2..=3).for_each(|node| world.power_off(node));
     world.run(Millis(2_000));
     world.store_mut(1).restart(usize::MAX);
@@ -385,8 +383,7 @@ fn a_primary_that_was_not_fenced_gets_no_bound() {
         2,
         PrimaryPolicy {
             replicas: 1,
-            write_acks: 0,
-            ..policy(LossPolicy::Available)
+            ..policy(Mode::ASYNCHRONOUS)
         },
     ));
     world.kill_agent(1);
@@ -404,7 +401,7 @@ fn a_primary_that_was_not_fenced_gets_no_bound() {
 /// The servers are restored from before a failover, and every machine boots.
 #[test]
 fn servers_that_were_set_back_give_no_epoch_out_twice() {
-    let mut world = begun(&Setup::new(309, LossPolicy::Available));
+    let mut world = begun(&Setup::new(309, Mode::ASYNCHRONOUS));
     let backup = world.assignment().clone();
     world.power_off(1);
     world.run_until(Millis(3_000), |world| world.moved_to(2));
@@ -441,7 +438,7 @@ fn servers_that_were_set_back_give_no_epoch_out_twice() {
 
 #[test]
 fn one_wrong_value_stops_no_primary() {
-    let mut world = begun(&Setup::new(310, LossPolicy::Never).with(
+    let mut world = begun(&Setup::new(310, Mode::STRICT).with(
         "other",
         Policy::default_for(ServiceKind::Primary),
         &[1, 2],
@@ -454,11 +451,6 @@ fn one_wrong_value_stops_no_primary() {
         .instance(&service(), NodeId(3))
         .unwrap()
         .modified;
-    let policy = Policy::Primary(PrimaryPolicy {
-        replicas: 3,
-        write_acks: 3,
-        ..policy(LossPolicy::Never)
-    });
     let slips = [
         (
             Command::AddInstance {
@@ -479,14 +471,6 @@ fn one_wrong_value_stops_no_primary() {
             },
             RejectCode::EndpointInUse,
         ),
-        (
-            Command::UpdateService {
-                name: service(),
-                expected: known.modified,
-                policy,
-            },
-            RejectCode::StopsWrites,
-        ),
     ];
     for (slip, code) in slips {
         let outcome = world.commit(slip);
@@ -500,13 +484,14 @@ fn one_wrong_value_stops_no_primary() {
 
 #[test]
 fn a_first_primary_must_be_healthy_and_not_the_empty_one() {
-    let mut world = World::new(&Setup::new(311, LossPolicy::Never).unassigned());
+    let mut world = World::new(&Setup::new(311, Mode::STRICT).unassigned());
     world.store_mut(1).health = Health::Failing;
     world.store_mut(3).facts.unmanaged = Some(Unmanaged {
         has_data: true,
         attached: 0,
         follows: false,
         recorded_epoch: None,
+waits_for: 0,
     });
     world.run(Millis(500));
     let mut start = |on| {
@@ -520,7 +505,7 @@ fn a_first_primary_must_be_healthy_and_not_the_empty_one() {
 
 #[test]
 fn a_first_primary_waits_until_it_and_its_replicas_have_no_epochs_of_an_earlier_service() {
-    let mut world = World::new(&Setup::new(312, LossPolicy::Never).unassigned());
+    let mut world = World::new(&Setup::new(312, Mode::STRICT).unassigned());
     for has_epochs in [Some(1), Some(2), None] {
         for node in [1, 2] {
             world.store_mut(node).facts.unmanaged = Some(Unmanaged {
@@ -528,6 +513,7 @@ fn a_first_primary_waits_until_it_and_its_replicas_have_no_epochs_of_an_earlier_
                 attached: 0,
                 follows: false,
                 recorded_epoch: (has_epochs == Some(node)).then_some(tenure_core::Epoch(1)),
+waits_for: 0,
             });
         }
         world.run(Millis(500));

@@ -2,7 +2,7 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World};
-use tenure_core::{Automation, ControlLoss, LossPolicy, Millis};
+use tenure_core::{Automation, ControlLoss, Mode, Millis};
 
 #[test]
 fn the_loss_of_the_leader_moves_nothing() {
@@ -33,7 +33,7 @@ fn the_loss_of_all_servers_stops_nothing_under_pledge() {
 
 #[test]
 fn the_loss_of_all_servers_stops_everything_under_fence() {
-    let mut setup = Setup::new(7, LossPolicy::Never);
+    let mut setup = Setup::new(7, Mode::STRICT);
     setup.automation = Automation {
         control_loss: ControlLoss::Fence,
         ..Automation::default()

@@ -6,7 +6,7 @@ use crate::fixture::node_name;
 use tenure_core::controller::BlockerKind;
 use tenure_core::decision::Blocker;
 use tenure_core::{
-    Cause, Completeness, Epoch, FenceProof, Health, InstanceRole, LossPolicy, Millis, NodeId,
+    Cause, Completeness, Epoch, FenceProof, Health, InstanceRole, Mode, Millis, NodeId,
     Phase, PrimaryPolicy, Severity,
 };
 
@@ -244,7 +244,7 @@ fn a_second_agent_moves_nothing_while_the_first_is_heard() {
 
 #[test]
 fn stalls_of_half_a_second_move_nothing() {
-    let mut world = begun(&Setup::new(19, LossPolicy::Never));
+    let mut world = begun(&Setup::new(19, Mode::STRICT));
     for round in 0..40 {
         match round % 4 {
             0 => world.stall_server(1, Millis(500)),
@@ -263,10 +263,7 @@ fn stalls_of_half_a_second_move_nothing() {
 #[test]
 fn the_last_report_of_a_failure_holds_until_replicas_receive_writes() {
     for (is_repaired, expected) in [(false, Severity::Critical), (true, Severity::Unknown)] {
-        let available = PrimaryPolicy {
-            write_acks: 0,
-            ..policy(LossPolicy::Available)
-        };
+        let available = policy(Mode::ASYNCHRONOUS);
         let mut world = begun(&Setup::of(530, 3, available));
         let store = world.store_mut(1);
         (store.is_broken, store.fenced) = (true, true);

@@ -4,7 +4,7 @@ use super::{begun, done, note, pin, world};
 use crate::failover::world::{Setup, World, policy, service};
 use tenure_core::decision::{Blocker, PassedOver};
 use tenure_core::{
-    Command, Epoch, LossPolicy, Millis, NodeId, PinKind, PrimaryPolicy, Scope,
+    Command, Epoch, Mode, Millis, NodeId, PinKind, PrimaryPolicy, Scope,
     controller::BlockerKind,
 };
 
@@ -130,7 +130,7 @@ fn a_paused_node_is_not_promoted() {
 fn each_store_may_exit_once_and_then_waits_for_the_window_or_for_an_operator() {
     let careful = PrimaryPolicy {
         anti_flap_ms: Millis(60_000),
-        ..policy(LossPolicy::Never)
+        ..policy(Mode::STRICT)
     };
     for acknowledged in [true, false] {
         let mut world = begun(&Setup::of(28, 3, careful));

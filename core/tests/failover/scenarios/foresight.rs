@@ -4,7 +4,7 @@ use super::{done, note, pin, world};
 use crate::failover::world::World;
 use crate::fixture::node_name;
 use tenure_core::{
-    Cause, Command, Epoch, Health, LossPolicy, Millis, NodeId, PinKind, PrimaryState, Scope,
+    Cause, Command, Epoch, Health, Mode, Millis, NodeId, PinKind, PrimaryState, Scope,
     controller::BlockerKind,
     decision::{Activity, Blocker, Fact, SwitchoverStep},
 };
@@ -116,8 +116,8 @@ fn an_explanation_lists_its_facts() {
     let facts = quiet.facts;
     for fact in [
         Fact::Policy {
-            loss: LossPolicy::Never,
-            write_acks: 1,
+            mode: Mode::STRICT,
+            acks: 1,
         },
         Fact::Primary {
             node: node_name("n1"),

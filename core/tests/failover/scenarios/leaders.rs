@@ -3,11 +3,11 @@
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, World};
 use tenure_core::{
-    Automation, Cause, Command, ControlLoss, LossPolicy, Millis, Outcome, RejectCode,
+    Automation, Cause, Command, ControlLoss, Mode, Millis, Outcome, RejectCode,
 };
 
 fn fencing(seed: u64) -> Setup {
-    let mut setup = Setup::new(seed, LossPolicy::Never);
+    let mut setup = Setup::new(seed, Mode::STRICT);
     setup.automation = Automation {
         control_loss: ControlLoss::Fence,
         ..Automation::default()

@@ -5,7 +5,7 @@ use crate::failover::world::{Place, Setup, World, policy, service};
 use crate::fixture::node_name;
 use tenure_core::decision::Fact;
 use tenure_core::{
-    Command, ControlLoss, Epoch, LossPolicy, Millis, Policy, PrimaryPolicy, ServiceName, Severity,
+    Command, ControlLoss, Epoch, Mode, Millis, Policy, PrimaryPolicy, ServiceName, Severity,
 };
 
 const LONG: Millis = Millis(6_000);
@@ -19,9 +19,9 @@ fn lengthen(world: &mut World, service: &ServiceName) {
 fn beside_a_slow_service(seed: u64, nodes: &[u64]) -> World {
     let slow = PrimaryPolicy {
         replicas: 1,
-        ..policy(LossPolicy::Never)
+        ..policy(Mode::STRICT)
     };
-    let mut setup = Setup::of(seed, 5, policy(LossPolicy::Never));
+    let mut setup = Setup::of(seed, 5, policy(Mode::STRICT));
     setup.services[0].2.truncate(3);
     let mut world = World::new(&setup.with("slow", Policy::Primary(slow), nodes));
     world.run_until(Millis(3_000), |world| {
@@ -41,14 +41,11 @@ fn is_replaced_late(mut world: World) {
 }
 
 #[test]
-fn an_objective_spares_a_new_leader_the_long_lease_of_another_service() {
+fn a_new_leader_does_not_wait_for_the_long_lease_of_another_service() {
     let mut world = beside_a_slow_service(520, &[4, 5]);
-    let objective = Millis(2_000);
-    world.set_objective(objective);
-    world.run(Millis(8_000));
     world.kill_server(world.leader().expect("a leader"));
     world.isolate(1);
-    world.run_until(objective, |world| world.epoch() > 1 && world.serves());
+    world.run_until(Millis(1_500), |world| world.epoch() > 1 && world.serves());
     done(world);
 }
 
@@ -77,7 +74,7 @@ fn a_failover_waits_for_a_lease_that_was_removed() {
 
 #[test]
 fn a_new_leader_waits_for_a_lease_that_was_removed() {
-    let mut setup = Setup::new(503, LossPolicy::Never);
+    let mut setup = Setup::new(503, Mode::STRICT);
     setup.automation.control_loss = ControlLoss::Fence;
     let mut world = begun(&setup);
     lengthen(&mut world, &service());
@@ -92,10 +89,7 @@ fn a_new_leader_waits_for_a_lease_that_was_removed() {
 #[test]
 fn a_new_member_does_not_replace_a_primary_that_has_renewed_a_long_lease_alone() {
     for restarts_agent in [false, true] {
-        let alone = PrimaryPolicy {
-            write_acks: 0,
-            ..policy(LossPolicy::Available)
-        };
+        let alone = policy(Mode::ASYNCHRONOUS);
         let mut world = World::new(&Setup::of(510, 3, alone));
         world.kill_agent(2);
         world.kill_agent(3);
@@ -132,8 +126,8 @@ fn the_lease_of_a_removed_service_is_remembered() {
         policy: Policy::Primary(slow),
     });
     let expected = world.state.services()[&name].modified;
-    world.must(Command::RemoveService { name, expected });
-    assert_eq!(world.state.automation().longest_lease(), LONG);
+    world.must(Command::RemoveService { name: name.clone(), expected });
+    assert_eq!(world.assignment_of(&name).lease_limit.own, LONG);
 }
 
 #[test]
@@ -170,32 +164,13 @@ fn replicas_that_hear_of_a_shorter_lease_first_go_on_pledging() {
 }
 
 #[test]
-fn a_service_on_other_nodes_fails_over_as_fast_as_before() {
-    let mut world = beside_a_slow_service(506, &[4, 5]);
-    world.isolate(1);
-    world.run_until(Millis(1_500), |world| world.moved_to(2));
-    done(world);
-}
-
-#[test]
-fn a_service_on_the_same_node_shares_the_lease_despite_its_objective() {
-    let mut world = beside_a_slow_service(507, &[4, 1]);
-    world.set_objective(Millis(400));
-    world.run(Millis(11_000));
-    let facts = world.explain_of(&service()).expect("a leader").facts;
-    let reason = Fact::ServiceLease {
-        node: node_name("n1"),
-        lease: LONG,
-        service: world.services[1].clone(),
-    };
-    assert!(facts.contains(&reason), "{facts:?}");
-    assert!(
-        facts
-            .iter()
-            .any(|fact| matches!(fact, Fact::Objective { met: false, .. }))
-    );
-    world.isolate(1);
-    is_replaced_late(world);
+fn another_service_fails_over_as_fast_as_before_even_on_the_same_node() {
+    for nodes in [[4, 5], [4, 1]] {
+        let mut world = beside_a_slow_service(506, &nodes);
+        world.isolate(1);
+        world.run_until(Millis(1_500), |world| world.moved_to(2));
+        done(world);
+    }
 }
 
 #[test]
@@ -215,7 +190,7 @@ fn replicas_with_a_short_lease_pledge_to_a_primary_with_a_long_one() {
 fn a_primary_counts_as_stuck_only_after_the_time_of_its_service() {
     let patient = PrimaryPolicy {
         stuck_after_ms: Millis(10_000),
-        ..policy(LossPolicy::Never)
+        ..policy(Mode::STRICT)
     };
     let mut world = begun(&Setup::of(509, 3, patient));
     world.jam_store(1);
@@ -249,7 +224,7 @@ fn the_health_does_not_wait_for_a_long_lease() {
 fn slow_servers_move_no_primary() {
     for control_loss in [ControlLoss::Fence, ControlLoss::Pledge] {
         for queue in [300, 700, 950, 1_100, 1_500, 3_000].map(Millis) {
-            let mut setup = Setup::new(queue.0, LossPolicy::Never);
+            let mut setup = Setup::new(queue.0, Mode::STRICT);
             setup.automation.control_loss = control_loss;
             let mut world = begun(&setup);
             world.net.server_queue = queue;

@@ -6,14 +6,14 @@ use crate::failover::{
     world::{Place, Setup, Stall, World},
 };
 use tenure_core::{
-    Command, Completeness, LossPolicy, Millis, NodeId,
+    Command, Completeness, Mode, Millis, NodeId,
     controller::{Blocker, BlockerKind},
     decision::Evidence,
 };
 
 /// A world that has lost the primary and the only up-to-date replica. The remaining replica lags
 /// behind.
-fn behind(loss: LossPolicy, seed: u64) -> World {
+fn behind(loss: Mode, seed: u64) -> World {
     let mut world = begun(&Setup::new(seed, loss));
     world.net.cut_both(Place::Node(1), Place::Node(3));
     world.run(Millis(1_000));
@@ -30,7 +30,7 @@ fn lost(world: &World) -> u64 {
 
 #[test]
 fn the_policy_never_blocks_an_unproven_failover() {
-    let mut world = behind(LossPolicy::Never, 60);
+    let mut world = behind(Mode::STRICT, 60);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
     let blocked = world.blocked().unwrap();
@@ -45,7 +45,7 @@ fn the_policy_never_blocks_an_unproven_failover() {
 
 #[test]
 fn a_bound_is_kept_and_the_receipt_says_how_much() {
-    let mut world = behind(LossPolicy::Bounded(1_000), 61);
+    let mut world = behind(Mode::Asynchronous { max_loss: Some(1_000) }, 61);
     world.run_until(Millis(3_000), |world| world.moved_to(2));
     assert_eq!(world.primary(), 3);
     let Completeness::Bounded { lacks } = world.receipt().account.completeness else {
@@ -64,7 +64,7 @@ fn a_bound_is_kept_and_the_receipt_says_how_much() {
 
 #[test]
 fn a_failover_over_the_loss_bound_is_blocked() {
-    let mut world = behind(LossPolicy::Bounded(50), 62);
+    let mut world = behind(Mode::Asynchronous { max_loss: Some(50) }, 62);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
     assert_eq!(world.blocked().unwrap().kind(), BlockerKind::NotProven);
@@ -73,8 +73,8 @@ fn a_failover_over_the_loss_bound_is_blocked() {
 #[test]
 fn a_new_leader_does_not_know_the_position_of_the_old_primary() {
     for (loss, moves) in [
-        (LossPolicy::Bounded(1_000_000), false),
-        (LossPolicy::Available, true),
+        (Mode::Asynchronous { max_loss: Some(1_000_000) }, false),
+        (Mode::ASYNCHRONOUS, true),
     ] {
         let mut world = behind(loss, 63);
         world.kill_server(1);
@@ -88,7 +88,7 @@ fn a_new_leader_does_not_know_the_position_of_the_old_primary() {
 }
 
 /// A world whose primary has exited, while both replicas answer but lack its last 100 writes or so.
-fn both_behind(loss: LossPolicy, seed: u64) -> World {
+fn both_behind(loss: Mode, seed: u64) -> World {
     let mut world = begun(&Setup::new(seed, loss));
     for replica in 2..=3 {
         world.store_mut(replica).lag = Millis(600);
@@ -100,7 +100,7 @@ fn both_behind(loss: LossPolicy, seed: u64) -> World {
 
 #[test]
 fn the_bound_is_kept_although_every_replica_answers() {
-    let mut world = both_behind(LossPolicy::Bounded(10), 64);
+    let mut world = both_behind(Mode::Asynchronous { max_loss: Some(10) }, 64);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
     assert_eq!(world.blocked().unwrap().kind(), BlockerKind::NotProven);
@@ -109,13 +109,13 @@ fn the_bound_is_kept_although_every_replica_answers() {
 #[test]
 fn a_failover_is_proven_only_if_writes_have_waited_for_replicas() {
     for loss in [
-        LossPolicy::Never,
-        LossPolicy::Bounded(1_000),
-        LossPolicy::Available,
+        Mode::STRICT,
+        Mode::Asynchronous { max_loss: Some(1_000) },
+        Mode::ASYNCHRONOUS,
     ] {
         let mut world = both_behind(loss, 64);
         world.run_until(Millis(100), |world| world.moved_to(2));
-        let is_strict = loss == LossPolicy::Never;
+        let is_strict = loss == Mode::STRICT;
         let completeness = world.receipt().account.completeness;
         assert_eq!(lost(&world) == 0, is_strict, "{loss}");
         assert_eq!(completeness.is_lossless(), is_strict, "{loss}");
@@ -125,7 +125,7 @@ fn a_failover_is_proven_only_if_writes_have_waited_for_replicas() {
 
 #[test]
 fn a_failover_that_may_lose_writes_fences_nothing_unless_the_operator_accepts_that() {
-    let mut world = begun(&Setup::new(80, LossPolicy::Available));
+    let mut world = begun(&Setup::new(80, Mode::ASYNCHRONOUS));
     let ask = world.failover(None, false, false);
     assert!(world.answer(ask, Millis(500)).is_err());
     world.run(Millis(500));
@@ -138,12 +138,12 @@ fn a_failover_that_may_lose_writes_fences_nothing_unless_the_operator_accepts_th
 #[test]
 fn a_stricter_policy_proves_nothing_before_the_primary_waits_for_replicas() {
     for delay in (0..600).step_by(20) {
-        let mut world = begun(&Setup::new(81 + delay, LossPolicy::Available));
+        let mut world = begun(&Setup::new(81 + delay, Mode::ASYNCHRONOUS));
         for replica in 2..=3 {
             world.store_mut(replica).lag = Millis(40);
         }
         world.net.weather.slow_driver = (100, 600);
-        world.set_loss(LossPolicy::Never);
+        world.set_mode(Mode::STRICT);
         world.run(Millis(delay));
         world.kill_store(1);
         world.net.weather.slow_driver = (0, 0);
@@ -156,7 +156,7 @@ fn a_stricter_policy_proves_nothing_before_the_primary_waits_for_replicas() {
 /// The most advanced replica wins, not the most preferred one.
 #[test]
 fn data_come_before_preference() {
-    let mut setup = Setup::new(65, LossPolicy::Available);
+    let mut setup = Setup::new(65, Mode::ASYNCHRONOUS);
     setup.services[0].2 = vec![(1, 100), (2, 10), (3, 1_000)];
     let mut world = begun(&setup);
     world.net.cut_both(Place::Node(1), Place::Node(3));
@@ -173,9 +173,9 @@ fn data_come_before_preference() {
 #[test]
 fn a_primary_that_comes_back_empty_does_not_wipe_the_others() {
     for loss in [
-        LossPolicy::Never,
-        LossPolicy::Bounded(5),
-        LossPolicy::Available,
+        Mode::STRICT,
+        Mode::Asynchronous { max_loss: Some(5) },
+        Mode::ASYNCHRONOUS,
     ] {
         let mut world = begun(&Setup::new(66, loss));
         world.store_mut(1).restart(usize::MAX);
@@ -188,7 +188,7 @@ fn a_primary_that_comes_back_empty_does_not_wipe_the_others() {
 /// If loss is allowed, the only remaining instance resumes with the data that it has.
 #[test]
 fn a_primary_that_restarts_with_less_resumes_if_no_replica_has_more() {
-    let mut world = begun(&Setup::new(67, LossPolicy::Available));
+    let mut world = begun(&Setup::new(67, Mode::ASYNCHRONOUS));
     world.power_off(2);
     world.power_off(3);
     world.run(Millis(500));
@@ -203,7 +203,7 @@ fn a_primary_that_restarts_with_less_resumes_if_no_replica_has_more() {
 fn stale_node_boots_first(flavor: Flavor, seed: u64) -> World {
     let mut world = begun(&Setup {
         flavor,
-        ..Setup::new(seed, LossPolicy::Available)
+        ..Setup::new(seed, Mode::ASYNCHRONOUS)
     });
     world.power_off(1);
     world.run_until(Millis(3_000), |world| world.moved_to(2));
@@ -271,7 +271,7 @@ fn a_stale_node_waits_for_a_long_crash_recovery_but_not_for_ever() {
 fn a_primary_that_returns_first_and_without_data_waits_for_its_replicas() {
     let mut world = begun(&Setup {
         flavor: Flavor::Redis,
-        ..Setup::new(75, LossPolicy::Available)
+        ..Setup::new(75, Mode::ASYNCHRONOUS)
     });
     for node in 1..=3 {
         world.kill_agent(node);
@@ -291,7 +291,7 @@ fn a_primary_that_returns_first_and_without_data_waits_for_its_replicas() {
 
 #[test]
 fn a_failover_that_would_lose_writes_waits_for_a_late_answer() {
-    let mut world = begun(&Setup::new(76, LossPolicy::Available));
+    let mut world = begun(&Setup::new(76, Mode::ASYNCHRONOUS));
     world.net.cut_both(Place::Node(1), Place::Node(3));
     world.run(Millis(500));
     world.kill_store(1);
@@ -306,7 +306,7 @@ fn a_failover_that_would_lose_writes_waits_for_a_late_answer() {
 fn stuck_with_stale_replicas(seed: u64) -> World {
     let mut world = begun(&Setup {
         flavor: Flavor::Redis,
-        ..Setup::new(seed, LossPolicy::Available)
+        ..Setup::new(seed, Mode::ASYNCHRONOUS)
     });
     for node in 2..=3 {
         world.net.cut_both(Place::Node(1), Place::Node(node));
@@ -343,7 +343,7 @@ fn a_primary_that_restarts_with_all_its_data_is_preferred_to_a_replica_that_lags
     for offset in 0..20 {
         let mut world = begun(&Setup {
             flavor: Flavor::Redis,
-            ..Setup::new(78, LossPolicy::Available)
+            ..Setup::new(78, Mode::ASYNCHRONOUS)
         });
         world.run(Millis(500 + 5 * offset));
         world.net.cut_both(Place::Node(1), Place::Node(3));
@@ -362,7 +362,7 @@ fn a_primary_that_restarts_with_all_its_data_is_preferred_to_a_replica_that_lags
 
 #[test]
 fn the_position_of_a_frozen_primary_bounds_no_loss_for_a_new_leader() {
-    let mut world = begun(&Setup::new(79, LossPolicy::Never));
+    let mut world = begun(&Setup::new(79, Mode::STRICT));
     // The primary takes a write that no replica has, and the old leader cannot act on the freeze.
     world.cut_from_servers(2);
     world.cut_from_servers(3);
@@ -382,7 +382,7 @@ fn the_position_of_a_frozen_primary_bounds_no_loss_for_a_new_leader() {
 /// The first receipt bounds the loss by the data that the instance had when it was chosen.
 #[test]
 fn a_successor_that_loses_its_data_before_it_serves_gets_another_receipt() {
-    let mut world = begun(&Setup::new(66, LossPolicy::Available));
+    let mut world = begun(&Setup::new(66, Mode::ASYNCHRONOUS));
     world.kill_agent(2);
     // The successor must not hear of its promotion before it loses its data.
     world.stall_log_at(

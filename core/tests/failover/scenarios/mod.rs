@@ -23,11 +23,11 @@ mod years;
 
 use super::world::{Setup, World};
 use tenure_core::decision::{ProofGap, Unusable};
-use tenure_core::{Command, LossPolicy, Millis, NodeId, NodeRef, Note, PinKind};
+use tenure_core::{Command, Mode, Millis, NodeId, NodeRef, Note, PinKind};
 
 /// Three nodes in three zones, in sync and under write load.
 fn world(seed: u64) -> World {
-    begun(&Setup::new(seed, LossPolicy::Never))
+    begun(&Setup::new(seed, Mode::STRICT))
 }
 
 fn begun(setup: &Setup) -> World {

@@ -5,7 +5,7 @@ use crate::failover::world::{Place, Setup, World, policy};
 use crate::fixture::node_name;
 use tenure_core::decision::{Blocker, Excluded, PassedOver};
 use tenure_core::{
-    Cause, Command, Completeness, Epoch, FenceProof, Lifecycle, LossPolicy, Millis, NodeId,
+    Cause, Command, Completeness, Epoch, FenceProof, Lifecycle, Mode, Millis, NodeId,
     NodeRef, PinKind, Policy, PrimaryPolicy, agent::AgentInput, controller::BlockerKind,
 };
 
@@ -106,7 +106,7 @@ fn a_node_that_leaves_is_no_spare() {
 }
 
 fn while_n2_leaves() -> World {
-    let mut setup = Setup::new(19, LossPolicy::Never);
+    let mut setup = Setup::new(19, Mode::STRICT);
     // Both nodes would prefer each other to n3.
     setup.services[0].2[2].1 = 1;
     // As the only instance of this service, n2 cannot hand it over, so its agent stays.
@@ -241,8 +241,7 @@ fn an_invalid_failover_is_refused_before_any_fence() {
 fn an_operator_vouches_for_a_node_that_is_off() {
     let two = PrimaryPolicy {
         replicas: 1,
-        loss: LossPolicy::Available,
-        ..policy(LossPolicy::Never)
+        ..policy(Mode::ASYNCHRONOUS)
     };
     let mut world = World::new(&Setup::of(33, 3, two));
     world.run_until(Millis(3_000), World::is_whole);
@@ -291,7 +290,7 @@ fn an_operator_who_vouches_wrongly_makes_no_second_primary() {
 
 #[test]
 fn the_first_primary_is_named_by_an_operator() {
-    let setup = Setup::new(35, LossPolicy::Never).unassigned();
+    let setup = Setup::new(35, Mode::STRICT).unassigned();
     let mut world = World::new(&setup);
     world.run(Millis(500));
     assert_eq!(blocker_kind(&world), Some(BlockerKind::NoPrimary));

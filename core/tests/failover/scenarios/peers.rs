@@ -1,10 +1,10 @@
 //! Services of peers: the log records changes of their reports, never heartbeats.
 
 use crate::failover::world::{Setup, World, policy};
-use tenure_core::{Health, InstanceRole, LossPolicy, Millis, NodeId, Policy, ServiceKind};
+use tenure_core::{Health, InstanceRole, Mode, Millis, NodeId, Policy, ServiceKind};
 
 fn equals(seed: u64, nodes: u64) -> World {
-    let mut setup = Setup::of(seed, nodes, policy(LossPolicy::Never));
+    let mut setup = Setup::of(seed, nodes, policy(Mode::STRICT));
     setup.services.clear();
     let on: Vec<u64> = (1..=nodes).collect();
     let setup = setup.with("web", Policy::default_for(ServiceKind::Peers), &on);

@@ -3,7 +3,7 @@
 use super::{done, world};
 use crate::failover::world::World;
 use tenure_core::decision::Blocker;
-use tenure_core::{Cause, Completeness, FenceProof, LossPolicy, Millis};
+use tenure_core::{Cause, Completeness, FenceProof, Mode, Millis};
 
 /// The primary comes last, so that no replica can take over.
 const REPLICAS_FIRST: [u64; 3] = [3, 2, 1];
@@ -67,7 +67,7 @@ fn a_reseed_ends_the_outage_after_a_crash_of_all_and_leaves_the_policy() {
         let ask = world.reseed(from);
         world.answer(ask, Millis(5_000)).expect("accepted");
         world.run_until(Millis(5_000), works_again);
-        assert_eq!((world.primary(), world.loss()), (from, LossPolicy::Never));
+        assert_eq!((world.primary(), world.mode()), (from, Mode::STRICT));
         assert!(!world.receipt().account.completeness.is_lossless());
         assert_eq!(world.receipt().account.fence, FenceProof::Exited);
     }
@@ -162,12 +162,9 @@ fn a_primary_stays_if_its_replicas_do_not_reach_each_other_either() {
 
 #[test]
 fn the_election_is_not_added_to_the_lease_of_a_primary_that_is_lost_with_the_leader() {
-    for (objective, within) in [(None, Millis(1_300)), (Some(Millis(350)), Millis(700))] {
-        let mut world = world(8);
-        if let Some(objective) = objective {
-            world.set_objective(objective);
-            world.run(Millis(12_000));
-        }
+    for (lease_ms, within) in [(Millis(0), Millis(1_300)), (Millis(350), Millis(700))] {
+        let policy = tenure_core::PrimaryPolicy { lease_ms, ..crate::failover::world::policy(Mode::STRICT) };
+        let mut world = super::begun(&crate::failover::world::Setup::of(8, 3, policy));
         world.kill_server(world.leader().expect("a leader"));
         world.isolate(1);
         world.run_until(within, |world| world.moved_to(2));

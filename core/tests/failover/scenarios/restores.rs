@@ -3,7 +3,7 @@
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World, service};
 use tenure_core::{
-    Command, Epoch, Era, Heartbeat, LossPolicy, Millis, NodeId, PrimaryState, Problem, State,
+    Command, Epoch, Era, Heartbeat, Mode, Millis, NodeId, PrimaryState, Problem, State,
     controller::Blocker,
 };
 
@@ -41,7 +41,7 @@ fn a_primary_that_the_backup_does_not_know_keeps_its_role() {
 /// service without agents.
 #[test]
 fn a_backup_from_before_the_first_role_leads_to_a_roll_call() {
-    let mut world = World::new(&Setup::new(409, LossPolicy::Never));
+    let mut world = World::new(&Setup::new(409, Mode::STRICT));
     let mut backup = world.state.clone();
     while !world.state.is_kept_by_agents(&service()) {
         assert!(world.committed() < 100, "no instance has got a role");
@@ -108,7 +108,7 @@ fn a_restore_with_a_clock_years_ahead_is_superseded_by_the_next_one() {
 
 #[test]
 fn a_minority_of_the_agents_is_enough_only_by_an_operators_word() {
-    let mut world = begun(&Setup::new(412, LossPolicy::Available));
+    let mut world = begun(&Setup::new(412, Mode::ASYNCHRONOUS));
     let backup = world.state.clone();
     (1..=2).for_each(|node| world.power_off(node));
     world.restore(backup);
@@ -120,7 +120,7 @@ fn a_minority_of_the_agents_is_enough_only_by_an_operators_word() {
 
 #[test]
 fn an_agent_that_starts_only_after_the_operators_word_is_accepted() {
-    let mut world = begun(&Setup::new(416, LossPolicy::Available));
+    let mut world = begun(&Setup::new(416, Mode::ASYNCHRONOUS));
     let backup = world.state.clone();
     (1..=2).for_each(|node| world.power_off(node));
     world.kill_agent(3);
@@ -221,7 +221,7 @@ fn servers_that_went_back_to_snapshots_notice_it_and_recover() {
 
 #[test]
 fn a_missing_answer_is_a_blocker_under_every_policy() {
-    for loss in [LossPolicy::Never, LossPolicy::Available] {
+    for loss in [Mode::STRICT, Mode::ASYNCHRONOUS] {
         let mut world = begun(&Setup::new(405, loss));
         let backup = backup_before_a_switchover(&mut world);
         world.power_off(2);
@@ -231,7 +231,7 @@ fn a_missing_answer_is_a_blocker_under_every_policy() {
             panic!("{}", world.describe())
         };
         assert_eq!(missing, [crate::fixture::node_name("n2")]);
-        let ask = world.failover(None, loss != LossPolicy::Never, true);
+        let ask = world.failover(None, loss != Mode::STRICT, true);
         let moved = world
             .answer(ask, Millis(10_000))
             .expect("it is vouched for");
@@ -243,7 +243,7 @@ fn a_missing_answer_is_a_blocker_under_every_policy() {
 
 #[test]
 fn nodes_remember_their_primary_across_a_reboot() {
-    let mut world = begun(&Setup::new(406, LossPolicy::Available));
+    let mut world = begun(&Setup::new(406, Mode::ASYNCHRONOUS));
     let backup = world.state.clone();
     world.power_off(1);
     world.run_until(Millis(3_000), |world| world.moved_to(2));
@@ -262,7 +262,7 @@ fn nodes_remember_their_primary_across_a_reboot() {
 /// of it.
 #[test]
 fn nodes_that_reboot_into_an_earlier_era_need_no_operator() {
-    let mut world = begun(&Setup::new(407, LossPolicy::Available));
+    let mut world = begun(&Setup::new(407, Mode::ASYNCHRONOUS));
     let backup = world.state.clone();
     for era in [Era(1), Era(2), Era(3)] {
         (1..=3).for_each(|node| world.power_off(node));

@@ -9,7 +9,7 @@ use crate::fixture::node_name;
 use tenure_core::controller::BlockerKind;
 use tenure_core::store::FenceKind;
 use tenure_core::{
-    Cause, FenceProof, Incarnation, LossPolicy, Millis, NodeId, PrimaryPolicy, Rejoin,
+    Cause, FenceProof, Incarnation, Mode, Millis, NodeId, PrimaryPolicy, Rejoin,
     decision::Evidence,
 };
 
@@ -92,11 +92,8 @@ fn a_machine_that_is_rebooted_at_once_is_replaced_at_once() {
 /// service is held.
 #[test]
 fn the_only_instance_serves_again_after_its_machine_was_rebooted() {
-    for (loss, serves) in [(LossPolicy::Available, true), (LossPolicy::Never, false)] {
-        let policy = PrimaryPolicy {
-            write_acks: 0,
-            ..policy(loss)
-        };
+    for (loss, serves) in [(Mode::ASYNCHRONOUS, true), (Mode::STRICT, false)] {
+        let policy = policy(loss);
         let mut world = World::new(&Setup::of(94, 1, policy));
         world.run_until(Millis(3_000), |world| world.moved_to(1));
         world.power_off(1);
@@ -243,7 +240,7 @@ fn the_last_candidate_waits_for_an_operator_after_a_restart() {
         world.net.weather.slow_log = (0, 0);
         world.run(Millis(5_000));
         assert!(!world.serves(), "{}", world.describe());
-        world.set_loss(LossPolicy::Available);
+        world.set_mode(Mode::ASYNCHRONOUS);
         world.run_until(Millis(2_000), World::serves);
     }
     assert!(tried > 0);
@@ -332,7 +329,7 @@ fn pledges_are_asked_for_once_a_heartbeat() {
 fn replicas_stay_comparable_however_often_their_primary_has_resumed() {
     let policy = PrimaryPolicy {
         replicas: 3,
-        ..policy(LossPolicy::Never)
+        ..policy(Mode::STRICT)
     };
     let mut world = begun(&Setup {
         flavor: Flavor::Redis,
@@ -356,7 +353,7 @@ fn replicas_stay_comparable_however_often_their_primary_has_resumed() {
 fn replicas_stay_comparable_after_a_history_that_never_served() {
     let policy = PrimaryPolicy {
         replicas: 3,
-        ..policy(LossPolicy::Never)
+        ..policy(Mode::STRICT)
     };
     let mut world = begun(&Setup {
         flavor: Flavor::Redis,

@@ -1,27 +1,16 @@
-//! Changes of the acknowledging replicas or of `write_acks`. Writes acknowledged under the old rule
+//! Changes of the acknowledging replicas or of `acks`. Writes acknowledged under the old rule
 //! matter until every replica has them.
 
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, service};
 use tenure_core::controller::BlockerKind;
-use tenure_core::{Command, Health, LossPolicy, Millis, NodeId, NodeRef, Policy, PrimaryPolicy};
+use tenure_core::{Command, Health, Mode, Millis, NodeId, NodeRef, Policy, PrimaryPolicy};
 
-fn require(world: &mut World, write_acks: u32) {
-    let known = world.state.services()[&service()].clone();
-    let Policy::Primary(policy) = known.policy else {
-        panic!("it has a primary");
-    };
-    world.must(Command::UpdateService {
-        name: known.name.clone(),
-        expected: known.modified,
-        policy: Policy::Primary(PrimaryPolicy {
-            write_acks,
-            ..policy
-        }),
-    });
+fn require(world: &mut World, acks: u32) {
+    world.set_mode(Mode::Strict { acks });
 }
 
-/// With `write_acks` 2, both replicas have every new write. An earlier write, under `write_acks` 1,
+/// With `acks` 2, both replicas have every new write. An earlier write, under `acks` 1,
 /// may be on only one replica.
 #[test]
 fn a_higher_number_of_acknowledgements_proves_nothing_about_earlier_writes() {
@@ -58,7 +47,7 @@ fn a_higher_number_of_acknowledgements_counts_once_all_replicas_caught_up() {
 /// The removed replica may have been the only one to acknowledge a write.
 #[test]
 fn removing_a_replica_does_not_prove_the_others_complete() {
-    let mut world = begun(&Setup::new(62, LossPolicy::Never));
+    let mut world = begun(&Setup::new(62, Mode::STRICT));
     world.net.cut_both(Place::Node(1), Place::Node(3));
     world.run(Millis(300));
     let removed = world

@@ -3,7 +3,7 @@
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, Stall, World};
 use tenure_core::{
-    Command, LossPolicy, Millis, NodeId, PrimaryPolicy, Severity, controller::Blocker,
+    Command, Mode, Millis, NodeId, PrimaryPolicy, Severity, controller::Blocker,
 };
 
 /// Stalls that last longer than any timeout of the leader.
@@ -112,7 +112,7 @@ fn a_program_is_not_stopped_while_the_log_commits_nothing() {
 
 #[test]
 fn a_pause_that_outlasts_its_budget_is_critical() {
-    let mut world = begun(&Setup::new(405, LossPolicy::Never));
+    let mut world = begun(&Setup::new(405, Mode::STRICT));
     world.stall_log_at(is_promotion, stalls()[0]);
     world.switchover(None);
     world.run_until(Millis(1_000), World::is_log_stalled);

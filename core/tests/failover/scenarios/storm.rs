@@ -2,17 +2,17 @@
 
 use super::begun;
 use crate::failover::world::{Setup, World, policy, service};
-use tenure_core::{Command, LossPolicy, Millis, Policy, ServiceName, controller::BlockerKind};
+use tenure_core::{Command, Mode, Millis, Policy, ServiceName, controller::BlockerKind};
 
 /// Four nodes in one zone and two in another.
 fn zones(seed: u64) -> Setup {
-    let mut setup = Setup::of(seed, 6, policy(LossPolicy::Never));
+    let mut setup = Setup::of(seed, 6, policy(Mode::STRICT));
     setup.zones = vec!["a", "a", "a", "a", "b", "b"];
     setup.services.clear();
     setup
 }
 
-fn primary(loss: LossPolicy) -> Policy {
+fn primary(loss: Mode) -> Policy {
     Policy::Primary(policy(loss))
 }
 
@@ -36,7 +36,7 @@ fn all_served(world: &World, epoch: u64) -> bool {
 fn ten_services_lost_together_all_move() {
     let mut setup = zones(70);
     for index in 0..10 {
-        setup = setup.with(&format!("s{index}"), primary(LossPolicy::Never), &[1, 5, 6]);
+        setup = setup.with(&format!("s{index}"), primary(Mode::STRICT), &[1, 5, 6]);
     }
     let mut world = World::new(&setup);
     world.run_until(Millis(5_000), whole);
@@ -56,9 +56,9 @@ fn ten_services_lost_together_all_move() {
 /// may answer, because its writes wait for none. It allows loss, but not during a storm.
 fn two_services(seed: u64) -> World {
     let setup = zones(seed)
-        .with("sure", primary(LossPolicy::Never), &[1, 5, 6])
-        .with("unsure", primary(LossPolicy::Available), &[2, 5, 6])
-        .with("beside", primary(LossPolicy::Never), &[5, 3, 4]);
+        .with("sure", primary(Mode::STRICT), &[1, 5, 6])
+        .with("unsure", primary(Mode::ASYNCHRONOUS), &[2, 5, 6])
+        .with("beside", primary(Mode::STRICT), &[5, 3, 4]);
     let mut world = World::new(&setup);
     world.run_until(Millis(5_000), whole);
     world.writing = true;
@@ -96,7 +96,7 @@ fn over_the_storm_budget_only_proven_failovers_happen() {
 /// During a storm, an operator can still fail over and accept the loss.
 #[test]
 fn in_a_storm_an_operator_decides() {
-    let mut world = begun(&Setup::new(73, LossPolicy::Available));
+    let mut world = begun(&Setup::new(73, Mode::ASYNCHRONOUS));
     world.must(Command::SetAutomation {
         expected: world.state.automation().modified,
         automation: tenure_core::Automation {

@@ -3,13 +3,13 @@
 use super::begun;
 use crate::failover::world::{Setup, World, policy};
 use tenure_core::{
-    Automation, Command, LossPolicy, Millis, NodeId, Note, PinKind, Policy, Problem, Scope, balance,
+    Automation, Command, Mode, Millis, NodeId, Note, PinKind, Policy, Problem, Scope, balance,
 };
 
 const AWAY_MAX: Millis = Millis(20_000);
 
 fn with_away_max(seed: u64) -> World {
-    let mut world = begun(&Setup::new(seed, LossPolicy::Never));
+    let mut world = begun(&Setup::new(seed, Mode::STRICT));
     world.must(Command::SetAutomation {
         expected: world.state.automation().modified,
         automation: Automation {
@@ -93,10 +93,10 @@ fn no_node_is_kept_out_that_its_service_waits_for_or_that_was_only_unheard() {
 
 /// Six services, all with their primary on node 1.
 fn crowded() -> World {
-    let mut setup = Setup::new(332, LossPolicy::Never);
+    let mut setup = Setup::new(332, Mode::STRICT);
     setup.services.clear();
     for index in 0..6 {
-        let policy = Policy::Primary(policy(LossPolicy::Never));
+        let policy = Policy::Primary(policy(Mode::STRICT));
         setup = setup.with(&format!("s{index}"), policy, &[1, 2, 3]);
     }
     let mut world = World::new(&setup);

@@ -3,16 +3,16 @@
 use super::Case;
 use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
-    Automation, Command, ControlLoss, Lifecycle, LossPolicy, Millis, NodeId, NodeRef, Note,
+    Automation, Command, ControlLoss, Lifecycle, Mode, Millis, NodeId, NodeRef, Note,
     agent::AgentInput,
 };
 
 fn strict() -> Setup {
-    Setup::new(1, LossPolicy::Never)
+    Setup::new(1, Mode::STRICT)
 }
 
 fn lenient() -> Setup {
-    Setup::new(1, LossPolicy::Available)
+    Setup::new(1, Mode::ASYNCHRONOUS)
 }
 
 fn fencing() -> Setup {
@@ -26,7 +26,7 @@ fn fencing() -> Setup {
 
 /// Four nodes in two zones. The loss of the primary's zone exceeds the storm budget of one node.
 fn storm() -> Setup {
-    let mut setup = Setup::of(1, 4, policy(LossPolicy::Available));
+    let mut setup = Setup::of(1, 4, policy(Mode::ASYNCHRONOUS));
     setup.zones = vec!["a", "a", "b", "b"];
     setup.automation = Automation {
         storm_budget: 1,
