@@ -182,7 +182,7 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     store.carry_out(primary(Aspect::Role, None)).await.unwrap();
     let facts = "promote\nTENURE_ENDPOINT=10.0.0.1:7000\nTENURE_EPOCH=7\n\
                  TENURE_MEMBERS=2=10.0.0.2:7000 3=10.0.0.2:7000\nTENURE_SERVICE=store\n\
-                 TENURE_STRICT=1\nTENURE_WRITE_ACKS=1\n";
+                 TENURE_WRITE_ACKS=1\n";
     assert_eq!(store.message("promote"), facts);
     let seen = store.driver.reconciler.observe().await;
     assert_eq!(

@@ -136,7 +136,7 @@ impl Store for Words {
                 let pause = Duration::from_millis(goal.pause.map_or(0, |pause| pause.0));
                 Role::Primary {
                     lease: lease.clone(),
-                    write_acks: goal.acks.enforced() as usize,
+                    write_acks: goal.acks.replicas() as usize,
                     paused_until: Instant::now() + pause,
                 }
             }

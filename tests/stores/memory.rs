@@ -379,7 +379,7 @@ fn obey(store: &mut Running, step: &MemoryStep, source: Option<Vec<(String, u64)
             store.follows = None;
             store.writable = true;
             store.paused = false;
-            store.write_acks = goal.acks.enforced() as usize;
+            store.write_acks = goal.acks.replicas() as usize;
         }
         (Goal::Primary(goal), Aspect::Pause) => store.paused = goal.pause.is_some(),
         (Goal::Primary(goal), Aspect::Members) => {

@@ -11,7 +11,7 @@ use super::{DriverFuture, Profile, net::ConnectionError};
 /// Why a primary without the replicas that its writes need is not released. It would take writes
 /// beside its successor.
 pub const DESERTED: &str = "this primary lacks the replicas that its writes need, so another instance may be primary by now. Run the agent \
-     until `tenure status` shows this instance's role, or lower write_acks if it is still the primary";
+     until `tenure status` shows this instance's role, or set mode=synchronous if it is still the primary";
 
 /// The tools for one instance.
 pub trait OperatorTools: Send + Sync {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tenure_core::{
     Assignment, BarrierKind, Endpoint, Epoch, Era, Instance, InstanceRole, Key, Lifecycle,
-    LossPolicy, NodeName, NodeRecord, PinKind, Policy, Record, Scope, ServiceName,
+    NodeName, NodeRecord, PinKind, Record, Scope, ServiceName,
 };
 
 /// Where a proxy's connections go.
@@ -162,14 +162,7 @@ impl View<'_> {
 
     /// How many replicas must follow before the primary takes writes.
     pub(super) fn replicas_needed(&self) -> u32 {
-        if let Some(Record::Service(service)) =
-            self.records.get(&Key::Service(self.service.clone()))
-            && let Policy::Primary(policy) = service.policy
-            && policy.loss == LossPolicy::Never
-        {
-            return policy.write_acks;
-        }
-        0
+        self.assignment().map_or(0, |assignment| assignment.acks)
     }
 
     fn to_nearest(&self, role: InstanceRole, own: &NodeName) -> Routes {

@@ -6,8 +6,8 @@
 //! the right one, because nothing that depends on a record happens before it is written.
 //!
 //! No save waits for a sync: the page cache outlives the process. After a reboot only epochs,
-//! complete runs, membership records, the high-water mark and the length of the longest pledge are
-//! still valid. So a new epoch, complete run, membership record, era or longer pledge is synced,
+//! identities of data, membership records, the high-water mark and the length of the longest pledge are
+//! still valid. So a new epoch, identity, membership record, era or longer pledge is synced,
 //! beside the saves.
 
 use std::collections::BTreeSet;
@@ -132,7 +132,7 @@ impl StateFile {
         written.map_err(|why| StateError::disk("write", &self.path, why))?;
         self.sequence += 1;
         let is_new = |(name, service): (&ServiceName, &PersistentService)| {
-            let lasting = |service: &PersistentService| (service.epoch, service.complete_run);
+            let lasting = |service: &PersistentService| (service.epoch, service.data);
             self.synced.services.get(name).map(lasting) != Some(lasting(service))
         };
         let pledge_max = |state: &PersistentState| state.rules.map(|rules| rules.pledge_max);

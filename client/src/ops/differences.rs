@@ -52,7 +52,7 @@ fn before_and_after(state: &State, command: &Command) -> Option<(Vec<Pair>, Vec<
             )
         }
         Command::UpdateService { name, policy, .. } => {
-            let pairs = |policy| values::pairs(&values::of_policy(policy));
+            let pairs = values::pairs;
             (pairs(&state.services().get(name)?.policy), pairs(policy))
         }
         Command::UpdateInstance {

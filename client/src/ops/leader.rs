@@ -7,7 +7,7 @@
 use super::{SpreadView, node_name, node_names};
 use serde::Serialize;
 use tenure_core::{
-    Completeness, Epoch, FenceProof, Millis, NodeId, Phase, Position, Receipt, Returned,
+    Completeness, Epoch, FenceProof, Ground, Millis, NodeId, Phase, Position, Receipt, Returned,
     RunbookCode, ServiceName, State, Timestamp,
     controller::{Explanation, Forecast},
     decision::{Activity, Blocker, BlockerKind, Evidence, Fact, PassedOver},
@@ -205,12 +205,17 @@ pub struct FenceView {
 pub struct CompletenessView {
     /// Whether no write that replicas had acknowledged can be missing.
     pub lossless: bool,
-    /// first, equal, proven, bounded or unknown.
+    /// Why the new primary was allowed to take over.
+    pub ground: Ground,
+    /// first, equal, proven, kept, stateless, best_survivor, bounded or unknown.
     pub proof: &'static str,
     /// Only with proven: the nodes that had reported their position.
     pub heard: Option<Vec<String>>,
     /// Only with bounded: how far the new primary is behind the last report of the old one.
     pub lacks: Option<u64>,
+    /// Only with best_survivor: whether the positions show that the new primary has all that any
+    /// other instance still had.
+    pub has_all_that_survived: Option<bool>,
 }
 
 /// One candidate, and why it was passed over.
@@ -316,6 +321,8 @@ fn completeness_view(state: &State, completeness: &Completeness) -> Completeness
         proof,
         heard: None,
         lacks: None,
+has_all_that_survived: None,
+ground: completeness.ground(),
     };
     match completeness {
         Completeness::First => plain("first"),
@@ -326,6 +333,7 @@ fn completeness_view(state: &State, completeness: &Completeness) -> Completeness
             heard: Some(node_names(state, heard)),
             ..plain("proven")
         },
+Completeness::BestSurvivor { has_all_that_survived } => CompletenessView { has_all_that_survived: Some(*has_all_that_survived), ..plain("best_survivor") },
         Completeness::Bounded { lacks } => CompletenessView {
             lacks: Some(*lacks),
             ..plain("bounded")

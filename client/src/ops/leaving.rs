@@ -1,10 +1,10 @@
 //! Takes a service out of Tenure. An operator gives the order, each node gives its instance back
 //! and says so, and then the service is removed.
 
-use super::{End, Ops, Scoped, find_service};
+use super::{Ops, find_service};
 use crate::Error;
 use crate::names;
-use tenure_core::{Command, Instance, InstanceRole, NodeRef, Note, Pause, RecordKind, State};
+use tenure_core::{Command, Instance, InstanceRole, NodeRef, PauseKind, RecordKind, Scope, State};
 
 const KINDS: [RecordKind; 5] = [
     RecordKind::Node,
@@ -49,15 +49,12 @@ impl Ops {
                 )));
             }
         }
-        let (scope, reason) = (
-            Scoped::Service(service.clone()),
-            Note::truncated(Pause::LEAVING),
-        );
-        self.pause(&scope, End::Never, reason, None).await.map(drop)
+        let service = service.clone();
+        let command = Command::OrderToLeave { service };
+        self.client.admin().execute(command).await.map(drop)
     }
 
-    /// Records that a node has given its instance back. A primary's instance cannot be removed, so
-    /// it gets preference 0. Repeating the call is safe.
+    /// Records that a node has given its instance back. Repeating the call is safe.
     pub async fn note_released(&self, service: &str, node: &str) -> Result<(), Error> {
         let service = &names::service(service)?;
         let node = &names::node(node)?;
@@ -68,21 +65,7 @@ impl Ops {
         else {
             return Ok(());
         };
-        let (service, node, expected) = (service.clone(), instance.node.into(), instance.modified);
-        let command = match is_primary(&state, instance) {
-            true => Command::UpdateInstance {
-                service,
-                node,
-                expected,
-                endpoint: instance.endpoint.clone(),
-                preference: 0,
-            },
-            false => Command::RemoveInstance {
-                service,
-                node,
-                expected,
-            },
-        };
+        let command = Command::ReleaseInstance { service: service.clone(), node: instance.node.into() };
         self.client.admin().execute(command).await.map(drop)
     }
 
@@ -91,9 +74,11 @@ impl Ops {
     pub async fn finish_leaving(&self, service: &str) -> Result<Vec<NodeRef>, Error> {
         let service = &names::service(service)?;
         let state = self.leaving_state().await?;
+        let order = state.pauses().get(&Scope::Service(service.clone()));
+ let is_released = order.is_some_and(|order| order.kind == PauseKind::PrimaryReleased);
         let left = state
             .instances(service)
-            .filter(|instance| !is_primary(&state, instance) || instance.preference > 0);
+            .filter(|instance| !(is_released && is_primary(&state, instance)));
         let left = Vec::from_iter(left.map(|instance| state.named(instance.node)));
         if let Some(found) = state
             .services()

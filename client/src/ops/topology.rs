@@ -97,7 +97,7 @@ pub fn print(state: &State) -> String {
             "\n[services.{name}]\nkind = \"{}\"",
             service.kind()
         ));
-        for (key, value) in values::pairs(&values::of_policy(&service.policy)) {
+        for (key, value) in values::pairs(&service.policy) {
             let is_bare = value.parse::<i64>().is_ok() || value.parse::<bool>().is_ok();
             if is_bare {
                 lines.push(format!("{key} = {value}"));

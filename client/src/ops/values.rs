@@ -8,7 +8,7 @@ use crate::Error;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
-use tenure_core::{LossPolicy, Period, PeriodError, Policy, PrimaryPolicy, ServiceKind};
+use tenure_core::{Period, PeriodError, Policy, PrimaryPolicy, ServiceKind};
 
 /// A key and its value, as people write them.
 pub type Pair = (String, String);
@@ -35,21 +35,6 @@ enum FieldError {
     Other(#[from] serde_json::Error),
 }
 
-/// Why the keys `loss` and `loss_bound` do not make a loss policy.
-#[derive(Debug, thiserror::Error)]
-enum LossKeyError {
-    #[error("loss_bound={0} is invalid: the value must be a whole number")]
-    BoundNotNumber(String),
-    #[error(
-        "loss=bounded needs loss_bound, which is how far the new primary's replication position may be behind"
-    )]
-    BoundMissing,
-    #[error("loss_bound can only be set with loss=bounded")]
-    BoundUnused,
-    #[error("loss={0} is invalid: the value must be never, bounded or available")]
-    UnknownPolicy(String),
-}
-
 fn fields(value: &impl Serialize) -> Map<String, Value> {
     let Ok(Value::Object(fields)) = serde_json::to_value(value) else {
         unreachable!("a struct serializes as an object");
@@ -57,18 +42,10 @@ fn fields(value: &impl Serialize) -> Map<String, Value> {
     fields
 }
 
-/// The fields of a policy. The one field `loss` becomes `loss` and `loss_bound`.
+/// The fields of a policy.
 #[must_use]
 pub fn of_policy(policy: &Policy) -> Map<String, Value> {
-    let mut fields = fields(policy);
-    if let Policy::Primary(primary) = policy {
-        fields.insert("loss_bound".to_owned(), Value::Null);
-        if let LossPolicy::Bounded(bound) = primary.loss {
-            fields["loss"] = "bounded".into();
-            fields["loss_bound"] = bound.into();
-        }
-    }
-    fields
+    fields(policy)
 }
 
 /// Each key that can be set, with its value in the form that [`assign`] takes. `value` is a struct
@@ -197,14 +174,8 @@ pub fn new_policy(given: &[Pair]) -> Result<Policy, Error> {
         )));
     };
     let mut base = Policy::default_for(kind);
-    if let Policy::Primary(primary) = &mut base {
-        if get(given, "stateless") == Some("true") {
-            *primary = PrimaryPolicy::stateless();
-        }
-        // The default of `write_acks` would be an error in a service without replicas.
-        if get(given, "replicas") == Some("0") {
-            primary.write_acks = 0;
-        }
+    if let Policy::Primary(primary) = &mut base && get(given, "stateless") == Some("true") {
+        *primary = PrimaryPolicy::stateless();
     }
     changed_policy(base, &without(given, &["kind"]))
 }
@@ -214,46 +185,19 @@ pub fn new_policy(given: &[Pair]) -> Result<Policy, Error> {
 /// # Errors
 /// [`Error::Invalid`] for a key of another kind, for a wrong value, and for values that contradict
 /// each other.
-pub fn changed_policy(mut policy: Policy, given: &[Pair]) -> Result<Policy, Error> {
+pub fn changed_policy(policy: Policy, given: &[Pair]) -> Result<Policy, Error> {
     let of = format!("a service of kind {}", policy.kind());
-    check_keys(given, &pairs(&of_policy(&policy)), &of)?;
-    if let Policy::Primary(primary) = &mut policy {
-        primary.loss =
-            changed_loss(primary.loss, given).map_err(|why| Error::Invalid(why.to_string()))?;
-    }
-    let policy = assign(policy, &without(given, &["loss", "loss_bound"]), &of)?;
+    let policy = assign(policy, given, &of)?;
     policy
         .validate()
         .map_err(|why| Error::Invalid(why.to_string()))?;
     Ok(policy)
 }
 
-fn changed_loss(current: LossPolicy, given: &[Pair]) -> Result<LossPolicy, LossKeyError> {
-    let bound = match get(given, "loss_bound") {
-        None | Some("") => None,
-        Some(text) => Some(
-            text.parse()
-                .map_err(|_| LossKeyError::BoundNotNumber(text.to_owned()))?,
-        ),
-    };
-    let is_bounded = matches!(current, LossPolicy::Bounded(_));
-    match (get(given, "loss"), bound) {
-        (None, None) => Ok(current),
-        (Some("never"), None) => Ok(LossPolicy::Never),
-        (Some("available"), None) => Ok(LossPolicy::Available),
-        (Some("bounded"), Some(bound)) => Ok(LossPolicy::Bounded(bound)),
-        (Some("bounded"), None) if is_bounded => Ok(current),
-        (Some("bounded"), None) => Err(LossKeyError::BoundMissing),
-        (None, Some(bound)) if is_bounded => Ok(LossPolicy::Bounded(bound)),
-        (None | Some("never" | "available"), Some(_)) => Err(LossKeyError::BoundUnused),
-        (Some(other), _) => Err(LossKeyError::UnknownPolicy(other.to_owned())),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::{Automation, ControlLoss, Millis, PrimaryPolicy, TopologyNode};
+    use tenure_core::{Automation, ControlLoss, Millis, Mode, PrimaryPolicy, TopologyNode};
 
     fn given(line: &str) -> Vec<Pair> {
         let pairs = line
@@ -276,19 +220,19 @@ mod tests {
         assert!(pairs(&other).contains(&given("slow_lease=2m")[0]));
         assert_eq!(assign(Automation::default(), &pairs(&other), ""), Ok(other));
         let policy = Policy::Primary(PrimaryPolicy {
-            loss: LossPolicy::Bounded(9),
+            mode: Mode::Asynchronous { max_loss: Some(9) },
             outage_ms: Millis(350),
             ..PrimaryPolicy::default()
         });
         assert_eq!(
             new_policy(&given(
-                "kind=primary loss=bounded loss_bound=9 outage=350ms"
+                "kind=primary mode=asynchronous:9 outage=350ms"
             )),
             Ok(policy)
         );
         let default = Policy::default_for(ServiceKind::Primary);
         assert_eq!(
-            changed_policy(policy, &pairs(&of_policy(&default))),
+            changed_policy(policy, &pairs(&default)),
             Ok(default)
         );
         assert_eq!(changed_policy(policy, &[]), Ok(policy));
@@ -335,18 +279,8 @@ mod tests {
                 "kind=primary replicas=few",
                 "replicas=few is invalid: the value must be a whole number",
             ),
-            (
-                "kind=primary loss=some",
-                "loss=some is invalid: the value must be never, bounded or available",
-            ),
-            ("kind=primary loss=bounded", "loss=bounded needs loss_bound"),
-            (
-                "kind=primary loss_bound=3",
-                "can only be set with loss=bounded",
-            ),
-            (
-                "kind=primary write_acks=4",
-                "write_acks is 4, but cannot be more than replicas, which is 1",
+("kind=primary mode=some", "mode=some is invalid: mode must be strict, synchronous or asynchronous"),
+("kind=primary mode=strict:4", "the number in mode is 4, but cannot be more than replicas, which is 1",
             ),
             (
                 "kind=copies spread_zones=yes",

@@ -25,7 +25,7 @@ pub use lease::Validity;
 pub use presence::{PresenceSender, PresenceWatch};
 pub use reconciler::{IntentLog, Reconciler, warn};
 pub use tenure_core::store::{
-    AckSettings, Aspect, Attempt, FenceKind, Goal, Intent, Maintenance, Next, Observation,
+    Acks, Aspect, Attempt, FenceKind, Goal, Intent, Maintenance, Next, Observation,
     Observed, Planned, Precondition, PrimaryGoal, Proof, Repair, Repairs, StepKind, StoreRequest,
     StoreVersion, Upkeep,
 };

@@ -42,7 +42,7 @@ impl Counter {
         let is_refused = state.primary.as_ref().is_none_or(|(goal, lease)| {
             (self.heeds(Ignores::Lease) && !lease.is_valid())
                 || (self.heeds(Ignores::Pause) && goal.pause.is_some())
-                || (self.heeds(Ignores::Acks) && goal.acks.enforced() > 0)
+                || (self.heeds(Ignores::Acks) && goal.acks.replicas() > 0)
         });
         state.writes += u64::from(!is_refused && self.heeds(Ignores::Position));
         !is_refused

@@ -2,9 +2,9 @@
 
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    Assignment, Epoch, Loss, MembershipRecord, NodeId, Pin, PinKind, Revision, Timestamp,
+    Assignment, DataId, Epoch, Identity, LeaseLimit, Loss, MembershipRecord, Millis, NodeId, Pin, PinKind, Revision, Timestamp,
     limits::IN_SYNC_MAX,
 };
 
@@ -16,6 +16,40 @@ pub(super) fn nodes(field: &str, nodes: Vec<u64>) -> Result<BTreeSet<NodeId>, Pa
 
 pub(super) fn nodes_to_wire(nodes: &BTreeSet<NodeId>) -> Vec<u64> {
     nodes.iter().map(|node| node.0).collect()
+}
+
+/// Parses the identity of each member's data.
+fn identities<W, T>(
+    wire: BTreeMap<u64, W>,
+    parse: impl Fn(W) -> Result<T, ParseError>,
+) -> Result<BTreeMap<NodeId, T>, ParseError> {
+    let one = |place: &str, (node, identity)| Ok((node_id(place, node)?, parse(identity)?));
+    let parsed = field::list("identities", Vec::from_iter(wire), IN_SYNC_MAX, one)?;
+    Ok(parsed.into_iter().collect())
+}
+
+fn identity(wire: v1::assignment::Identity) -> Result<Identity, ParseError> {
+    let foreign = wire.foreign.map(|name| field::history_id(".foreign", &name));
+    Ok(Identity {
+        data: DataId(wire.data),
+        foreign: foreign.transpose()?,
+    })
+}
+
+fn identity_to_wire((node, identity): (&NodeId, &Identity)) -> (u64, v1::assignment::Identity) {
+    let foreign = identity.foreign.as_ref();
+    let wire = v1::assignment::Identity {
+        data: identity.data.0,
+        foreign: foreign.map(|history| history.as_str().to_owned()),
+    };
+    (node.0, wire)
+}
+
+fn lease_limit(wire: v1::assignment::LeaseLimit) -> LeaseLimit {
+    LeaseLimit {
+        own: Millis(wire.own_ms),
+        includes_clusters: wire.includes_clusters,
+    }
 }
 
 impl TryFrom<v1::Assignment> for Assignment {
@@ -32,7 +66,9 @@ impl TryFrom<v1::Assignment> for Assignment {
             reason: field::note("reason", &wire.reason)?,
             modified: Revision(wire.modified),
             recovering: field::optional("recovering", wire.recovering)?.map(Box::new),
-            lease_limit: wire.lease_limit_ms.map(tenure_core::Millis),
+            lease_limit: wire.lease_limit.map(lease_limit).unwrap_or_default(),
+identities: identities(wire.identities, identity)?,
+acks: wire.acks,
         })
     }
 }
@@ -47,7 +83,8 @@ impl TryFrom<v1::MembershipRecord> for MembershipRecord {
             loss: Loss(wire.loss),
             in_sync: nodes("in_sync", wire.in_sync)?,
             syncing: nodes("syncing", wire.syncing)?,
-            write_acks: wire.write_acks,
+            acks: wire.acks,
+identities: identities(wire.identities, |data| Ok(DataId(data)))?,
             signature: field::signature(&wire.signature),
             modified: Revision(wire.modified),
         })
@@ -56,13 +93,15 @@ impl TryFrom<v1::MembershipRecord> for MembershipRecord {
 
 impl From<&MembershipRecord> for v1::MembershipRecord {
     fn from(membership_record: &MembershipRecord) -> Self {
+let identities = membership_record.identities.iter();
         Self {
             primary: membership_record.primary.map(Into::into),
             epoch: membership_record.epoch.0,
             loss: membership_record.loss.0,
             in_sync: nodes_to_wire(&membership_record.in_sync),
             syncing: nodes_to_wire(&membership_record.syncing),
-            write_acks: membership_record.write_acks,
+            acks: membership_record.acks,
+identities: identities.map(|(node, data)| (node.0, data.0)).collect(),
             modified: membership_record.modified.0,
             signature: field::signature_to_wire(membership_record.signature),
         }
@@ -81,7 +120,9 @@ impl From<&Assignment> for v1::Assignment {
             reason: assignment.reason.as_str().to_owned(),
             modified: assignment.modified.0,
             recovering: assignment.recovering.as_deref().map(Into::into),
-            lease_limit_ms: assignment.lease_limit.map(|limit| limit.0),
+            lease_limit: Some(v1::assignment::LeaseLimit { own_ms: assignment.lease_limit.own.0, includes_clusters: assignment.lease_limit.includes_clusters }),
+identities: assignment.identities.iter().map(identity_to_wire).collect(),
+acks: assignment.acks,
         }
     }
 }

@@ -60,6 +60,8 @@ fn single(kind: Option<Kind>) -> Parsed {
         Kind::SetAutomation(wire) => ("set_automation", set_automation(wire)),
         Kind::SetPause(wire) => ("set_pause", set_pause(wire)),
         Kind::RemovePause(wire) => ("remove_pause", remove_pause(wire)),
+        Kind::OrderToLeave(wire) => ("order_to_leave", order_to_leave(&wire)),
+        Kind::ReleaseInstance(wire) => ("release_instance", release_instance(wire)),
         Kind::Acknowledge(wire) => ("acknowledge", acknowledge(&wire)),
         Kind::Batch(_) => (
             "batch",
@@ -279,6 +281,19 @@ fn remove_pause(wire: v1::RemovePause) -> Parsed {
     Ok(Command::RemovePause {
         scope: field::message("scope", wire.scope)?,
         expected: Revision(wire.expected),
+    })
+}
+
+fn order_to_leave(wire: &v1::OrderToLeave) -> Parsed {
+    Ok(Command::OrderToLeave {
+        service: field::service_name("service", &wire.service)?,
+    })
+}
+
+fn release_instance(wire: v1::ReleaseInstance) -> Parsed {
+    Ok(Command::ReleaseInstance {
+        service: field::service_name("service", &wire.service)?,
+        node: field::message("node", wire.node)?,
     })
 }
 

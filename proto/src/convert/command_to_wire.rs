@@ -74,6 +74,8 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
             RemovePin { node, expected }
             SetAutomation { expected, automation }
             RemovePause { scope, expected }
+            OrderToLeave { service }
+            ReleaseInstance { service, node }
             Acknowledge { service, epoch }
         },
         Command::SetPin { node, expected, kind, until, reason } => Ok(Kind::SetPin(v1::SetPin {
@@ -91,7 +93,6 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
         })),
         Command::Promote { .. } => Err(NotOnWire("the command that promotes on evidence")),
         Command::SetMembers { .. } => Err(NotOnWire("the command that sets the members")),
-        Command::LimitLease { .. } => Err(NotOnWire("the command that limits a lease")),
         Command::VoidProposals { .. } => Err(NotOnWire("the command that voids proposals")),
         Command::CompleteReceipt { .. } => Err(NotOnWire("the command that completes a receipt")),
         Command::NoteDelivered { .. } => Err(NotOnWire("the command that notes a delivery")),

@@ -9,13 +9,14 @@ use super::{
     node::{lifecycle, node_id},
     orders::orders,
 };
-use crate::{ParseError, v1};
+use crate::{ParseError, v1, v1::directive::primary};
 use std::collections::BTreeMap;
 use tenure_core::{
     DesiredRole, Directive, Epoch, Grant, HighWaterMark, Incarnation, Member, Millis, NodeId,
     PledgeRequest, Pledger, ReplicaKind, Revision,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
     recovery::Lineage,
+store::Acks,
 };
 
 impl TryFrom<v1::Grant> for Grant {
@@ -82,6 +83,7 @@ impl TryFrom<v1::Directive> for Directive {
             leaseholder: leaseholder(wire.leaseholder)?,
             membership_record: field::optional("membership_record", wire.membership_record)?,
             wanted: wanted(wire.wanted)?,
+lease: wire.lease_ms.map(Millis),
             quiesce: wire.quiesce_ms.map(Millis),
             survey: wire.survey,
             probe: wire.probe,
@@ -101,6 +103,7 @@ impl From<&Directive> for v1::Directive {
             leaseholder: directive.leaseholder.map(Into::into),
             membership_record: directive.membership_record.as_ref().map(Into::into),
             wanted: Some(wanted_to_wire(&directive.wanted)),
+lease_ms: directive.lease.map(|lease| lease.0),
             quiesce_ms: directive.quiesce.map(|quiesce| quiesce.0),
             survey: directive.survey,
             probe: directive.probe,
@@ -135,8 +138,10 @@ fn primary(wire: v1::directive::Primary) -> Result<DesiredRole, ParseError> {
         return Err(ParseError::new("detached", why));
     }
     Ok(DesiredRole::Primary {
-        write_acks: wire.write_acks,
-        strict: wire.strict,
+        acks: match wire.acks.ok_or_else(|| field::no_choice("acks"))? {
+primary::Acks::WaitFor(replicas) => Acks::WaitFor(replicas),
+primary::Acks::RefuseWrites(_) => Acks::RefuseWrites,
+},
         members,
         detached,
     })
@@ -175,13 +180,14 @@ fn wanted_to_wire(wanted: &DesiredRole) -> v1::directive::Wanted {
     use v1::directive::{Peer, Primary, Replica, Standby, Wanted as Kind};
     match wanted {
         DesiredRole::Primary {
-            write_acks,
-            strict,
+acks,
             members,
             detached,
         } => Kind::Primary(Primary {
-            write_acks: *write_acks,
-            strict: *strict,
+            acks: Some(match *acks {
+Acks::WaitFor(replicas) => primary::Acks::WaitFor(replicas),
+Acks::RefuseWrites => primary::Acks::RefuseWrites(true),
+}),
             members: members.iter().map(pledger_to_wire).collect(),
             detached: nodes_to_wire(detached),
         }),

@@ -4,7 +4,7 @@ use super::position::{position, position_to_wire};
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
-    Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState, RebuildAnswer,
+    DataId, Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState, RebuildAnswer,
     Rejoin, Returned, Revision, SelfTests, Surveyed, Writes,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
     recovery::{LeaderContact, Lineage},
@@ -137,7 +137,7 @@ impl TryFrom<v1::InstanceStatus> for InstanceStatus {
             permits: field::list("permits", wire.permits, IN_SYNC_MAX, node_id)?,
             has_uncovered_pledges: wire.has_uncovered_pledges,
             linked: wire.linked,
-            data_intact: wire.data_intact,
+            data: wire.data.map(DataId),
             stalled: Millis(wire.stalled_ms),
             writes: match field::known("writes", wire.writes)? {
                 v1::Writes::Unknown => Writes::Unknown,
@@ -145,7 +145,6 @@ impl TryFrom<v1::InstanceStatus> for InstanceStatus {
                 v1::Writes::Failing => Writes::Failing,
             },
             sees_primary: wire.sees_primary,
-            before_restart: position("before_restart", wire.before_restart)?,
             reaches: field::optional_endpoint("reaches", &wire.reaches)?,
             rebuild: field::optional("rebuild", wire.rebuild)?,
             surveyed: field::optional("surveyed", wire.surveyed)?,
@@ -166,7 +165,7 @@ impl From<&InstanceStatus> for v1::InstanceStatus {
             permits: status.permits.iter().map(|node| node.0).collect(),
             has_uncovered_pledges: status.has_uncovered_pledges,
             linked: status.linked,
-            data_intact: status.data_intact,
+            data: status.data.map(|data| data.0),
             stalled_ms: status.stalled.0,
             writes: i32::from(match status.writes {
                 Writes::Unknown => v1::Writes::Unknown,
@@ -174,7 +173,6 @@ impl From<&InstanceStatus> for v1::InstanceStatus {
                 Writes::Failing => v1::Writes::Failing,
             }),
             sees_primary: status.sees_primary,
-            before_restart: position_to_wire(&status.before_restart),
             reaches: field::optional_endpoint_to_wire(status.reaches.as_ref()),
             rebuild: status.rebuild.as_ref().map(Into::into),
             surveyed: status.surveyed.as_ref().map(Into::into),

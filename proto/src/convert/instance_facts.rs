@@ -6,7 +6,7 @@ use crate::{
     v1::{self, instance_facts as wire},
 };
 use tenure_core::{
-    AckControl, AgentFacts, BarrierKind, Epoch, InstanceFacts, MemoryLimit, Millis, Note, OptOut,
+    AckControl, AgentFacts, BarrierKind, CopyNeed, Epoch, InstanceFacts, MemoryLimit, Millis, Note, OptOut,
     ProgramLease, TestWrite, Unfit, Unmanaged,
 };
 
@@ -42,6 +42,7 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
                 attached: unmanaged.attached,
                 follows: unmanaged.follows,
                 recorded_epoch: unmanaged.recorded_epoch.map(Epoch),
+waits_for: unmanaged.waits_for,
             }),
             warning: note("warning", facts.warning)?,
             destroyed: note("destroyed", facts.destroyed)?,
@@ -55,7 +56,7 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             ended: facts.ended,
             resigned: facts.resigned,
             from_agent: facts.from_agent,
-            has_caught_up: facts.has_caught_up,
+            is_volatile: facts.is_volatile,
             opt_out: facts.opt_out.map(|opt_out| match opt_out {
                 wire::OptOut::PriorityZero(_) => OptOut::PriorityZero,
                 wire::OptOut::DelayMs(delay) => OptOut::Delayed(Millis(delay)),
@@ -72,6 +73,11 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             }),
             is_gateway: facts.is_gateway,
             wrote_alone: facts.wrote_alone,
+needs_copy: match field::known("needs_copy", facts.needs_copy)? {
+wire::CopyNeed::Unspecified => None,
+wire::CopyNeed::Soon => Some(CopyNeed::Soon),
+wire::CopyNeed::ToFollow => Some(CopyNeed::ToFollow),
+},
             agent: field::optional("agent", facts.agent)?,
         })
     }
@@ -117,6 +123,7 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
                 attached: unmanaged.attached,
                 follows: unmanaged.follows,
                 recorded_epoch: unmanaged.recorded_epoch.map(|epoch| epoch.0),
+waits_for: unmanaged.waits_for,
             }),
             warning: text(&facts.warning),
             destroyed: text(&facts.destroyed),
@@ -130,7 +137,7 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             ended: facts.ended,
             resigned: facts.resigned,
             from_agent: facts.from_agent,
-            has_caught_up: facts.has_caught_up,
+            is_volatile: facts.is_volatile,
             opt_out: facts.opt_out.map(|opt_out| match opt_out {
                 OptOut::PriorityZero => wire::OptOut::PriorityZero(true),
                 OptOut::Delayed(delay) => wire::OptOut::DelayMs(delay.0),
@@ -144,6 +151,11 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             keeps_lease: facts.program.map(|lease| lease == ProgramLease::Kept),
             is_gateway: facts.is_gateway,
             wrote_alone: facts.wrote_alone,
+needs_copy: i32::from(match facts.needs_copy {
+None => wire::CopyNeed::Unspecified,
+Some(CopyNeed::Soon) => wire::CopyNeed::Soon,
+Some(CopyNeed::ToFollow) => wire::CopyNeed::ToFollow,
+}),
             agent: facts.agent.as_ref().map(|agent| wire::Agent {
                 version: agent.version.to_string(),
                 feature_level: agent.feature_level,

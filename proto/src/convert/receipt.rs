@@ -108,6 +108,7 @@ impl TryFrom<v1::Completeness> for Completeness {
             Kind::Proven(heard) => Self::Proven {
                 heard: nodes("proven.nodes", heard.nodes)?,
             },
+Kind::BestSurvivor(best) => Self::BestSurvivor { has_all_that_survived: best.has_all_that_survived },
             Kind::Bounded(lacks) => Self::Bounded { lacks },
             Kind::Unknown(_) => Self::Unknown,
         })
@@ -116,7 +117,7 @@ impl TryFrom<v1::Completeness> for Completeness {
 
 impl From<&Completeness> for v1::Completeness {
     fn from(completeness: &Completeness) -> Self {
-        use v1::completeness::{Heard, Kind};
+        use v1::completeness::{BestSurvivor, Heard, Kind};
         let kind = match completeness {
             Completeness::First => Kind::First(true),
             Completeness::Equal => Kind::Equal(true),
@@ -125,6 +126,7 @@ impl From<&Completeness> for v1::Completeness {
             Completeness::Proven { heard } => Kind::Proven(Heard {
                 nodes: nodes_to_wire(heard),
             }),
+&Completeness::BestSurvivor { has_all_that_survived } => Kind::BestSurvivor(BestSurvivor { has_all_that_survived }),
             Completeness::Bounded { lacks } => Kind::Bounded(*lacks),
             Completeness::Unknown => Kind::Unknown(true),
         };

@@ -3,7 +3,7 @@
 use super::field;
 use crate::{ParseError, v1, v1::policy::Kind};
 use tenure_core::{
-    CopiesPolicy, LossPolicy, Millis, PeersPolicy, Policy, PrimaryPolicy, Revision, Service,
+    CopiesPolicy, Millis, Mode, PeersPolicy, Policy, PrimaryPolicy, Revision, Service,
 };
 
 impl TryFrom<v1::Policy> for Policy {
@@ -36,24 +36,39 @@ fn copies(wire: v1::CopiesPolicy) -> CopiesPolicy {
     }
 }
 
+impl TryFrom<v1::Mode> for Mode {
+    type Error = ParseError;
+
+    fn try_from(wire: v1::Mode) -> Result<Self, ParseError> {
+        use v1::mode::{Asynchronous, Kind};
+        Ok(match wire.kind.ok_or_else(field::no_kind)? {
+            Kind::Strict(acks) => Self::Strict { acks },
+            Kind::Synchronous(acks) => Self::Synchronous { acks },
+            Kind::Asynchronous(Asynchronous { max_loss }) => Self::Asynchronous { max_loss },
+        })
+    }
+}
+
+impl From<Mode> for v1::Mode {
+    fn from(mode: Mode) -> Self {
+        use v1::mode::{Asynchronous, Kind};
+        let kind = match mode {
+            Mode::Strict { acks } => Kind::Strict(acks),
+            Mode::Synchronous { acks } => Kind::Synchronous(acks),
+            Mode::Asynchronous { max_loss } => Kind::Asynchronous(Asynchronous { max_loss }),
+        };
+        Self { kind: Some(kind) }
+    }
+}
+
 impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
     type Error = ParseError;
 
     fn try_from(wire: v1::PrimaryPolicy) -> Result<Self, ParseError> {
-        let loss = match field::known("loss", wire.loss)? {
-            v1::LossPolicy::Unspecified => return Err(field::unspecified("loss")),
-            v1::LossPolicy::Never => LossPolicy::Never,
-            v1::LossPolicy::Bounded => LossPolicy::Bounded(wire.loss_bound),
-            v1::LossPolicy::Available => LossPolicy::Available,
-        };
-        if wire.loss_bound != 0 && !matches!(loss, LossPolicy::Bounded(_)) {
-            let why = format!("is {}, but the loss policy is not bounded", wire.loss_bound);
-            return Err(ParseError::new("loss_bound", why));
-        }
-        Ok(Self {
-            loss,
+Ok(Self {
+mode: field::message("mode", wire.mode)?,
             replicas: wire.replicas,
-            write_acks: wire.write_acks,
+            best_survivor: wire.best_survivor.unwrap_or(true),
             anti_flap_ms: Millis(wire.anti_flap_ms),
             outage_ms: Millis(wire.outage_ms),
             stateless: wire.stateless,
@@ -62,6 +77,7 @@ impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
             stuck_after_ms: Millis(wire.stuck_after_ms),
             max_lag_ms: Millis(wire.max_lag_ms),
             stop_timeout_ms: Millis(wire.stop_timeout_ms),
+switchover_ms: Millis(wire.switchover_ms),
         })
     }
 }
@@ -97,16 +113,10 @@ impl From<&Policy> for v1::Policy {
 
 impl From<&PrimaryPolicy> for v1::PrimaryPolicy {
     fn from(policy: &PrimaryPolicy) -> Self {
-        let (loss, loss_bound) = match policy.loss {
-            LossPolicy::Never => (v1::LossPolicy::Never, 0),
-            LossPolicy::Bounded(bound) => (v1::LossPolicy::Bounded, bound),
-            LossPolicy::Available => (v1::LossPolicy::Available, 0),
-        };
-        Self {
-            loss: loss.into(),
-            loss_bound,
+Self {
+mode: Some(policy.mode.into()),
             replicas: policy.replicas,
-            write_acks: policy.write_acks,
+            best_survivor: Some(policy.best_survivor),
             anti_flap_ms: policy.anti_flap_ms.0,
             outage_ms: policy.outage_ms.0,
             stateless: policy.stateless,
@@ -115,6 +125,7 @@ impl From<&PrimaryPolicy> for v1::PrimaryPolicy {
             stuck_after_ms: policy.stuck_after_ms.0,
             max_lag_ms: policy.max_lag_ms.0,
             stop_timeout_ms: policy.stop_timeout_ms.0,
+switchover_ms: policy.switchover_ms.0,
         }
     }
 }

@@ -45,20 +45,43 @@ pub struct Node {
     #[prost(uint64, tag = "10")]
     pub modified: u64,
 }
+/// Whether the writes of a service wait for replicas, and what a failover may lose.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Mode {
+    #[prost(oneof = "mode::Kind", tags = "1, 2, 3")]
+    pub kind: ::core::option::Option<mode::Kind>,
+}
+/// Nested message and enum types in `Mode`.
+pub mod mode {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Asynchronous {
+        /// How far the position of the new primary may be behind. Absent means any amount.
+        #[prost(uint64, optional, tag = "1")]
+        pub max_loss: ::core::option::Option<u64>,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// Writes wait for this many replicas, and stop without them.
+        #[prost(uint32, tag = "1")]
+        Strict(u32),
+        /// Writes wait for this many replicas while there are that many.
+        #[prost(uint32, tag = "2")]
+        Synchronous(u32),
+        /// Writes never wait.
+        #[prost(message, tag = "3")]
+        Asynchronous(Asynchronous),
+    }
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrimaryPolicy {
-    #[prost(enumeration = "LossPolicy", tag = "1")]
-    pub loss: i32,
-    /// Only with LOSS_POLICY_BOUNDED: how far the position of the new primary may be behind.
-    #[prost(uint64, tag = "2")]
-    pub loss_bound: u64,
+    #[prost(message, optional, tag = "13")]
+    pub mode: ::core::option::Option<Mode>,
     #[prost(uint32, tag = "3")]
     pub replicas: u32,
-    #[prost(uint32, tag = "4")]
-    pub write_acks: u32,
     #[prost(uint64, tag = "5")]
     pub anti_flap_ms: u64,
-    /// The longest outage that the loss of the primary's node should cause. 0 means no objective.
+    /// The longest outage that the loss of the primary's node should cause. The health warns if the lease is too
+    /// long for it. 0 means no objective.
     #[prost(uint64, tag = "6")]
     pub outage_ms: u64,
     /// The instances have no data. It cannot change.
@@ -67,7 +90,7 @@ pub struct PrimaryPolicy {
     /// The primary asks for no pledges, and stops when no leader renews its lease. It cannot change.
     #[prost(bool, tag = "8")]
     pub needs_quorum: bool,
-    /// The shortest lease of the service's nodes. 0 means the cluster's lease.
+    /// The length of the primary's lease. 0 means the cluster's lease.
     #[prost(uint64, tag = "9")]
     pub lease_ms: u64,
     /// How long the primary may take no write before it counts as stuck. 0 means the cluster's setting.
@@ -79,6 +102,13 @@ pub struct PrimaryPolicy {
     /// How long a planned move waits for a program to stop. 0 means 30 s.
     #[prost(uint64, tag = "12")]
     pub stop_timeout_ms: u64,
+    /// Whether the instance with the most data takes over once all members are back from a restart that leaves no proof.
+    /// Absent means true.
+    #[prost(bool, optional, tag = "14")]
+    pub best_survivor: ::core::option::Option<bool>,
+    /// How long a switchover may hold writes back. 0 means the cluster's setting.
+    #[prost(uint64, tag = "15")]
+    pub switchover_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeersPolicy {
@@ -215,9 +245,6 @@ pub struct InstanceFacts {
     /// An agent or the client library has made this report, and not an operator.
     #[prost(bool, tag = "18")]
     pub from_agent: bool,
-    /// The driver has seen this restarted replica reach a position that its primary had after the restart.
-    #[prost(bool, tag = "19")]
-    pub has_caught_up: bool,
     #[prost(enumeration = "instance_facts::AckControl", tag = "22")]
     pub ack_control: i32,
     /// The replica's data are older than the policy max_lag allows.
@@ -232,6 +259,12 @@ pub struct InstanceFacts {
     /// This primary may have confirmed writes that no replica will ever get.
     #[prost(bool, tag = "26")]
     pub wrote_alone: bool,
+    /// The store is configured to keep nothing on disk.
+    #[prost(bool, tag = "27")]
+    pub is_volatile: bool,
+    /// Whether a full copy must replace the replica's data.
+    #[prost(enumeration = "instance_facts::CopyNeed", tag = "28")]
+    pub needs_copy: i32,
     /// The setting behind never_primary. Absent if the instance's data are the reason.
     #[prost(oneof = "instance_facts::OptOut", tags = "20, 21")]
     pub opt_out: ::core::option::Option<instance_facts::OptOut>,
@@ -265,6 +298,9 @@ pub mod instance_facts {
         /// The latest epoch that the data record, if Tenure has managed them before.
         #[prost(uint64, optional, tag = "4")]
         pub recorded_epoch: ::core::option::Option<u64>,
+        /// For how many replicas the instance's writes wait already.
+        #[prost(uint32, tag = "5")]
+        pub waits_for: u32,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Agent {
@@ -358,6 +394,47 @@ pub mod instance_facts {
             }
         }
     }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum CopyNeed {
+        Unspecified = 0,
+        /// The replica can still acknowledge writes.
+        Soon = 1,
+        /// The replica cannot replicate before the copy.
+        ToFollow = 2,
+    }
+    impl CopyNeed {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "COPY_NEED_UNSPECIFIED",
+                Self::Soon => "COPY_NEED_SOON",
+                Self::ToFollow => "COPY_NEED_TO_FOLLOW",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "COPY_NEED_UNSPECIFIED" => Some(Self::Unspecified),
+                "COPY_NEED_SOON" => Some(Self::Soon),
+                "COPY_NEED_TO_FOLLOW" => Some(Self::ToFollow),
+                _ => None,
+            }
+        }
+    }
     /// The setting behind never_primary. Absent if the instance's data are the reason.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum OptOut {
@@ -412,7 +489,7 @@ pub struct Instance {
     pub modified: u64,
 }
 /// The assigned primary of a service.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Assignment {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
@@ -436,12 +513,41 @@ pub struct Assignment {
     /// Present while the cluster recovers from a lost log: what the log knew before. A primary may serve meanwhile.
     #[prost(message, optional, tag = "9")]
     pub recovering: ::core::option::Option<MembershipRecord>,
-    /// The longest lease that the primary gets, if an outage objective has shortened it.
-    #[prost(uint64, optional, tag = "10")]
-    pub lease_limit_ms: ::core::option::Option<u64>,
+    /// Absent means the cluster's lease alone.
+    #[prost(message, optional, tag = "11")]
+    pub lease_limit: ::core::option::Option<assignment::LeaseLimit>,
+    /// The identity of each member's data, by node. A member that reports other data counts as missing in a proof.
+    #[prost(btree_map = "uint64, message", tag = "12")]
+    pub identities: ::prost::alloc::collections::BTreeMap<u64, assignment::Identity>,
+    /// The acknowledgements in force: the primary waits for at least this many replicas. The policy's mode only says
+    /// what this number should be.
+    #[prost(uint32, tag = "13")]
+    pub acks: u32,
+}
+/// Nested message and enum types in `Assignment`.
+pub mod assignment {
+    /// The data with which a member has joined.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Identity {
+        #[prost(uint64, tag = "1")]
+        pub data: u64,
+        /// The history of those data, if they had none in common with the primary.
+        #[prost(string, optional, tag = "2")]
+        pub foreign: ::core::option::Option<::prost::alloc::string::String>,
+    }
+    /// The leases that the policy has allowed since the primary was promoted.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct LeaseLimit {
+        /// The longest lease that the policy has set; 0 if it has set none.
+        #[prost(uint64, tag = "1")]
+        pub own_ms: u64,
+        /// The policy has left the lease to the cluster at some time.
+        #[prost(bool, tag = "2")]
+        pub includes_clusters: bool,
+    }
 }
 /// The facts of an assignment that a roll call needs. The fields mean what they mean there.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MembershipRecord {
     #[prost(message, optional, tag = "1")]
     pub primary: ::core::option::Option<Member>,
@@ -454,12 +560,14 @@ pub struct MembershipRecord {
     #[prost(uint64, repeated, tag = "5")]
     pub syncing: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint32, tag = "6")]
-    pub write_acks: u32,
+    pub acks: u32,
     #[prost(uint64, tag = "7")]
     pub modified: u64,
     /// In a directive: the leader's signature of the service and the other fields. The member hands it back unchanged.
     #[prost(bytes = "bytes", tag = "8")]
     pub signature: ::prost::bytes::Bytes,
+    #[prost(btree_map = "uint64, uint64", tag = "9")]
+    pub identities: ::prost::alloc::collections::BTreeMap<u64, u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pin {
@@ -533,8 +641,8 @@ pub struct Automation {
     pub storm_budget: u32,
     #[prost(uint64, tag = "14")]
     pub modified: u64,
-    /// The longest lease that was ever set for the cluster or for a service, or 0 if the current fast lease is the
-    /// longest. A grant or a pledge of that length may still be valid. Servers report this field, and ignore it in commands.
+    /// The longest fast lease that the cluster ever had, or 0 if the current one is the longest. A grant or a pledge of
+    /// that length may still be valid. Servers report this field, and ignore it in commands.
     #[prost(uint64, tag = "15")]
     pub earlier_lease_ms: u64,
     /// The leader pins a node down that was away for this long. 0 turns that off.
@@ -570,6 +678,57 @@ pub struct Pause {
     pub reason: ::prost::alloc::string::String,
     #[prost(uint64, tag = "4")]
     pub modified: u64,
+    #[prost(enumeration = "pause::Kind", tag = "5")]
+    pub kind: i32,
+}
+/// Nested message and enum types in `Pause`.
+pub mod pause {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// An operator has set the pause, and may change or end it.
+        Operator = 0,
+        /// Each node is to give its instance of the service back. The pause ends only with the service.
+        Leaving = 1,
+        /// The service is leaving, and its primary has been given back.
+        PrimaryReleased = 2,
+        /// A restore may have brought back an old catalog of copies.
+        SuspectCatalog = 3,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Operator => "KIND_OPERATOR",
+                Self::Leaving => "KIND_LEAVING",
+                Self::PrimaryReleased => "KIND_PRIMARY_RELEASED",
+                Self::SuspectCatalog => "KIND_SUSPECT_CATALOG",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_OPERATOR" => Some(Self::Operator),
+                "KIND_LEAVING" => Some(Self::Leaving),
+                "KIND_PRIMARY_RELEASED" => Some(Self::PrimaryReleased),
+                "KIND_SUSPECT_CATALOG" => Some(Self::SuspectCatalog),
+                _ => None,
+            }
+        }
+    }
 }
 /// The proof that the old primary no longer serves.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -600,7 +759,7 @@ pub mod fence_proof {
 /// The proof of how complete the new primary's data is.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Completeness {
-    #[prost(oneof = "completeness::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "completeness::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub kind: ::core::option::Option<completeness::Kind>,
 }
 /// Nested message and enum types in `Completeness`.
@@ -609,6 +768,12 @@ pub mod completeness {
     pub struct Heard {
         #[prost(uint64, repeated, tag = "1")]
         pub nodes: ::prost::alloc::vec::Vec<u64>,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct BestSurvivor {
+        /// The positions show that the new primary has all that any other instance still had.
+        #[prost(bool, tag = "1")]
+        pub has_all_that_survived: bool,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Kind {
@@ -629,6 +794,9 @@ pub mod completeness {
         /// The old primary has restarted with all its data, and is the new primary too.
         #[prost(bool, tag = "7")]
         Kept(bool),
+        /// Restarts have left no proof. Every member has answered, and the new primary has the most data.
+        #[prost(message, tag = "8")]
+        BestSurvivor(BestSurvivor),
     }
 }
 /// The record of a change of primary, with the evidence for it.
@@ -681,7 +849,7 @@ pub mod receipt {
         /// A `PassedOver`. Absent for the chosen instance.
         #[prost(message, optional, tag = "3")]
         pub passed_over: ::core::option::Option<super::Reason>,
-        /// The instance had been restarted, and might have lacked writes that it had acknowledged.
+        /// The instance's data were not those that the log named, so they might have lacked writes that it had acknowledged.
         #[prost(bool, tag = "4")]
         pub restarted: bool,
     }
@@ -995,38 +1163,6 @@ impl Lifecycle {
             "LIFECYCLE_DRAINING" => Some(Self::Draining),
             "LIFECYCLE_MAINTENANCE" => Some(Self::Maintenance),
             "LIFECYCLE_REMOVED" => Some(Self::Removed),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum LossPolicy {
-    Unspecified = 0,
-    Never = 1,
-    Bounded = 2,
-    Available = 3,
-}
-impl LossPolicy {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "LOSS_POLICY_UNSPECIFIED",
-            Self::Never => "LOSS_POLICY_NEVER",
-            Self::Bounded => "LOSS_POLICY_BOUNDED",
-            Self::Available => "LOSS_POLICY_AVAILABLE",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "LOSS_POLICY_UNSPECIFIED" => Some(Self::Unspecified),
-            "LOSS_POLICY_NEVER" => Some(Self::Never),
-            "LOSS_POLICY_BOUNDED" => Some(Self::Bounded),
-            "LOSS_POLICY_AVAILABLE" => Some(Self::Available),
             _ => None,
         }
     }
@@ -2508,7 +2644,7 @@ pub mod execute_response {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -2570,6 +2706,10 @@ pub mod command {
         ReturnNode(super::ReturnNode),
         #[prost(message, tag = "27")]
         ConfirmRecovery(super::ConfirmRecovery),
+        #[prost(message, tag = "28")]
+        OrderToLeave(super::OrderToLeave),
+        #[prost(message, tag = "29")]
+        ReleaseInstance(super::ReleaseInstance),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2802,6 +2942,21 @@ pub struct SetPause {
     pub until_ms: u64,
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
+}
+/// Orders each node to give its instance of a service back to the operator. Only the removal of the service ends the
+/// order.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OrderToLeave {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+}
+/// Records that a node has given back its instance of a service that is leaving.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseInstance {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub node: ::core::option::Option<NodeRef>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemovePause {
@@ -4945,9 +5100,6 @@ pub struct InstanceStatus {
     pub surveyed: ::core::option::Option<Surveyed>,
     #[prost(message, optional, tag = "10")]
     pub returned: ::core::option::Option<Returned>,
-    /// Whether the instance still has every write that it has acknowledged as replica.
-    #[prost(bool, tag = "11")]
-    pub data_intact: bool,
     /// Only for a storage node of items.
     #[prost(message, optional, tag = "12")]
     pub storage_node: ::core::option::Option<StorageNodeStatus>,
@@ -4957,9 +5109,6 @@ pub struct InstanceStatus {
     /// While the instance has no directive: the latest membership record that it was told.
     #[prost(message, optional, tag = "14")]
     pub membership_record: ::core::option::Option<MembershipRecord>,
-    /// After a restart: a position that covers every write which earlier processes of the instance have acknowledged.
-    #[prost(message, optional, tag = "15")]
-    pub before_restart: ::core::option::Option<Position>,
     /// The directive's successor, if it has answered this instance.
     #[prost(string, tag = "16")]
     pub reaches: ::prost::alloc::string::String,
@@ -4970,6 +5119,10 @@ pub struct InstanceStatus {
     /// have been asked.
     #[prost(bool, tag = "18")]
     pub has_uncovered_pledges: bool,
+    /// The identity of the instance's data. It changes whenever they may have lost an acknowledged write. Absent while
+    /// it is unknown.
+    #[prost(uint64, optional, tag = "19")]
+    pub data: ::core::option::Option<u64>,
 }
 /// A replica's answer to an order to replace its data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5125,6 +5278,9 @@ pub struct Directive {
     /// The instance is too far behind to get reads.
     #[prost(bool, tag = "15")]
     pub lags: bool,
+    /// Only for a primary: the service's own lease. It replaces that of the grant, unless that is 0.
+    #[prost(uint64, optional, tag = "16")]
+    pub lease_ms: ::core::option::Option<u64>,
     #[prost(oneof = "directive::Wanted", tags = "3, 4, 5, 6")]
     pub wanted: ::core::option::Option<directive::Wanted>,
 }
@@ -5143,15 +5299,25 @@ pub mod directive {
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Primary {
-        #[prost(uint32, tag = "1")]
-        pub write_acks: u32,
-        #[prost(bool, tag = "2")]
-        pub strict: bool,
         #[prost(message, repeated, tag = "3")]
         pub members: ::prost::alloc::vec::Vec<Pledger>,
         /// The members that the primary must detach.
         #[prost(uint64, repeated, tag = "4")]
         pub detached: ::prost::alloc::vec::Vec<u64>,
+        #[prost(oneof = "primary::Acks", tags = "5, 6")]
+        pub acks: ::core::option::Option<primary::Acks>,
+    }
+    /// Nested message and enum types in `Primary`.
+    pub mod primary {
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+        pub enum Acks {
+            /// A write is acknowledged only once this many replicas have it.
+            #[prost(uint32, tag = "5")]
+            WaitFor(u32),
+            /// The instance is an interim primary, which serves its replicas and takes no writes.
+            #[prost(bool, tag = "6")]
+            RefuseWrites(bool),
+        }
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Replica {
@@ -5259,7 +5425,7 @@ impl Presence {
 #[repr(i32)]
 pub enum Writes {
     Unknown = 0,
-    /// Confirmed, by as many replicas as the policy demands.
+    /// Confirmed, by as many replicas as the primary waits for.
     Confirmed = 1,
     Failing = 2,
 }

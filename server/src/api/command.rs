@@ -70,6 +70,7 @@ fn check_space(consensus: &Consensus, author: &Author, command: &Command) -> Res
             | Command::RemoveNode { .. }
             | Command::RemoveService { .. }
             | Command::RemoveInstance { .. }
+            | Command::ReleaseInstance { .. }
             | Command::RemovePin { .. }
             | Command::RemovePause { .. }
     );

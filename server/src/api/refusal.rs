@@ -249,7 +249,7 @@ mod tests {
     fn a_late_quorum_is_retryable_and_other_holds_are_final() {
         assert_eq!(blocked(&Blocker::NoQuorum).code(), Code::Unavailable);
         assert_eq!(
-            blocked(&Blocker::FailoverOvertaken).code(),
+            blocked(&Blocker::Overtaken).code(),
             Code::FailedPrecondition
         );
     }

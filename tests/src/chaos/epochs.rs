@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_client::{Client, Consistency};
-use tenure_core::{Command, Epoch, LossPolicy, NodeRef, Policy, PrimaryPolicy, ServiceName};
+use tenure_core::{Command, Epoch, Mode, NodeRef, Policy, PrimaryPolicy, ServiceName};
 
 use super::Shared;
 use crate::cluster::calls::note;
@@ -44,9 +44,8 @@ pub fn service() -> ServiceName {
 
 pub(super) async fn prepare(cluster: &mut Cluster) -> Result<ServiceName, ClusterError> {
     let policy = Policy::Primary(PrimaryPolicy {
-        loss: LossPolicy::Available,
+        mode: Mode::ASYNCHRONOUS,
         replicas: 2,
-        write_acks: 0,
         ..PrimaryPolicy::default()
     });
     cluster

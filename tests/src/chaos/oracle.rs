@@ -126,7 +126,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
     use tenure_core::{
-        Command, Created, Endpoint, Envelope, Epoch, LossPolicy, NodeRef, Note, Outcome, Policy,
+        Command, Created, Endpoint, Envelope, Epoch, Mode, NodeRef, Note, Outcome, Policy,
         PrimaryPolicy, Timestamp,
     };
 
@@ -134,7 +134,7 @@ mod tests {
     fn sample() -> State {
         let mut state = State::default();
         let policy = Policy::Primary(PrimaryPolicy {
-            loss: LossPolicy::Available,
+            mode: Mode::ASYNCHRONOUS,
             ..PrimaryPolicy::default()
         });
         let service = epochs::service();

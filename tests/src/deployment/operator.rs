@@ -3,7 +3,7 @@
 
 use tenure_client::{Client, Consistency, FailoverOptions, Resolved};
 use tenure_core::{
-    Epoch, LossPolicy, Millis, NodeRef, Policy, PrimaryPolicy, Receipt, ServiceName,
+    Epoch, Mode, Millis, NodeRef, Policy, PrimaryPolicy, Receipt, ServiceName,
 };
 
 use super::config::node_name;
@@ -15,9 +15,8 @@ use crate::wait::Wait;
 #[must_use]
 pub fn lossless_policy() -> Policy {
     Policy::Primary(PrimaryPolicy {
-        loss: LossPolicy::Never,
+        mode: Mode::STRICT,
         replicas: 2,
-        write_acks: 1,
         anti_flap_ms: Millis(0),
         outage_ms: Millis(0),
         ..PrimaryPolicy::default()

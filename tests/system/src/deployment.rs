@@ -365,7 +365,7 @@ impl Deployment {
             (_, Aspect::Position) => {}
             (Goal::Primary(goal), Aspect::Role) => {
                 self.histories += 1;
-                self.stores[node].promote(goal.epoch, goal.acks.enforced(), self.histories);
+                self.stores[node].promote(goal.epoch, goal.acks.replicas(), self.histories);
                 self.check_promoted(node, goal.epoch);
             }
             (Goal::Primary(goal), Aspect::Pause) => self.stores[node].pause(now(), goal.pause),

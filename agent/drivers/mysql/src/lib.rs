@@ -55,7 +55,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_agent::driver::history::RestartRecovery;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
@@ -107,7 +106,6 @@ struct Mysql {
     deposing: LongStep<Predecessor, ()>,
     limit: connection_limit::LimitWatch,
     earlier: read::Earlier,
-    recovery: RestartRecovery<Gtids>,
     /// Saves the transactions that only this instance has.
     saving: LongStep<TailKey, Tail>,
     /// Keeps the logs of an instance that has these transactions.
@@ -130,7 +128,7 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
     let settings = Settings::parse(&instance, table)?;
     let (journal, intents) = Journal::open(&instance);
     let store = Mysql::new(instance, settings, journal);
-    let run = store.journal.notes().complete_run;
+    let run = store.journal.notes().reported_run;
     let presence = store.supervisor.presence();
     let probe_times = Some(store.supervisor.probe_times());
     Ok(Driver {
@@ -172,7 +170,6 @@ impl Mysql {
             deposing: LongStep::new(Duration::from_millis(250), seconds(2)),
             limit: connection_limit::LimitWatch::default(),
             earlier: read::Earlier::default(),
-            recovery: RestartRecovery::after(notes.complete_run),
             saving: LongStep::new(seconds(1), seconds(10)),
             keeping: LongStep::new(seconds(1), seconds(10)),
             copier: LongStep::new(seconds(10), seconds(300)),

@@ -61,7 +61,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
-use tenure_agent::driver::history::RestartRecovery;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
 use tenure_client::store::{
@@ -120,8 +119,6 @@ struct Redis {
     /// How many writes the probe has sent.
     test_writes: Arc<AtomicU64>,
     received: Received,
-    /// The goal is an offset.
-    recovery: RestartRecovery<u64>,
     saving: LongStep<Fork, SaveOutcome>,
     comparing: LongStep<DataPair, DataMatch>,
     /// Since when a failed save, here or at the primary, has kept the agent from asking for another
@@ -148,7 +145,7 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
     let settings = Settings::parse(&instance, table)?;
     let (journal, intents) = Journal::open(&instance);
     let redis = Redis::new(instance, settings, journal);
-    let run = redis.journal.notes().complete_run;
+    let run = redis.journal.notes().reported_run;
     let presence = redis.supervisor.presence();
     Ok(Driver {
         probe_times: Some(redis.supervisor.probe_times()),
@@ -190,7 +187,6 @@ impl Redis {
             probe_acks,
             test_writes,
             received: notes.received.clone(),
-            recovery: RestartRecovery::after(notes.complete_run),
             saving: LongStep::new(Duration::from_secs(1), Duration::from_secs(60)),
             comparing: LongStep::new(Duration::from_secs(1), Duration::from_secs(60)),
             save_avoided_since: None,

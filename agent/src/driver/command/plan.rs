@@ -50,8 +50,7 @@ fn verb(goal: &Goal, aspect: Aspect) -> Verb {
             "promote",
             vec![
                 ("TENURE_EPOCH", goal.epoch.to_string()),
-                ("TENURE_WRITE_ACKS", goal.acks.write_acks.to_string()),
-                ("TENURE_STRICT", u8::from(goal.acks.strict).to_string()),
+                ("TENURE_WRITE_ACKS", goal.acks.replicas().to_string()),
                 ("TENURE_MEMBERS", members(goal)),
             ],
         ),

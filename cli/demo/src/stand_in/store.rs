@@ -88,7 +88,7 @@ impl Store for StandIn {
             Goal::Primary(goal) => {
                 self.replicas =
                     Vec::from_iter(goal.members.values().map(Endpoint::as_str)).join(" ");
-                let write_acks = goal.acks.enforced();
+                let write_acks = goal.acks.replicas();
                 let pause_ms = goal.pause.map_or(0, |pause| pause.0);
                 format!(
                     "PROMOTE {} {write_acks} {pause_ms} {}",

@@ -24,8 +24,6 @@ use tokio::time::{Instant, sleep};
 /// How long a replica waits for its primary to leave, and one run of this command for another.
 const WAIT_FOR: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The leader may change an instance's record just when its node does.
-const NOTE_ATTEMPTS: usize = 5;
 
 /// On whose word a database is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -329,13 +327,7 @@ impl Node {
             state.is_leaving(service) && self.is_meant(service) && !present.contains(service)
         };
         for service in state.services().keys().filter(is_released) {
-            for attempt in 1..=NOTE_ATTEMPTS {
-                match ops.note_released(service, config.node()).await {
-                    Ok(()) => break,
-                    Err(why) if attempt == NOTE_ATTEMPTS => return Err(why.into()),
-                    Err(_) => sleep(LOOK_EVERY).await,
-                }
-            }
+            ops.note_released(service, config.node()).await?;
         }
         Ok(())
     }

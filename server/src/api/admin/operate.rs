@@ -115,13 +115,16 @@ impl Service {
         let reader = self.consensus.reader();
         let allowed = reader.read(|state| {
             let automation = state.automation();
-            let lease = automation.longest_lease();
+            let clusters = automation.longest_lease();
+            let assignment = state.assignment(&service);
+            let lease = assignment.map_or(clusters, |now| now.lease_limit.longest(clusters));
             let lease = lease.plus(lease);
             let usual = lease.plus(automation.survey).plus(automation.switchover);
             match state.services().get(&service).map(|service| service.policy) {
                 Some(tenure_core::Policy::Primary(primary)) if primary.stateless => {
                     usual.plus(primary.stop_timeout())
                 }
+                Some(tenure_core::Policy::Primary(primary)) => usual.plus(primary.switchover_ms),
                 Some(_) | None => usual,
             }
         });

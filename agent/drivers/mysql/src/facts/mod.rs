@@ -161,7 +161,7 @@ pub(crate) struct Notes {
     /// shrink.
     pub(crate) is_replacing: bool,
     /// The latest run that has had every write which the instance had acknowledged.
-    pub(crate) complete_run: u64,
+    pub(crate) reported_run: u64,
     /// Whether the commits of the process were crash-safe at the latest observation.
     #[serde(default)]
     pub(crate) is_durable: bool,

@@ -241,7 +241,7 @@ impl Model for Sql {
     fn fulfilled(&mut self, at: At, request: &StoreRequest, _: Option<&Reading>) {
         let instance = self.instance(at.node);
         if let Some(goal) = request.promotion() {
-            instance.promised_acks = goal.acks.enforced();
+            instance.promised_acks = goal.acks.replicas();
         }
         instance.driver.fulfilled(request);
     }

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tenure_agent::driver::history::RestartRecovery;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal, Observation, Observed, RequestError, StoreRequest};
 use tenure_core::{Endpoint, Epoch, Health, Millis, Moment, Position};
@@ -56,7 +55,6 @@ pub(super) struct Memory {
     /// The accounts of the members.
     pub(super) members: Option<BTreeSet<String>>,
     pub(super) promoted_at: Option<Moment>,
-    pub(super) recovery: RestartRecovery<Gtids>,
     pub(super) earlier: Earlier,
     pub(super) tail: Option<(TailKey, Tail)>,
     pub(super) copying: Option<Copying>,
@@ -88,7 +86,6 @@ impl Default for Memory {
             is_set_up: false,
             members: None,
             promoted_at: None,
-            recovery: RestartRecovery::after(0),
             earlier: Earlier::default(),
             tail: None,
             copying: None,
@@ -107,7 +104,6 @@ impl Driver {
     pub(super) fn restart(&mut self) {
         self.memory = Memory {
             is_managed: self.notes.role.is_some(),
-            recovery: RestartRecovery::after(self.notes.complete_run),
             ..Memory::default()
         };
     }
@@ -162,7 +158,6 @@ impl Driver {
     }
 
     pub(super) fn note_source(&mut self, own: &Status, primary: &Endpoint, theirs: &Status) {
-        self.memory.recovery.aim_at(theirs.data().gtids);
         let source = &mut self.memory.earlier.source;
         *source = Source::after(source.take(), own, primary, theirs);
     }
@@ -325,8 +320,8 @@ impl Sql {
             (_, Aspect::Position) | (Goal::Idle, _) => {}
             (Goal::Primary(goal), Aspect::Role) => {
                 let instance = self.instance(node);
-                if facts.own.read_only || goal.acks.enforced() < instance.promised_acks {
-                    instance.promised_acks = goal.acks.enforced();
+                if facts.own.read_only || goal.acks.replicas() < instance.promised_acks {
+                    instance.promised_acks = goal.acks.replicas();
                 }
                 if !instance.driver.memory.is_set_up {
                     facts.setup = self.read_setup(node);
@@ -376,7 +371,6 @@ impl Sql {
             let attached_at = driver.memory.earlier.attached_at;
             if source.is_some_and(|source| source.is_of(epoch, primary))
                 && attached_at.is_some_and(|at| world.now.since(at) < Millis::from(COMPARED_FOR))
-                && !driver.memory.recovery.lacks_goal()
             {
                 return;
             }
@@ -573,21 +567,18 @@ impl Sql {
             .replace(replication.done.clone());
         let differs = report::difference(facts, before).is_some();
         let is_failing = facts.own.read_only && (store.is_broken || memory.copying.is_some());
-        memory.recovery.report(notes.run);
         memory.reported_run = notes.run;
         let replica = facts.replica();
         let is_fit = !is_failing
             && !differs
-            && !replica.is_some_and(|replica| facts.is_misattached(replica))
-            && !memory.recovery.lacks_goal();
+            && !replica.is_some_and(|replica| facts.is_misattached(replica));
         let linked = Observed::Following { linked: true };
         seen.role = facts.role();
         if seen.role == linked {
             seen.role = Observed::Following { linked: is_fit };
         }
-        let has_goal = |goal: &Gtids| replication.all().has_all_of(goal);
         let is_behind =
-            facts.applied_position() == Position::Empty || memory.recovery.is_behind(has_goal);
+            facts.applied_position() == Position::Empty;
         seen.health = if is_failing {
             Health::Failing
         } else if world.now < store.loads_until || (seen.role == linked && is_behind) {
@@ -597,9 +588,7 @@ impl Sql {
         } else {
             store.health
         };
-        seen.facts.has_caught_up = memory.recovery.has_caught_up();
-        if let Some(run) = memory.recovery.complete_run() {
-            notes.complete_run = run;
-        }
+        let run = notes.run;
+notes.reported_run = run;
     }
 }

@@ -192,7 +192,6 @@ impl Sql {
             memory.earlier.source = None;
             memory.promoted_at = Some(now);
         }
-        memory.recovery.end();
         driver.notes.become_primary(role);
     }
 
@@ -335,7 +334,7 @@ impl Sql {
             .notes
             .rejoin
             .note(compared.clone(), facts.was_primary());
-        if driver.memory.recovery.lacks_goal() || facts.own.lineage.epoch().is_none() {
+        if facts.own.lineage.epoch().is_none() {
             driver.notes.reset_table_check();
         }
         driver.forget_other_source(epoch, primary);

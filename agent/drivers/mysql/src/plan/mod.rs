@@ -163,7 +163,7 @@ pub(crate) fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> N
             None => Next::Reached(Proof::at(facts.applied_position())),
         },
         (Goal::Primary(goal), Aspect::Role) => {
-            let next = primary::as_primary(facts, goal.epoch, goal.acks.enforced(), attempt);
+            let next = primary::as_primary(facts, goal.epoch, goal.acks.replicas(), attempt);
             closing_intent(next, attempt)
         }
         (Goal::Primary(goal), Aspect::Pause) => match goal.pause {

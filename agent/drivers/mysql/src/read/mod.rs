@@ -456,7 +456,7 @@ impl Mysql {
             .is_some_and(|at| at.elapsed() < COMPARED_FOR);
         // If the attach has discarded the relay log, the replica counts as linked only after
         // another reading of the primary.
-        if is_attached && knows_source && is_compared && !self.recovery.lacks_goal() {
+        if is_attached && knows_source && is_compared {
             return Ok(());
         }
         let theirs = self
@@ -605,7 +605,6 @@ impl Mysql {
 
     /// Records the epoch of the transactions that the instance receives from now on.
     pub(crate) fn note_source(&mut self, own: &Status, primary: &Endpoint, theirs: &Status) {
-        self.recovery.aim_at(theirs.data().gtids);
         self.earlier.source = Source::after(self.earlier.source.take(), own, primary, theirs);
     }
 

@@ -427,10 +427,8 @@ impl Mysql {
         let may_stay_silent = !self.checks.started_as_semi_sync_replica;
         seen.facts.ack_control = may_stay_silent.then_some(AckControl::PerReplica);
         seen.facts.test_write = self.checks.test_write;
-        seen.facts.has_caught_up = self.recovery.has_caught_up();
-        if let Some(run) = self.recovery.complete_run() {
-            self.journal.note(|notes| notes.complete_run = run);
-        }
+        let run = facts.notes.run;
+self.journal.note(|notes| notes.reported_run = run);
         if seen.role == (Observed::Following { linked: true }) && seen.health.serves() {
             self.journal.note(|notes| notes.is_on_trial = false);
         }
@@ -596,24 +594,20 @@ impl Mysql {
             .flatten()
             .chain(warnings.clone())
             .collect();
-        self.recovery.report(facts.notes.run);
         // A replica that reports no link is told to follow again, which repairs these problems.
         // Between two tries a stuck replica runs for a moment, but it applies nothing.
         let is_misattached = facts.settings.is_managed
             && replica.is_some_and(|replica| facts.is_misattached(replica));
         let is_fit = failing.is_none()
             && difference.is_none()
-            && !is_misattached
-            && !self.recovery.lacks_goal();
+            && !is_misattached;
         let linked = Observed::Following { linked: true };
         let role = if facts.role() == linked {
             Observed::Following { linked: is_fit }
         } else {
             facts.role()
         };
-        let received = own.replication.all();
-        let is_behind = facts.applied_position() == Position::Empty
-            || self.recovery.is_behind(|goal| received.has_all_of(goal));
+        let is_behind = facts.applied_position() == Position::Empty;
         let health = if failing.is_some() {
             Health::Failing
         } else if role == linked && is_behind {

@@ -47,7 +47,6 @@ impl Mysql {
             self.earlier.source = None;
             self.checks.promoted_at = Some(Instant::now());
         }
-        self.recovery.end();
         self.journal
             .note(|notes| notes.become_primary(primary_role));
     }

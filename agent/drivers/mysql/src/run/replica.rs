@@ -44,7 +44,7 @@ impl Mysql {
             .note(|notes| notes.rejoin.note(compared.clone(), facts.was_primary()));
         self.become_replica(own, !applies);
         // A server that was restarted may have come back with other data.
-        if self.recovery.lacks_goal() || own.lineage.epoch().is_none() {
+        if own.lineage.epoch().is_none() {
             self.journal.note(Notes::reset_table_check);
         }
         self.earlier.tables = Default::default();

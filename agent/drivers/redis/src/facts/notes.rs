@@ -86,7 +86,7 @@ pub(crate) struct Notes {
     /// has set those up.
     pub(crate) adopted_up_to: Option<u64>,
     /// The latest run that has had every write which the instance had acknowledged.
-    pub(crate) complete_run: u64,
+    pub(crate) reported_run: u64,
     /// What may prove, after a restart, that nothing was lost.
     pub(crate) checkpoint: Option<Checkpoint>,
     pub(crate) loaded: Option<Loaded>,

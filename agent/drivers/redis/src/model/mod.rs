@@ -197,7 +197,7 @@ impl Instance {
                     Following::Nobody,
                     "a promoted instance is a replica"
                 );
-                let is_enforced = server.min_replicas == goal.acks.enforced() && server.max_lag > 0;
+                let is_enforced = server.min_replicas == goal.acks.replicas() && server.max_lag > 0;
                 assert!(
                     is_enforced || server.is_paused_for_good,
                     "a promoted instance takes writes with min-replicas-to-write {}",

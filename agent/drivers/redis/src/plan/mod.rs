@@ -100,7 +100,7 @@ fn not_the_primary() -> Next<Step> {
 
 fn as_primary(facts: &Facts, goal: &PrimaryGoal, attempt: &Attempt<Step>) -> Next<Step> {
     let own = &facts.own;
-    let acks = goal.acks.enforced();
+    let acks = goal.acks.replicas();
     let needed = if facts.is_waiting_for_replicas() {
         0
     } else {

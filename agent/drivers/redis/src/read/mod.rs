@@ -196,10 +196,6 @@ impl Redis {
         if !facts.notes.follows(epoch, primary) {
             return self.read_primary(primary).await.map(Some);
         }
-        if self.recovery.lacks_goal() {
-            let theirs = self.read_primary(primary).await?;
-            self.recovery.aim_at(theirs.replication.track.offset);
-        }
         let is_down = facts
             .own
             .replication

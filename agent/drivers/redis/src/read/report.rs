@@ -98,13 +98,8 @@ impl Redis {
         }
         add_bars(facts, &mut reported, &mut remarks);
         let mut seen = self.health(facts, remarks);
-        if let Some(run) = self.recovery.complete_run() {
-            self.journal.note(|notes| notes.complete_run = run);
-        }
-        // With a shared account, the replica may have attached to a primary that has itself lost
-        // writes in a restart.
-        reported.has_caught_up =
-            self.recovery.has_caught_up() && facts.settings.shared_user.is_none();
+        let run = self.latest_run();
+self.journal.note(|notes| notes.reported_run = run);
         seen.facts = reported;
         seen.attributes = Attributes::new(attributes).unwrap_or_default();
         if let Some(busy) = self.supervisor.saw(&seen, self.checks.process.flatten()) {
@@ -150,15 +145,10 @@ impl Redis {
                 }),
         ];
         let errors: Vec<String> = errors.into_iter().flatten().collect();
-        self.recovery.report(self.latest_run());
-        let is_behind = own.is_linked()
-            && self
-                .recovery
-                .is_behind(|goal| own.replication.track.offset >= *goal);
         // The leader leaves out a replica that does not link in time. A full resync takes longer,
         // and so may a comparison of all keys, so the replica reports that it is starting.
         let health =
-            if own.persistence.loading || is_syncing || is_waiting || is_comparing || is_behind {
+            if own.persistence.loading || is_syncing || is_waiting || is_comparing {
                 Health::Starting
             } else if errors.is_empty() {
                 Health::Healthy

@@ -222,7 +222,6 @@ impl Redis {
         }
         self.forget_tail();
         self.received.forget();
-        self.recovery.end();
         self.probe_acks.store(acks, Ordering::Relaxed);
         self.journal.note(|notes| notes.note_promotion(epoch, acks));
         self.paused = None;
@@ -341,7 +340,6 @@ impl Redis {
         change.push(commands::replicate_from(&host, port));
         // A paused replica would apply nothing.
         change.push(commands::unpause());
-        self.recovery.aim_at(theirs.replication.track.offset);
         self.resync.begin();
         self.save_avoided_since = None;
         self.deposing.forget();
