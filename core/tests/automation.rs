@@ -273,6 +273,7 @@ fn pauses_are_bounded() {
         until: None,
         reason: note(""),
         modified: Revision(1),
+        kind: tenure_core::PauseKind::Operator,
     };
     for number in 0..PAUSES_MAX {
         world.state.put(Record::Pause(Arc::new(Pause {
@@ -311,8 +312,7 @@ fn below_level_1_all_of_these_are_rejected() {
             service: service("sql"),
             epoch: Epoch(1),
             expected: at,
-            in_sync: [NodeId(1)].into(),
-            syncing: [].into(),
+            members: membership(&[1], &[], 0),
         },
         Command::CompleteReceipt {
             service: service("sql"),

@@ -6,8 +6,8 @@ use crate::{
 };
 use std::collections::BTreeSet;
 use tenure_core::{
-    Assignment, Cause, Command, Completeness, Epoch, FenceProof, LossPolicy, NodeId, Outcome,
-    Policy, PrimaryPolicy, Revision,
+    Assignment, Cause, Command, Completeness, Epoch, FenceProof, Mode, NodeId, Outcome, Policy,
+    PrimaryPolicy, Revision,
 };
 
 fn subsets(of: &BTreeSet<NodeId>) -> Vec<BTreeSet<NodeId>> {
@@ -28,14 +28,15 @@ fn assignment(in_sync: &BTreeSet<NodeId>, syncing: &BTreeSet<NodeId>) -> Assignm
         epoch: Epoch(1),
         in_sync: in_sync.iter().copied().chain([NodeId(1)]).collect(),
         syncing: syncing.clone(),
+        acks: 1,
         ..Assignment::vacant(service("sql"), Revision(1))
     }
 }
 
 /// Whether every acknowledged write is on some instance in `heard`. Writes from before the in-sync
-/// set was committed are on the whole set. Later writes are on any `write_acks` of the
+/// set was committed are on the whole set. Later writes are on any `acks` of the
 /// acknowledgers.
-fn is_covered(now: &Assignment, heard: &BTreeSet<NodeId>, write_acks: usize) -> bool {
+fn is_covered(now: &Assignment, heard: &BTreeSet<NodeId>, acks: usize) -> bool {
     let others: BTreeSet<NodeId> = now.acknowledgers().collect();
     let older = now
         .in_sync
@@ -43,7 +44,7 @@ fn is_covered(now: &Assignment, heard: &BTreeSet<NodeId>, write_acks: usize) -> 
         .any(|node| *node != NodeId(1) && heard.contains(node));
     let newer = subsets(&others)
         .into_iter()
-        .filter(|holders| holders.len() == write_acks)
+        .filter(|holders| holders.len() == acks)
         .all(|holders| !holders.is_disjoint(heard));
     older && newer
 }
@@ -56,9 +57,13 @@ fn completeness_is_proven_only_if_no_acknowledged_write_can_be_missing() {
         for syncing in subsets(&others.difference(&in_sync).copied().collect()) {
             let now = assignment(&in_sync, &syncing);
             for heard in subsets(&others) {
-                for write_acks in 0..=4 {
-                    let is = now.proves_complete(&heard, write_acks);
-                    let acks = usize::try_from(write_acks).unwrap();
+                for acks in 0..=4 {
+                    let now = Assignment {
+                        acks,
+                        ..now.clone()
+                    };
+                    let is = now.proves_complete(&heard);
+                    let acks = usize::try_from(acks).unwrap();
                     assert_eq!(
                         is,
                         is_covered(&now, &heard, acks),
@@ -77,17 +82,16 @@ fn completeness_is_proven_only_if_no_acknowledged_write_can_be_missing() {
 #[test]
 fn the_answer_of_the_old_primary_proves_nothing() {
     let now = assignment(&nodes(&[2]), &nodes(&[]));
-    assert!(!now.proves_complete(&nodes(&[1]), 1));
-    assert!(now.proves_complete(&nodes(&[1, 2]), 1));
+    assert!(!now.proves_complete(&nodes(&[1])));
+    assert!(now.proves_complete(&nodes(&[1, 2])));
 }
 
 /// `db` on a to d, of which a is primary.
-fn world(write_acks: u32, in_sync: &[u64], syncing: &[u64]) -> World {
+fn world(acks: u32, in_sync: &[u64], syncing: &[u64]) -> World {
     let mut world = World::empty();
     let policy = PrimaryPolicy {
-        loss: LossPolicy::Never,
+        mode: Mode::Strict { acks: 3 },
         replicas: 3,
-        write_acks,
         ..PrimaryPolicy::default()
     };
     world.must(add_service("db", Policy::Primary(policy)));
@@ -102,8 +106,7 @@ fn world(write_acks: u32, in_sync: &[u64], syncing: &[u64]) -> World {
         service: service("db"),
         epoch: Epoch(1),
         expected,
-        in_sync: nodes(in_sync),
-        syncing: nodes(syncing),
+        members: membership(in_sync, syncing, acks),
     });
     world
 }
@@ -115,16 +118,15 @@ fn takes_over(mut world: World, of: &[u64]) -> bool {
         to: member(to, 1),
         succeeds: Epoch(1),
         expected: world.at_assignment("db"),
-        in_sync: nodes(&[to]),
-        syncing: nodes(&[]),
+        members: membership(&[to], &[], 3),
         account: account(Cause::Exited, FenceProof::Exited, heard(of)),
         reason: note(""),
     };
     matches!(world.apply(command).outcome, Outcome::Done(_))
 }
 
-/// Promise 3, under `never`. Each case: `write_acks`, in sync, syncing, heard from, and the
-/// health.
+/// Promise 3, under `strict:3`. Each case: the acknowledgements in force, in sync, syncing, heard
+/// from, and the outcome.
 #[test]
 fn apply_counts_the_instances_that_answered() {
     type Case = (u32, &'static [u64], &'static [u64], &'static [u64], bool);
@@ -147,9 +149,9 @@ fn apply_counts_the_instances_that_answered() {
         (3, &[1, 2, 3, 4], &[], &[4], true),
         (3, &[1, 2], &[3, 4], &[4], false),
     ];
-    for (write_acks, in_sync, syncing, heard, wanted) in cases {
-        let decided = takes_over(world(write_acks, in_sync, syncing), heard);
-        let case = format!("{write_acks} acks, {in_sync:?} and {syncing:?}, heard {heard:?}");
+    for (acks, in_sync, syncing, heard, wanted) in cases {
+        let decided = takes_over(world(acks, in_sync, syncing), heard);
+        let case = format!("{acks} acks, {in_sync:?} and {syncing:?}, heard {heard:?}");
         assert_eq!(decided, wanted, "{case}");
     }
 }

@@ -2,13 +2,13 @@
 
 use crate::{
     fixture::*,
-    promotions::{account, heard, nodes},
+    promotions::{account, heard},
     walk::claims,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    Cause, Command, Completeness, Epoch, FenceProof, Key, Lifecycle, LossPolicy, Member, NodeId,
-    PinKind, Policy, PrimaryPolicy, Revision, Scope, State, invariants,
+    Cause, Command, Completeness, Epoch, FenceProof, Key, Lifecycle, Member, Mode, NodeId, PinKind,
+    Policy, PrimaryPolicy, Revision, Scope, State, invariants,
 };
 
 /// The length of the sequences when all are tried.
@@ -67,16 +67,16 @@ fn remove_instance(state: &State, node: u64) -> Command {
     }
 }
 
-fn policy(loss: LossPolicy) -> Policy {
+fn policy(mode: Mode) -> Policy {
     Policy::Primary(PrimaryPolicy {
-        loss,
+        mode,
         ..PrimaryPolicy::default()
     })
 }
 
 const LETTERS: &[Letter] = &[
     |_| add_node("a"),
-    |_| add_service("db", policy(LossPolicy::Available)),
+    |_| add_service("db", policy(Mode::ASYNCHRONOUS)),
     |_| add_instance("db", 1, 100),
     |_| add_instance("db", 2, 100),
     |state| promote(state, 1),
@@ -99,7 +99,7 @@ const LETTERS: &[Letter] = &[
     |state| Command::UpdateService {
         name: db(),
         expected: at(state, &Key::Service(db())),
-        policy: policy(LossPolicy::Never),
+        policy: policy(Mode::STRICT),
     },
     |state| Command::RemoveService {
         name: db(),
@@ -142,13 +142,13 @@ const DECISIONS: &[Letter] = &[
     |state| Command::UpdateService {
         name: db(),
         expected: at(state, &Key::Service(db())),
-        policy: policy(LossPolicy::Never),
+        policy: policy(Mode::STRICT),
     },
     |state| Command::RemoveService {
         name: db(),
         expected: at(state, &Key::Service(db())),
     },
-    |_| add_service("db", policy(LossPolicy::Available)),
+    |_| add_service("db", policy(Mode::ASYNCHRONOUS)),
     |state| {
         Command::Batch(vec![
             decided(state, 2, FenceProof::Exited, heard(&[2])),
@@ -165,14 +165,20 @@ fn incarnation(state: &State, node: u64) -> u64 {
     node.map_or(0, |node| node.incarnation.0)
 }
 
+fn wanted_acks(state: &State) -> u32 {
+    match state.services().get(&db()).map(|service| service.policy) {
+        Some(Policy::Primary(policy)) => policy.wanted_acks(),
+        Some(Policy::Peers(_) | Policy::Copies(_)) | None => 0,
+    }
+}
+
 fn decided(state: &State, to: u64, fence: FenceProof, completeness: Completeness) -> Command {
     Command::Promote {
         service: db(),
         to: member(to, incarnation(state, to)),
         succeeds: Epoch(epoch(state)),
         expected: at(state, &Key::Assignment(db())),
-        in_sync: nodes(&[to]),
-        syncing: nodes(&[3 - to]),
+        members: membership(&[to], &[3 - to], wanted_acks(state)),
         account: account(Cause::Exited, fence, completeness),
         reason: note(""),
     }
@@ -183,8 +189,7 @@ fn members(state: &State, in_sync: &[u64], syncing: &[u64]) -> Command {
         service: db(),
         epoch: Epoch(epoch(state)),
         expected: at(state, &Key::Assignment(db())),
-        in_sync: nodes(in_sync),
-        syncing: nodes(syncing),
+        members: membership(in_sync, syncing, wanted_acks(state)),
     }
 }
 
@@ -195,7 +200,7 @@ fn shape(state: &State) -> String {
     let services: Vec<_> = state.services().values().map(|s| s.policy).collect();
     let instances: Vec<_> = state.instances(&db()).map(|i| i.node).collect();
     let now = state.assignment(&db());
-    let now = now.map(|now| (now.primary, now.epoch, now.loss, &now.in_sync, &now.syncing));
+    let now = now.map(|now| (now.primary, now.epoch, now.loss, now.membership()));
     let pins: Vec<_> = state.pins().keys().collect();
     let pauses: Vec<_> = state.pauses().keys().collect();
     let receipts: Vec<_> = state
@@ -221,7 +226,7 @@ fn beginnings() -> [State; 2] {
     let mut world = World::empty();
     world.must(add_node("a"));
     world.must(add_node("b"));
-    world.must(add_service("db", policy(LossPolicy::Available)));
+    world.must(add_service("db", policy(Mode::ASYNCHRONOUS)));
     world.must(add_instance("db", 1, 100));
     world.must(add_instance("db", 2, 100));
     world.must(set_primary("db", 1, 0));

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use tenure_core::{
-    Applied, Attributes, Command, Created, Endpoint, Envelope, Epoch, Health, Incarnation, Key,
-    Lifecycle, LossPolicy, Member, NodeId, NodeName, NodeRef, Note, Outcome, Policy, PrimaryPolicy,
-    Record, Reject, RejectCode, Report, RequestId, Revision, ServerId, ServiceKind, ServiceName,
-    State, Subject, Timestamp, Zone, invariants,
+    Applied, Attributes, Command, Created, DataId, Endpoint, Envelope, Epoch, Health, Incarnation,
+    Key, Lifecycle, Member, Membership, Mode, NodeId, NodeName, NodeRef, Note, Outcome, Policy,
+    PrimaryPolicy, Record, Reject, RejectCode, Report, RequestId, Revision, ServerId, ServiceKind,
+    ServiceName, State, Subject, Timestamp, Zone, invariants,
 };
 
 /// A state to which tests apply log entries.
@@ -295,7 +295,7 @@ pub fn note(text: &str) -> Note {
 
 pub fn bounded() -> Policy {
     Policy::Primary(PrimaryPolicy {
-        loss: LossPolicy::Bounded(10),
+        mode: Mode::Asynchronous { max_loss: Some(10) },
         replicas: 2,
         ..PrimaryPolicy::default()
     })
@@ -305,6 +305,40 @@ pub fn member(node: u64, incarnation: u64) -> Member {
     Member {
         node: NodeId(node),
         incarnation: Incarnation(incarnation),
+    }
+}
+
+/// The identity with which each member's data have joined.
+pub const DATA: DataId = DataId(1);
+/// The identity of data that may have lost something since.
+pub const OTHER_DATA: DataId = DataId(2);
+
+/// Members that all have the identity [`DATA`].
+pub fn membership(in_sync: &[u64], syncing: &[u64], acks: u32) -> Membership {
+    let all = in_sync.iter().chain(syncing);
+    Membership {
+        in_sync: in_sync.iter().copied().map(NodeId).collect(),
+        syncing: syncing.iter().copied().map(NodeId).collect(),
+        identities: all.map(|node| (NodeId(*node), DATA.into())).collect(),
+        acks,
+    }
+}
+
+/// Sets the members of a service as it is now. All acknowledgements that its mode asks for are in
+/// force.
+pub fn set_members(state: &State, name: &str, in_sync: &[u64], syncing: &[u64]) -> Command {
+    let name = service(name);
+    let Policy::Primary(policy) = state.services()[&name].policy else {
+        panic!("{name} has no primary");
+    };
+    let mut members = membership(in_sync, syncing, policy.wanted_acks());
+    members.identities.retain(|_, _| !policy.stateless);
+    let now = state.assignment(&name).expect("the assignment exists");
+    Command::SetMembers {
+        epoch: now.epoch,
+        expected: now.modified,
+        service: name,
+        members,
     }
 }
 

@@ -5,8 +5,8 @@ use crate::{
     promotions::{nodes, policy_of, said},
 };
 use tenure_core::{
-    Assignment, Command, Epoch, Key, LossPolicy, Millis, NodeId, Outcome, Phase, Receipt,
-    RejectCode, Rejoin, Returned, Revision, Subject,
+    Assignment, Command, Epoch, Key, Millis, Mode, NodeId, Outcome, Phase, Receipt, RejectCode,
+    Rejoin, Returned, Revision, Subject,
     limits::{IN_SYNC_MAX, RECEIPTS_PER_SERVICE_MAX},
 };
 
@@ -17,8 +17,10 @@ fn set(name: &str, epoch: u64, at: Revision, in_sync: &[u64], syncing: &[u64]) -
         service: service(name),
         epoch: Epoch(epoch),
         expected: at,
-        in_sync: nodes(in_sync),
-        syncing: nodes(syncing),
+        members: tenure_core::Membership {
+            identities: [].into(),
+            ..membership(in_sync, syncing, 0)
+        },
     }
 }
 
@@ -200,31 +202,80 @@ fn promoted() -> World {
     world
 }
 
-/// Older writes may be on fewer replicas than the new rule says, or only on the removed one.
+/// Older writes may be only on the primary and on the removed replica.
 #[test]
-fn only_the_primary_stays_in_sync_after_a_removal_or_higher_write_acks() {
+fn only_the_primary_stays_in_sync_after_a_removal() {
     let mut world = promoted();
-    world.must(set("sql", 2, world.at_assignment("sql"), &[1, 2], &[3]));
-    let (mut removed, mut tightened) = (world.clone(), world.clone());
-    for loss in [LossPolicy::Available, LossPolicy::Never] {
-        assert_eq!(now(&tightened).in_sync, nodes(&[1, 2]));
-        tightened.must(policy_of(&tightened, loss, 1));
-    }
-    assert_eq!(now(&tightened).in_sync, nodes(&[2]));
-    world.must(policy_of(&world, LossPolicy::Never, 2));
-    assert_eq!(
-        (now(&world).in_sync, now(&world).syncing),
-        (nodes(&[2]), nodes(&[1, 3]))
-    );
-    removed.must(Command::RemoveInstance {
+    world.must(set_members(&world.state, "sql", &[1, 2], &[3]));
+    world.must(Command::RemoveInstance {
         service: service("sql"),
         node: id(3),
-        expected: removed.at_instance("sql", 3),
+        expected: world.at_instance("sql", 3),
     });
-    assert_eq!(
-        (now(&removed).in_sync, now(&removed).syncing),
-        (nodes(&[2]), nodes(&[1]))
-    );
+    assert_eq!(now(&world).membership(), membership(&[2], &[1], 1));
+}
+
+/// P2: the number falls in the log first, and rises there last.
+#[test]
+fn a_new_mode_lowers_the_acknowledgements_in_force_at_once_and_never_raises_them() {
+    let mut world = crate::promotions::strict();
+    for (mode, acks) in [
+        (Mode::Strict { acks: 2 }, 1),
+        (Mode::SYNCHRONOUS, 1),
+        (Mode::ASYNCHRONOUS, 0),
+        (Mode::STRICT, 0),
+    ] {
+        let before = world.at_assignment("sql");
+        world.must(policy_of(&world, mode));
+        assert_eq!(now(&world).membership(), membership(&[1, 2], &[], acks));
+        assert_ne!(world.at_assignment("sql"), before, "{mode} voids proposals");
+    }
+}
+
+#[test]
+fn the_acknowledgements_in_force_stay_within_the_mode_and_fall_only_in_the_synchronous_one() {
+    for (mode, acks, fits) in [
+        (Mode::STRICT, 0, false),
+        (Mode::STRICT, 2, false),
+        (Mode::Strict { acks: 2 }, 2, true),
+        (Mode::SYNCHRONOUS, 0, true),
+        (Mode::SYNCHRONOUS, 2, false),
+        (Mode::ASYNCHRONOUS, 1, false),
+    ] {
+        let mut world = crate::promotions::strict();
+        world.must(policy_of(&world, mode));
+        let applied = world.apply(Command::SetMembers {
+            service: service("sql"),
+            epoch: Epoch(1),
+            expected: world.at_assignment("sql"),
+            members: membership(&[1, 2, 3], &[], acks),
+        });
+        let refusal = applied
+            .outcome
+            .into_result()
+            .err()
+            .map(|reject| reject.code);
+        assert_eq!(
+            refusal,
+            (!fits).then_some(RejectCode::BadInSyncSet),
+            "{mode} {acks}"
+        );
+        assert_eq!(now(&world).acks == acks, fits, "{mode} {acks}");
+    }
+}
+
+#[test]
+fn only_members_have_identities() {
+    let mut world = World::small();
+    let mut members = membership(&[1, 2], &[3], 0);
+    members.syncing.clear();
+    let reject = world.must_reject(Command::SetMembers {
+        service: service("sql"),
+        epoch: Epoch(1),
+        expected: world.at_assignment("sql"),
+        members,
+    });
+    assert_eq!(reject.code, RejectCode::BadInSyncSet);
 }
 
 /// The agents may be silent while a primary serves on pledges, and no report shows that.
@@ -357,7 +408,7 @@ fn receipts_are_bounded_and_the_oldest_go_first() {
     let most = RECEIPTS_PER_SERVICE_MAX as u64;
     for epoch in 2..=most + 3 {
         let (from, to) = if epoch % 2 == 0 { (2, 1) } else { (1, 2) };
-        world.must(set("sql", epoch, world.at_assignment("sql"), &[1, 2], &[]));
+        world.must(set_members(&world.state, "sql", &[1, 2], &[]));
         let mut next = said();
         next.succeeds = epoch;
         next.to = member(to, 1);

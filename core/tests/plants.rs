@@ -277,6 +277,7 @@ fn receipt(epoch: u64, from: Option<u64>, fence: FenceProof, completeness: Compl
 
 fn pause(state: &mut State, scope: Scope) {
     state.put(Record::Pause(Arc::new(Pause {
+        kind: tenure_core::PauseKind::Operator,
         scope,
         until: None,
         reason: note(""),

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use tenure_core::decision::Evidence;
 use tenure_core::{
     Account, Assignment, Cause, Command, Completeness, Considered, Epoch, FenceProof, HistoryId,
-    Lifecycle, Loss, LossPolicy, Member, NodeId, PinKind, Policy, Position, PrimaryPolicy,
-    RejectCode, Subject, Timeline,
+    Lifecycle, Loss, Member, Mode, NodeId, PinKind, Policy, Position, PrimaryPolicy, RejectCode,
+    Subject, Timeline,
     limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX},
 };
 
@@ -20,6 +20,7 @@ pub struct Said {
     pub succeeds: u64,
     pub in_sync: Vec<u64>,
     pub syncing: Vec<u64>,
+    pub acks: u32,
     pub account: Account,
 }
 
@@ -65,7 +66,8 @@ pub fn heard(of: &[u64]) -> Completeness {
 /// proof.
 pub fn strict() -> World {
     let mut world = World::small();
-    world.must(policy_of(&world, LossPolicy::Never, 1));
+    world.must(policy_of(&world, Mode::STRICT));
+    world.must(set_members(&world.state, "sql", &[1, 2], &[]));
     world
 }
 
@@ -77,6 +79,7 @@ pub fn said() -> Said {
         succeeds: 1,
         in_sync: vec![2],
         syncing: vec![3],
+        acks: 1,
         account: account(Cause::Exited, FenceProof::Exited, heard(&[2])),
     }
 }
@@ -88,8 +91,7 @@ impl Said {
             to: self.to,
             succeeds: Epoch(self.succeeds),
             expected: crate::fixture::JUST_READ,
-            in_sync: nodes(&self.in_sync),
-            syncing: nodes(&self.syncing),
+            members: membership(&self.in_sync, &self.syncing, self.acks),
             account: self.account,
             reason: note("it exited"),
         }
@@ -105,6 +107,7 @@ pub fn with(change: impl FnOnce(&mut Said)) -> Command {
 pub fn resting_on(fence: FenceProof, completeness: Completeness) -> Command {
     with(|said| {
         said.account.fence = fence;
+        said.acks = u32::from(completeness.is_lossless());
         said.account.completeness = completeness;
     })
 }
@@ -261,14 +264,13 @@ fn a_promotion_names_the_replicas() {
     );
 }
 
-pub fn policy_of(world: &World, loss: LossPolicy, write_acks: u32) -> Command {
+pub fn policy_of(world: &World, mode: Mode) -> Command {
     Command::UpdateService {
         name: service("sql"),
         expected: world.at_service("sql"),
         policy: Policy::Primary(PrimaryPolicy {
-            loss,
+            mode,
             replicas: 3,
-            write_acks,
             ..PrimaryPolicy::default()
         }),
     }
@@ -322,11 +324,12 @@ fn a_node_that_takes_no_roles_is_not_promoted() {
 #[test]
 fn a_new_incarnation_of_the_same_node_may_be_promoted() {
     let mut world = strict();
-    world.must(policy_of(&world, LossPolicy::Available, 1));
+    world.must(policy_of(&world, Mode::ASYNCHRONOUS));
     world.must(join(1, 1));
     let again = with(|said| {
         said.to = member(1, 2);
         said.in_sync = vec![1];
+        said.acks = 0;
         said.account.completeness = Completeness::Unknown;
     });
     world.must(again);

@@ -5,8 +5,8 @@ use crate::{
     promotions::{account, at, considered, heard, now, policy_of, resting_on, strict, with},
 };
 use tenure_core::{
-    Cause, Command, Completeness, Considered, Created, Epoch, FenceProof, HistoryId, Loss,
-    LossPolicy, Millis, NodeId, Position, RejectCode, Subject,
+    Cause, Completeness, Considered, Created, Epoch, FenceProof, HistoryId, Loss, Millis, Mode,
+    NodeId, Position, RejectCode, Subject,
 };
 
 use Expect::{Changes, Rejects};
@@ -114,7 +114,7 @@ fn a_first_promotion_needs_no_fence_proof() {
     );
 }
 
-/// Promise 3, under the policy `never`.
+/// Promise 3, in the strict mode.
 #[test]
 fn a_promotion_must_be_as_complete_as_the_policy_requires() {
     let unproven = || Rejects(RejectCode::NotProven, of_instance("sql", named("b")), None);
@@ -177,14 +177,7 @@ fn a_promotion_must_be_as_complete_as_the_policy_requires() {
 #[test]
 fn a_promotion_needs_the_answer_of_the_new_primary() {
     let mut world = strict();
-    let sql = now(&world, "sql");
-    world.must(Command::SetMembers {
-        service: service("sql"),
-        epoch: sql.epoch,
-        expected: sql.modified,
-        in_sync: [NodeId(1), NodeId(3)].into(),
-        syncing: [].into(),
-    });
+    world.must(set_members(&world.state, "sql", &[1, 3], &[]));
     let by = |nodes: &[u64]| resting_on(FenceProof::Exited, heard(nodes));
     let unproven = Rejects(RejectCode::NotProven, of_instance("sql", named("b")), None);
     table_on(&world, [("heard from another one", by(&[3]), unproven)]);
@@ -230,17 +223,17 @@ fn a_promotion_loses_no_more_than_the_policy_allows() {
                 forbidden(of_instance("sql", named("b"))),
             ),
             (
-                "a loss of nothing, under never",
+                "a loss of nothing, in the strict mode",
                 safe(Completeness::Bounded { lacks: 0 }),
                 forbidden(of_instance("safe", named("b"))),
             ),
             (
-                "not known, under never",
+                "not known, in the strict mode",
                 safe(Completeness::Unknown),
                 forbidden(of_instance("safe", named("b"))),
             ),
             (
-                "no replica was in sync, under never",
+                "no replica was in sync, in the strict mode",
                 safe(heard(&[2])),
                 Rejects(RejectCode::NotProven, of_instance("safe", named("b")), None),
             ),
@@ -249,13 +242,13 @@ fn a_promotion_loses_no_more_than_the_policy_allows() {
 }
 
 #[test]
-fn under_available_every_loss_is_allowed_and_counted() {
+fn in_the_asynchronous_mode_every_loss_is_allowed_and_counted() {
     for completeness in [
         Completeness::Unknown,
         Completeness::Bounded { lacks: 1 << 40 },
     ] {
         let mut world = World::small();
-        world.must(policy_of(&world, LossPolicy::Available, 1));
+        world.must(policy_of(&world, Mode::ASYNCHRONOUS));
         let lossy = resting_on(FenceProof::Exited, completeness);
         assert_eq!(world.must(lossy), Some(Created::Epoch(Epoch(2))));
         let sql = now(&world, "sql");

@@ -4,7 +4,7 @@ use crate::fixture::*;
 use crate::promotions::{nodes, now, policy_of, said, strict, with};
 use tenure_core::limits::RECEIPTS_PER_SERVICE_MAX;
 use tenure_core::{
-    Command, Completeness, Epoch, LossPolicy, Millis, Note, RejectCode, Rejoin, Returned, Revision,
+    Command, Completeness, Epoch, Mode, Note, RejectCode, Rejoin, Returned, Revision,
 };
 
 fn after_a_failover() -> World {
@@ -49,10 +49,10 @@ fn extra_writes_of_the_old_primary_need_one_more_acknowledgement() {
 #[test]
 fn only_the_latest_receipts_of_a_primary_that_keeps_restarting_are_kept() {
     let mut world = strict();
-    world.must(policy_of(&world, LossPolicy::Available, 1));
+    world.must(policy_of(&world, Mode::ASYNCHRONOUS));
     for epoch in 1..=40 {
         world.must(with(|said| {
-            said.succeeds = epoch;
+            (said.succeeds, said.acks) = (epoch, 0);
             said.account.completeness = Completeness::Unknown;
         }));
     }
@@ -66,21 +66,12 @@ fn only_the_latest_receipts_of_a_primary_that_keeps_restarting_are_kept() {
     assert_eq!(epochs.last(), Some(&Epoch(41)));
 }
 
-fn limit_lease(expected: Revision) -> Command {
-    Command::LimitLease {
-        service: service("sql"),
-        expected,
-        limit: Some(Millis(300)),
-    }
-}
-
 fn add_syncing_member(expected: Revision) -> Command {
     Command::SetMembers {
         service: service("sql"),
         epoch: Epoch(2),
         expected,
-        in_sync: nodes(&[2]),
-        syncing: nodes(&[1, 3]),
+        members: membership(&[2], &[1, 3], 1),
     }
 }
 
@@ -110,12 +101,12 @@ fn a_promotion_is_rejected_after_the_entry_that_voids_it() {
 #[test]
 fn a_change_of_the_assignment_voids_the_proposals_from_before_it() {
     let mut world = after_a_failover();
-    for change in [limit_lease, add_syncing_member, void_proposals] {
+    for change in [add_syncing_member, void_proposals] {
         let before = world.at_assignment("sql");
         world.must(change(before));
         assert_eq!(world.must_reject(change(before)).code, RejectCode::Changed);
     }
     let sql = now(&world, "sql");
-    assert_eq!(sql.lease_limit, Some(Millis(300)));
+
     assert_eq!(sql.syncing, nodes(&[1, 3]));
 }

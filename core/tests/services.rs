@@ -26,7 +26,7 @@ fn remove(name: &str, expected: Revision) -> Command {
 fn contradictory() -> Policy {
     Policy::Primary(PrimaryPolicy {
         replicas: 0,
-        write_acks: 1,
+        mode: tenure_core::Mode::Strict { acks: 2 },
         ..PrimaryPolicy::default()
     })
 }

@@ -25,7 +25,7 @@ fn commands() -> Vec<Command> {
     let (git, expected, epoch) = (|| service("git"), Revision(1), Epoch(1));
     let (cause, fence, completeness) = (Cause::First, FenceProof::Nobody, Completeness::First);
     let account = Account { cause, fence, completeness, evidence: none(), considered: none(), timeline: none(), old_primary: tenure_core::Position::Unknown };
-    let (in_sync, to) = (none, member(1, 1));
+    let to = member(1, 1);
     vec![
         Command::OpenClient,
         Command::CloseClient { client: ClientId(1) },
@@ -54,10 +54,11 @@ fn commands() -> Vec<Command> {
         Command::SetPause { scope: Scope::Node(NodeId(1)), expected: None, until: None, reason: none() },
         Command::RemovePause { scope: Scope::Cluster, expected },
         Command::Promote {
-            service: git(), to, succeeds: epoch, expected, in_sync: in_sync(), syncing: none(), account, reason: none(),
+            service: git(), to, succeeds: epoch, expected, members: none(), account, reason: none(),
         },
-        Command::SetMembers { service: git(), epoch, expected, in_sync: in_sync(), syncing: none() },
-        Command::LimitLease { service: git(), expected, limit: None },
+        Command::SetMembers { service: git(), epoch, expected, members: none() },
+        Command::OrderToLeave { service: git() },
+        Command::ReleaseInstance { service: git(), node: id(1) },
         Command::VoidProposals { service: git(), expected },
         Command::CompleteReceipt { service: git(), epoch, timeline: none() },
         Command::NoteReturn { service: git(), returned: Returned { epoch, rejoin: Rejoin::Behind, tail: none() } },

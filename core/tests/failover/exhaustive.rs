@@ -11,7 +11,7 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
     panic::{AssertUnwindSafe, catch_unwind},
 };
-use tenure_core::{ControlLoss, Mode, Millis};
+use tenure_core::{ControlLoss, Millis, Mode};
 use tenure_world::{
     faults::{at_once, keep_quiet, number, words},
     store::Process,

@@ -1,7 +1,7 @@
 //! The rules for single entries, restated independently of `apply`.
 
 use tenure_core::{
-    Account, Applied, Command, Completeness, Envelope, Epoch, FenceProof, LossPolicy, Member,
+    Account, Applied, Command, Completeness, Envelope, Epoch, FenceProof, Ground, Member, Mode,
     NodeId, Outcome, Policy, ServiceName, State,
 };
 
@@ -84,7 +84,10 @@ fn change_of_primary(
     let Policy::Primary(policy) = before.services()[name].policy else {
         panic!("{label}: a primary of another kind");
     };
-    assert_ne!(policy.loss, LossPolicy::Never, "{label}: promise 3");
+    assert!(
+        matches!(policy.mode, Mode::Asynchronous { .. }),
+        "{label}: promise 3"
+    );
 }
 
 /// Promises 1 to 4, of one promotion.
@@ -117,7 +120,11 @@ fn promotion(
         panic!("{label}: a primary of another kind");
     };
     assert!(
-        !lossy || policy.loss != LossPolicy::Never,
+        match account.completeness.ground() {
+            Ground::Proof => true,
+            Ground::BestSurvivor => policy.best_survivor,
+            Ground::Permission => matches!(policy.mode, Mode::Asynchronous { .. }),
+        },
         "{label}: promise 3"
     );
     if let Completeness::Proven { heard } = &account.completeness {
@@ -127,7 +134,7 @@ fn promotion(
         );
         let others: Vec<NodeId> = was.acknowledgers().collect();
         let unheard = others.iter().filter(|node| !heard.contains(node)).count();
-        let acks = usize::try_from(policy.write_acks).expect("in range");
+        let acks = usize::try_from(was.acks).expect("in range");
         assert!(
             unheard < acks,
             "{label}: a write may be only on unheard instances"

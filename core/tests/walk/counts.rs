@@ -150,17 +150,13 @@ impl Counts {
             .filter(|what| !self.happened.contains_key(*what));
         let missing: Vec<_> = missing.collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");
-        // The walk cannot cause two rejects. `NodeIsHeard` needs a leader that hears agents.
-        // `NotAllowed` needs a caller; `access/` tests that. It reaches `StopsWrites` too rarely;
-        // `scenarios/assessments.rs` tests that. It restores nothing, so `eras.rs` tests
-        // `Recovering`.
+        // The walk cannot cause three rejects. `NodeIsHeard` needs a leader that hears agents.
+        // `NotAllowed` needs a caller; `access/` tests that. It restores nothing, so `eras.rs`
+        // tests `Recovering`.
         let met = |code: &&RejectCode| {
             matches!(
                 code,
-                RejectCode::Recovering
-                    | RejectCode::NodeIsHeard
-                    | RejectCode::NotAllowed
-                    | RejectCode::StopsWrites
+                RejectCode::Recovering | RejectCode::NodeIsHeard | RejectCode::NotAllowed
             ) || self.rejects.contains_key(code)
         };
         let missing: Vec<_> = RejectCode::ALL.iter().filter(|code| !met(code)).collect();

@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use tenure_core::decision::Evidence;
 use tenure_core::{
     Account, Automation, Cause, Command, Completeness, Epoch, FenceProof, Incarnation, Key, Member,
-    Millis, NodeId, Phase, Rejoin, Returned, Scope, ServiceName, Timeline, Timestamp,
+    Membership, Millis, NodeId, Phase, Policy, Rejoin, Returned, Scope, ServiceName, Timeline,
+    Timestamp,
 };
 
 impl Generator<'_> {
@@ -42,6 +43,7 @@ impl Generator<'_> {
         }
         let is_first = now.is_none_or(|now| now.primary.is_none());
         let account = self.account(&service, node, is_first);
+        let members = self.membership(&service, in_sync, syncing);
         Command::Promote {
             expected: self.expected(&Key::Assignment(service.clone())),
             service,
@@ -50,10 +52,29 @@ impl Generator<'_> {
                 incarnation: Incarnation(incarnation),
             },
             succeeds: Epoch(epoch.0 + off),
-            in_sync,
-            syncing,
+            members,
             account,
             reason: note("walk"),
+        }
+    }
+
+    /// Usually with as many acknowledgements as the mode asks for.
+    fn membership(
+        &mut self,
+        service: &ServiceName,
+        in_sync: BTreeSet<NodeId>,
+        syncing: BTreeSet<NodeId>,
+    ) -> Membership {
+        let acks = match self.state.services().get(service).map(|known| known.policy) {
+            Some(Policy::Primary(policy)) if self.dice.percent(85) => policy.wanted_acks(),
+            Some(_) | None => u32::from(self.dice.percent(50)),
+        };
+        let identities = in_sync.union(&syncing).map(|node| (*node, DATA.into()));
+        Membership {
+            identities: identities.collect(),
+            in_sync,
+            syncing,
+            acks,
         }
     }
 
@@ -121,6 +142,10 @@ impl Generator<'_> {
             Completeness::Proven { heard },
             Completeness::Proven { heard: all },
             Completeness::Equal,
+            Completeness::Kept,
+            Completeness::BestSurvivor {
+                has_all_that_survived: true,
+            },
             Completeness::Bounded {
                 lacks: self.dice.below(10),
             },
@@ -145,11 +170,10 @@ impl Generator<'_> {
         let off = u64::from(self.dice.percent(5));
         let expected = self.expected(&Key::Assignment(service.clone()));
         Command::SetMembers {
+            members: self.membership(&service, in_sync, syncing),
             service,
             epoch: Epoch(now.map_or(0, |now| now.epoch.0) + off),
             expected,
-            in_sync,
-            syncing,
         }
     }
 

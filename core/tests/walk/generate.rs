@@ -4,8 +4,8 @@ use crate::fixture::*;
 use std::collections::BTreeSet;
 use tenure_core::{
     ClientId, Command, CopiesPolicy, Endpoint, Epoch, Health, Incarnation, InstanceRole, Key,
-    Lifecycle, LossPolicy, NodeId, NodeRef, PeersPolicy, PinKind, Policy, PrimaryPolicy, Record,
-    Report, Revision, ServerId, ServiceKind, ServiceName, State, Timestamp, limits,
+    Lifecycle, Mode, NodeId, NodeRef, PeersPolicy, PinKind, Policy, PrimaryPolicy, Record, Report,
+    Revision, ServerId, ServiceKind, ServiceName, State, Timestamp, limits,
 };
 use tenure_world::Dice;
 
@@ -208,14 +208,16 @@ impl Generator<'_> {
         let n = u32::try_from(self.dice.below(3)).expect("in range");
         match kind {
             ServiceKind::Primary => {
-                let losses = [
-                    LossPolicy::Never,
-                    LossPolicy::Bounded(5),
-                    LossPolicy::Available,
+                let modes = [
+                    Mode::Strict { acks: n },
+                    Mode::SYNCHRONOUS,
+                    Mode::Asynchronous { max_loss: Some(5) },
+                    Mode::ASYNCHRONOUS,
                 ];
                 Policy::Primary(PrimaryPolicy {
-                    loss: self.dice.pick(losses).expect("not empty"),
-                    write_acks: n,
+                    mode: self.dice.pick(modes).expect("not empty"),
+                    best_survivor: self.dice.percent(80),
+                    lease_ms: tenure_core::Millis(500 * self.dice.below(3)),
                     replicas: 1,
                     ..PrimaryPolicy::default()
                 })

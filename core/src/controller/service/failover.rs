@@ -137,7 +137,9 @@ impl Failover {
         // No process of the old incarnation is left once the node has joined again.
         let node = self.change.primary.node;
         if view.ctx.member(node) != Some(self.change.primary)
-            && view.status(node).is_some_and(|status| status.primary_state.writes_in().is_none())
+            && view
+                .status(node)
+                .is_some_and(|status| status.primary_state.writes_in().is_none())
         {
             return Some(FenceProof::Exited);
         }

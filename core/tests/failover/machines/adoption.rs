@@ -6,8 +6,7 @@ use super::scene::{Scene, strict};
 use crate::failover::world::{Setup, service};
 use crate::fixture::{add_instance, add_node, join, set_primary};
 use tenure_core::{
-    Command, DesiredRole, Epoch, InstanceStatus, LossPolicy, Millis, NodeId, NodeRef, Note,
-    PrimaryState,
+    Command, DesiredRole, Epoch, InstanceStatus, Millis, Mode, NodeId, NodeRef, Note, PrimaryState,
     controller::{ControllerInput, OperatorRequest},
 };
 
@@ -30,7 +29,7 @@ fn untold() -> InstanceStatus {
 
 /// A leader that has named n1 as the first primary and granted it a lease.
 fn adopting() -> Bench {
-    let setup = Setup::new(1, LossPolicy::Available).unassigned();
+    let setup = Setup::new(1, Mode::ASYNCHRONOUS).unassigned();
     let mut bench = Bench::of(&setup, Millis(140));
     bench.lead();
     bench.pass(400);
@@ -132,7 +131,7 @@ fn a_first_primary_that_is_named_before_its_agent_starts_gets_the_role() {
 
 #[test]
 fn an_idle_report_of_a_primary_that_a_topology_has_named_proves_no_fence() {
-    let mut bench = Bench::of(&Setup::new(1, LossPolicy::Available), Millis(140));
+    let mut bench = Bench::of(&Setup::new(1, Mode::ASYNCHRONOUS), Millis(140));
     bench.lead();
     bench.pass(400);
     for node in 1..=3 {

@@ -5,7 +5,7 @@ use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::{Setup, service};
 use crate::fixture::set_primary;
 use tenure_core::{
-    Cause, DesiredRole, FenceProof, Health, InstanceStatus, LossPolicy, Millis, Policy, Presence,
+    Cause, DesiredRole, FenceProof, Health, InstanceStatus, Millis, Mode, Policy, Presence,
     PrimaryPolicy, ProgramLease, ServerId, Severity,
     controller::{Blocker, ControllerInput},
     decision::{Activity, Evidence},
@@ -191,12 +191,13 @@ fn a_restarted_primary_goes_on_in_a_new_epoch_only_if_no_replica_does_better() {
         (99, true, false),
         (100, true, true),
     ] {
-        let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+        let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
         if is_paused {
             scene.pause();
         }
         let mut restarted = idle();
-        (restarted.data_intact, restarted.report.position) = (false, position(offset));
+        restarted.data = Some(crate::fixture::OTHER_DATA);
+        restarted.report.position = position(offset);
         scene.says(1, restarted);
         assert_eq!(scene.bench.promotions() == [1], goes_on, "{offset}");
         if !is_paused && !goes_on {
@@ -209,11 +210,11 @@ fn a_restarted_primary_goes_on_in_a_new_epoch_only_if_no_replica_does_better() {
 /// The new epoch would leave it stuck, so that the next heartbeat would ask for another one.
 #[test]
 fn a_restarted_primary_gets_no_further_epoch_for_being_stuck() {
-    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
     scene.pause();
     scene.run(30_000);
     let mut restarted = with(idle(), Presence::Exited, Health::Healthy);
-    restarted.data_intact = false;
+    restarted.data = Some(crate::fixture::OTHER_DATA);
     restarted.report.position = position(100);
     restarted.stalled = Millis(30_000);
     for _ in 0..3 {
@@ -422,6 +423,7 @@ fn a_primary_whose_grants_come_late_is_said_to_need_its_pledges() {
 #[test]
 fn a_first_primary_waits_for_the_replicas_that_somebody_has_attached_to_it() {
     let unmanaged = |attached, follows| tenure_core::Unmanaged {
+        waits_for: 0,
         has_data: true,
         attached,
         follows,
@@ -460,12 +462,9 @@ fn a_first_primary_waits_for_the_replicas_that_somebody_has_attached_to_it() {
 fn the_primary_of_a_leaving_service_is_replaced_only_by_an_operator_who_vouches_for_its_end() {
     for fenced in [false, true] {
         let mut scene = Scene::steady(&strict());
-        scene.bench.commit(tenure_core::Command::SetPause {
-            expected: None,
-            scope: tenure_core::Scope::Service(service()),
-            until: None,
-            reason: crate::fixture::note(tenure_core::Pause::LEAVING),
-        });
+        scene
+            .bench
+            .commit(tenure_core::Command::OrderToLeave { service: service() });
         let refusal = scene.ask(tenure_core::controller::OperatorRequest::Failover {
             service: service(),
             to: None,

@@ -4,8 +4,8 @@ use super::controller::{granted, idle, is_primary, serving};
 use super::scene::{Scene, exited, strict};
 use crate::failover::world::{Setup, service};
 use tenure_core::{
-    Cause, Command, DesiredRole, InstanceStatus, LossPolicy, Millis, Outcome, Policy, Presence,
-    Reject, RejectCode,
+    Cause, Command, DesiredRole, InstanceStatus, Millis, Mode, Outcome, Policy, Presence, Reject,
+    RejectCode,
     controller::{Blocker, ControllerInput, ControllerOutput},
     decision::{Activity, Notice},
 };
@@ -99,17 +99,17 @@ fn the_entry_that_voids_a_promotion_is_repeated_until_the_state_shows_it() {
 /// Nothing but the moment of its proposal vouches for the choice of a restarted primary.
 #[test]
 fn a_void_promotion_without_a_survey_is_not_proposed_again() {
-    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
     scene.says(1, restarted());
     assert_eq!(scene.bench.promotions(), [1]);
     scene.set_members(&[1, 2], &[3]);
     scene.bench.tell(ControllerInput::Applied);
-    assert_eq!(scene.after(0), Err(Blocker::FailoverOvertaken));
+    assert_eq!(scene.after(0), Err(Blocker::Overtaken));
 }
 
 fn restarted() -> InstanceStatus {
     InstanceStatus {
-        data_intact: false,
+        data: Some(crate::fixture::OTHER_DATA),
         presence: Presence::Exited,
         ..idle()
     }
@@ -166,7 +166,7 @@ fn the_anti_flap_window_shrinks_without_the_wall_clock() {
 /// The primary stays the same here, so only the epoch shows that the promotion was committed.
 #[test]
 fn a_restarted_primary_gets_its_new_epoch_soon_although_the_outcome_is_lost() {
-    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
     scene.pause();
     scene.says(1, restarted());
     let (_, command) = latest_promotion(&scene);

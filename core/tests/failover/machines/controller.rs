@@ -4,7 +4,7 @@ use crate::failover::world::{Setup, World, service};
 use std::collections::BTreeSet;
 use tenure_core::{
     Command, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation,
-    InstanceRole, InstanceStatus, LossPolicy, Member, Millis, Moment, NodeId, Outcome, Position,
+    InstanceRole, InstanceStatus, Member, Millis, Mode, Moment, NodeId, Outcome, Position,
     Presence, PrimaryState, Report, ServerId, Surveyed, Timestamp,
     controller::{Controller, ControllerInput, ControllerOutput, ServerContext},
 };
@@ -35,14 +35,8 @@ impl Bench {
 
     /// Like `new`, with another Raft lease.
     pub fn with(raft_lease: Millis) -> Self {
-        let mut bench = Self::of(&Setup::new(1, LossPolicy::Never), raft_lease);
-        bench.commit(Command::SetMembers {
-            service: service(),
-            epoch: Epoch(1),
-            expected: bench.state.assignment().modified,
-            in_sync: [1, 2, 3].map(NodeId).into(),
-            syncing: [].into(),
-        });
+        let mut bench = Self::of(&Setup::new(1, Mode::STRICT), raft_lease);
+        bench.set_members(&[1, 2, 3], &[]);
         bench.lead();
         bench
     }
@@ -67,6 +61,16 @@ impl Bench {
     pub fn commit(&mut self, command: Command) {
         let outcome = self.state.commit(command);
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+    }
+
+    pub fn set_members(&mut self, in_sync: &[u64], syncing: &[u64]) {
+        let state = &self.state.state;
+        self.commit(crate::fixture::set_members(
+            state,
+            service().as_str(),
+            in_sync,
+            syncing,
+        ));
     }
 
     pub fn lead(&mut self) {
@@ -222,11 +226,10 @@ pub fn idle() -> InstanceStatus {
         permits: Vec::new(),
         has_uncovered_pledges: false,
         linked: false,
-        data_intact: true,
+        data: Some(crate::fixture::DATA),
         stalled: Millis(0),
         writes: tenure_core::Writes::Confirmed,
         sees_primary: None,
-        before_restart: Default::default(),
         reaches: None,
         rebuild: None,
         surveyed: None,

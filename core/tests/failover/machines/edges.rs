@@ -4,6 +4,7 @@
 use super::member::{
     Bench, one, other, pause_of, primary, proof, replica, requests, running, standby, surveyed,
 };
+use tenure_core::store::Acks;
 use tenure_core::{
     DesiredRole, Directive, Epoch, Grant, InstanceRole, Millis, Presence,
     agent::{AgentInput, AgentOutput},
@@ -95,8 +96,8 @@ fn new_ack_settings_wait_during_a_switchover() {
     let mut bench = serving();
     let (mut held, lasting) = (primary(1), Millis(500));
     held.quiesce = Some(lasting);
-    if let DesiredRole::Primary { write_acks, .. } = &mut held.wanted {
-        *write_acks = 2;
+    if let DesiredRole::Primary { acks, .. } = &mut held.wanted {
+        *acks = Acks::WaitFor(2);
     }
     let (id, what) = one(&direct(&mut bench, held));
     assert_eq!(pause_of(&what), Some(lasting));

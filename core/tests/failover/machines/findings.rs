@@ -5,7 +5,7 @@ use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::{Setup, service};
 use crate::fixture::{id, note, set_lifecycle};
 use tenure_core::{
-    Cause, Command, Fault, FaultKind, InstanceRole, Lifecycle, LossPolicy, Millis, NodeId, PinKind,
+    Cause, Command, Fault, FaultKind, InstanceRole, Lifecycle, Millis, Mode, NodeId, PinKind,
     Problem, ProxyStatus, Severity,
     controller::{ControllerInput, ControllerOutput, Hearing},
     decision::{Activity, Notice},
@@ -138,7 +138,7 @@ fn a_deposed_leader_answers_no_request_that_nobody_has_made() {
 #[test]
 fn a_forecast_counts_the_loss_itself_towards_a_storm_but_no_node_that_said_goodbye() {
     for (budget, ended, has_successor) in [(2, false, true), (1, false, false), (1, true, true)] {
-        let mut setup = Setup::new(1, LossPolicy::Available);
+        let mut setup = Setup::new(1, Mode::ASYNCHRONOUS);
         setup.zones.fill("a");
         setup.automation.storm_budget = budget;
         let mut scene = Scene::steady(&setup);

@@ -6,8 +6,8 @@ use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{add_node, add_service, set_lifecycle};
 use tenure_core::controller::ControllerInput;
 use tenure_core::{
-    Command, Completeness, Heartbeat, InstanceStatus, Lifecycle, LossPolicy, Millis, NodeId,
-    Policy, ServerId, ServiceKind, ServiceName, Surveyed, decision::Activity,
+    Command, Completeness, Heartbeat, InstanceStatus, Lifecycle, Millis, Mode, NodeId, Policy,
+    ServerId, ServiceKind, ServiceName, Surveyed, decision::Activity,
 };
 
 /// Commits the commands in large batches, because the bench checks the whole state after each
@@ -21,12 +21,8 @@ fn commit_all(bench: &mut Bench, commands: impl Iterator<Item = Command>) {
 #[test]
 fn heartbeats_of_primaries_slow_down_with_the_services_and_leases_stay() {
     let Scene { mut bench, .. } = Scene::elected(&strict());
-    let mut services = (0..).map(|at| {
-        add_service(
-            &format!("s{at}"),
-            Policy::Primary(policy(LossPolicy::Never)),
-        )
-    });
+    let mut services =
+        (0..).map(|at| add_service(&format!("s{at}"), Policy::Primary(policy(Mode::STRICT))));
     for (sequence, (more, interval)) in (1..).zip([(799, 100), (800, 200), (800, 250)]) {
         commit_all(&mut bench, services.by_ref().take(more));
         let grant = bench.answer(1, beat(7, sequence, (5, 1), serving(1)));
@@ -66,7 +62,7 @@ fn crowded(sequence: u64, status: InstanceStatus) -> Heartbeat {
 
 #[test]
 fn a_change_among_many_instances_needs_no_tick_and_loss_counts_from_the_last_position() {
-    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
     scene.says(3, exited());
     let mut advanced = serving(1);
     advanced.report.position = position(170);
@@ -135,7 +131,7 @@ fn only_an_unchanged_instance_among_many_waits_for_the_sweep() {
 #[test]
 fn a_storm_is_noticed_without_a_sweep() {
     for ticks in 0..3 {
-        let mut setup = Setup::of(1, 4, policy(LossPolicy::Available));
+        let mut setup = Setup::of(1, 4, policy(Mode::ASYNCHRONOUS));
         setup.zones = vec!["a"; 4];
         setup.automation.storm_budget = 1;
         let mut scene = Scene::steady(&setup);

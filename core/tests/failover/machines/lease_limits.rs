@@ -2,21 +2,19 @@
 
 use super::controller::{beat, serving};
 use super::scene::{Scene, following, strict};
-use crate::failover::world::service;
+use crate::failover::world::{Setup, policy};
 use tenure_core::{
-    Command, Millis, Moment,
+    Millis, Mode, Moment, PrimaryPolicy,
     controller::{Blocker, ControllerInput},
     decision::Activity,
 };
 
 fn limited() -> Scene {
-    let mut scene = Scene::elected(&strict());
-    scene.bench.commit(Command::LimitLease {
-        service: service(),
-        expected: scene.bench.state.assignment().modified,
-        limit: Some(Millis(400)),
-    });
-    scene
+    let policy = PrimaryPolicy {
+        lease_ms: Millis(400),
+        ..policy(Mode::STRICT)
+    };
+    Scene::elected(&Setup::of(1, 3, policy))
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::controller::serving;
 use super::scene::{Scene, exited};
 use crate::failover::world::Setup;
-use tenure_core::{Ancestor, Completeness, Health, HistoryId, LossPolicy, Position};
+use tenure_core::{Ancestor, Completeness, Health, HistoryId, Mode, Position};
 
 fn history(name: &str) -> HistoryId {
     HistoryId::new(name).expect("a short name")
@@ -26,7 +26,7 @@ fn latest() -> Position {
 /// The loss in the receipt of a successor at offset 100, after these further reports of the
 /// primary.
 fn loss_after(reports: &[(Health, Position)]) -> Option<u64> {
-    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
     scene.says(3, exited());
     for (health, position) in [(Health::Healthy, latest())].iter().chain(reports) {
         let mut status = serving(1);
@@ -79,7 +79,7 @@ fn a_primary_that_has_served_without_a_position_bounds_no_loss_until_it_is_read_
 /// Until its promotion is confirmed, an instance reports the position that it had as a replica.
 #[test]
 fn a_position_from_a_primary_without_its_role_bounds_no_loss() {
-    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
     scene.says(3, exited());
     let mut unconfirmed = serving(1);
     unconfirmed.report.role = None;

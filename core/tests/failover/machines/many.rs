@@ -2,6 +2,7 @@
 
 use super::member::{FULL_FENCE, SESSION, member, proof, requests, running};
 use std::collections::BTreeMap;
+use tenure_core::store::Acks;
 use tenure_core::{
     ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Incarnation, Millis,
     Moment, NodeId, Pledger, ServerId, ServiceName,
@@ -74,8 +75,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
                 agent: Some(endpoint.clone()),
             };
             DesiredRole::Primary {
-                write_acks: 1,
-                strict: true,
+                acks: Acks::WaitFor(1),
                 members: BTreeMap::from([(NodeId(2), pledger)]),
                 detached: [].into(),
             }
@@ -92,6 +92,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
             epoch: Epoch(2),
             leaseholder: None,
             wanted,
+            lease: None,
             quiesce: None,
             survey: None,
             probe: false,

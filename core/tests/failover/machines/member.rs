@@ -2,6 +2,7 @@
 
 use crate::failover::world::service;
 use std::collections::BTreeMap;
+use tenure_core::store::Acks;
 use tenure_core::{
     ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation,
     InstanceStatus, Member, Millis, Moment, NodeId, PledgeRequest, Pledger, Position, Presence,
@@ -363,6 +364,7 @@ pub fn directive(epoch: u64, wanted: DesiredRole) -> Directive {
         epoch: Epoch(epoch),
         leaseholder: Some(other()),
         wanted,
+        lease: None,
         quiesce: None,
         survey: None,
         probe: false,
@@ -404,8 +406,7 @@ pub fn primary(epoch: u64) -> Directive {
         (NodeId(node), pledger)
     };
     let wanted = DesiredRole::Primary {
-        write_acks: 1,
-        strict: true,
+        acks: Acks::WaitFor(1),
         members: [2, 3].map(pledger).into(),
         detached: [].into(),
     };

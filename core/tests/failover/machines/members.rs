@@ -26,13 +26,7 @@ struct Reckoning {
 impl Reckoning {
     fn new(in_sync: &[u64], syncing: &[u64]) -> Self {
         let mut bench = Bench::new();
-        bench.commit(Command::SetMembers {
-            service: service(),
-            epoch: Epoch(1),
-            expected: bench.state.assignment().modified,
-            in_sync: nodes(in_sync),
-            syncing: nodes(syncing),
-        });
+        bench.set_members(in_sync, syncing);
         bench.pass(20);
         Self {
             bench,
@@ -63,11 +57,8 @@ impl Reckoning {
     fn stated(&mut self) -> Option<(BTreeSet<NodeId>, BTreeSet<NodeId>)> {
         let mut stated = None;
         for (proposal, command) in std::mem::take(&mut self.bench.proposed) {
-            if let Command::SetMembers {
-                in_sync, syncing, ..
-            } = &command
-            {
-                stated = Some((in_sync.clone(), syncing.clone()));
+            if let Command::SetMembers { members, .. } = &command {
+                stated = Some((members.in_sync.clone(), members.syncing.clone()));
             }
             let outcome = Some(self.bench.state.commit(command));
             assert!(matches!(outcome, Some(Outcome::Done(_))), "{outcome:?}");
@@ -120,14 +111,7 @@ fn a_change_of_the_members_resets_the_target_position() {
     of.replica(3, 50);
     of.primary(100, &[2, 3]);
     assert_eq!(of.stated(), None);
-    let expected = of.bench.state.assignment().modified;
-    of.bench.commit(Command::SetMembers {
-        service: service(),
-        epoch: Epoch(1),
-        expected,
-        in_sync: nodes(&[1]),
-        syncing: nodes(&[2, 3]),
-    });
+    of.bench.set_members(&[1], &[2, 3]);
     // The second heartbeat confirms the grant that names the new members.
     of.primary(150, &[2, 3]);
     of.primary(150, &[2, 3]);
@@ -219,7 +203,7 @@ fn a_restarted_replica_must_reach_a_later_position() {
     // For now, no agent has received a grant.
     of.heard = 0;
     let mut anew = following(40);
-    (anew.data_intact, anew.linked) = (false, false);
+    (anew.data, anew.linked) = (Some(crate::fixture::OTHER_DATA), false);
     of.says(3, anew);
     of.primary(90, &[2, 3]);
     // n3 links again, with less than it had acknowledged. The primary's report predates the link.
@@ -440,13 +424,7 @@ fn a_position_is_a_target_only_after_the_first_grant_that_names_the_new_members(
     of.replica(2, 100);
     of.replica(3, 100);
     of.heard = latest_grant(&mut of);
-    of.bench.commit(Command::SetMembers {
-        service: service(),
-        epoch: Epoch(1),
-        expected: of.bench.state.assignment().modified,
-        in_sync: nodes(&[1, 2]),
-        syncing: nodes(&[3]),
-    });
+    of.bench.set_members(&[1, 2], &[3]);
     for expected in [None, Some((nodes(&[1, 2, 3]), nodes(&[])))] {
         of.primary(100, &[2, 3]);
         of.replica(3, 100);

@@ -6,7 +6,7 @@ use crate::failover::world::{Setup, policy};
 use crate::promotions::nodes;
 use std::collections::BTreeSet;
 use tenure_core::{
-    AckControl, Command, Completeness, InstanceStatus, LossPolicy, MemoryLimit, NodeId, OptOut,
+    AckControl, Command, Completeness, InstanceStatus, MemoryLimit, Mode, NodeId, OptOut,
     PrimaryPolicy, decision::Evidence,
 };
 
@@ -62,7 +62,7 @@ fn an_interim_primary_needs_a_proof_even_if_the_policy_allows_some_loss() {
     };
     let policy = PrimaryPolicy {
         replicas: 3,
-        ..policy(bounded.loss)
+        ..policy(bounded.mode)
     };
     let mut scene = Scene::elected(&Setup::of(1, 4, policy));
     scene.set_members(&[1, 2, 3, 4], &[]);
@@ -95,8 +95,7 @@ fn a_restarted_primary_with_all_its_data_comes_before_an_interim_primary() {
             1,
             InstanceStatus {
                 presence: tenure_core::Presence::Exited,
-                data_intact: false,
-                before_restart: position(100),
+
                 ..idle()
             },
         );
@@ -112,11 +111,8 @@ fn a_restarted_primary_with_all_its_data_comes_before_an_interim_primary() {
 /// The members of the proposed promotion.
 fn members(scene: &Scene) -> BTreeSet<NodeId> {
     for (_, command) in &scene.bench.proposed {
-        if let Command::Promote {
-            in_sync, syncing, ..
-        } = command
-        {
-            return in_sync | syncing;
+        if let Command::Promote { members, .. } = command {
+            return &members.in_sync | &members.syncing;
         }
     }
     panic!("no promotion is proposed: {:?}", scene.after(0));
@@ -133,15 +129,12 @@ fn a_failover_leaves_a_reader_out_although_writes_need_a_replica() {
 
 #[test]
 fn a_switchover_keeps_a_reader_only_if_writes_need_it() {
-    for (write_acks, expected) in [(1, &[1, 2][..]), (2, &[1, 2, 3])] {
-        let policy = PrimaryPolicy {
-            write_acks,
-            ..policy(LossPolicy::Never)
-        };
+    for (acks, expected) in [(1, &[1, 2][..]), (2, &[1, 2, 3])] {
+        let policy = policy(Mode::Strict { acks });
         let mut scene = Scene::steady(&Setup::of(1, 3, policy));
         scene.says(3, opted_out(AckControl::PerReplica));
         scene.switch_over_to(2);
-        assert_eq!(members(&scene), nodes(expected), "{write_acks}");
+        assert_eq!(members(&scene), nodes(expected), "{acks}");
     }
 }
 

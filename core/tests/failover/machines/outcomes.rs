@@ -5,6 +5,7 @@ use super::member::{
     running, standby, surveyed, unknown,
 };
 use std::collections::BTreeSet;
+use tenure_core::store::Acks;
 use tenure_core::{
     DesiredRole, Directive, Epoch, Lifecycle, Millis, NodeId, Note, Position, PrimaryState,
     Timestamp,
@@ -158,7 +159,7 @@ fn an_expired_pause_is_followed_by_a_resume() {
 /// change back.
 #[test]
 fn a_pause_puts_the_other_parts_in_doubt_if_they_differ() {
-    type Change = fn(&mut u32, &mut BTreeSet<NodeId>);
+    type Change = fn(&mut Acks, &mut BTreeSet<NodeId>);
     let rows: [(Change, &[Aspect]); 3] = [
         (|_, _| {}, &[Aspect::Pause]),
         (
@@ -166,7 +167,7 @@ fn a_pause_puts_the_other_parts_in_doubt_if_they_differ() {
             &[Aspect::Pause, Aspect::Members],
         ),
         (
-            |write_acks, _| *write_acks = 2,
+            |acks, _| *acks = Acks::WaitFor(2),
             &[Aspect::Pause, Aspect::Role, Aspect::Members],
         ),
     ];
@@ -174,13 +175,8 @@ fn a_pause_puts_the_other_parts_in_doubt_if_they_differ() {
         let mut bench = Bench::new();
         bench.promoted(1);
         let mut paused = quiesced();
-        if let DesiredRole::Primary {
-            write_acks,
-            detached,
-            ..
-        } = &mut paused.wanted
-        {
-            change(write_acks, detached);
+        if let DesiredRole::Primary { acks, detached, .. } = &mut paused.wanted {
+            change(acks, detached);
         }
         bench.ends(paused, Ok(proof()));
         let answers = bench.beats();
@@ -205,8 +201,8 @@ fn a_primary_names_no_members_until_it_waits_for_the_replicas_that_it_should() {
     let mut changed = quiesced();
     bench.ends(changed.clone(), Ok(proof()));
     assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)]);
-    if let DesiredRole::Primary { write_acks, .. } = &mut changed.wanted {
-        *write_acks = 2;
+    if let DesiredRole::Primary { acks, .. } = &mut changed.wanted {
+        *acks = Acks::WaitFor(2);
     }
     // The new number waits for the end of the pause.
     assert_eq!(bench.then(changed), None);

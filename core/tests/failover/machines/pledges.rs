@@ -224,6 +224,7 @@ fn an_instance_answers_no_survey_before_its_next_observation() {
         let answers = bench.beats();
         let begun = bench.granted(answers, replica(1));
         let answers = bench.beats();
+        let before = bench.status().data;
         bench.conclude(one(&begun).0, attached);
         let mut out = bench.granted(answers, surveyed(1, 9));
         out.extend(bench.pass(300));
@@ -232,7 +233,7 @@ fn an_instance_answers_no_survey_before_its_next_observation() {
         looked.extend(bench.pass(1_000));
         assert_eq!(one(&looked).1, DETACH);
         bench.beats();
-        assert!(!bench.status().data_intact, "it is another store");
+        assert_ne!(bench.status().data, before, "it is another store");
     }
 }
 

@@ -4,8 +4,9 @@ use super::member::{
     Bench, FULL_FENCE, followed_by, one, primary, proof, replica, requests, running, standby,
     unknown,
 };
+use tenure_core::store::Acks;
 use tenure_core::{
-    DesiredRole, Directive, Health, InstanceRole, Millis, Position, Presence, PrimaryState,
+    DesiredRole, Directive, InstanceRole, Millis, Position, Presence, PrimaryState,
     agent::AgentOutput,
     store::{Observation, Observed},
 };
@@ -61,26 +62,21 @@ fn a_restarted_primary_does_not_resume() {
     assert_eq!(bench.believes(), None);
 }
 
+/// Only the leader can tell that they have caught up, and it then records the new identity.
 #[test]
-fn a_restarted_instance_counts_again_once_it_is_linked_and_has_caught_up() {
+fn the_data_of_a_restarted_instance_keep_their_new_identity_when_it_follows_again() {
     let mut bench = Bench::new();
     bench.promoted(1);
+    let before = bench.status().data;
     bench.see(running(2, Observed::Following { linked: false }));
-    assert!(!bench.status().data_intact);
-    let answers = bench.beats();
-    let out = bench.granted(answers, replica(2));
-    let (id, what) = one(&out);
+    let after = bench.status().data;
+    assert!(before.is_some() && after.is_some() && before != after);
+    let (id, what) = one(&bench.direct(replica(2)));
     assert!(followed_by(&what).is_some(), "{what:?}");
     bench.conclude(id, Ok(proof()));
-    bench.see(Observation {
-        health: Health::Starting,
-        ..running(2, Observed::Following { linked: true })
-    });
-    bench.beats();
-    assert!(!bench.status().data_intact && bench.status().linked);
     bench.see(running(2, Observed::Following { linked: true }));
-    bench.beats();
-    assert!(bench.status().data_intact && bench.status().linked);
+    assert!(bench.next_status().linked);
+    assert_eq!(bench.status().data, after);
 }
 
 /// The grant was for the old process. The leader could not know of the restart.
@@ -108,10 +104,7 @@ fn an_abandoned_promotion_is_followed_by_a_fence() {
     assert_eq!(what, FULL_FENCE);
     let out = bench.conclude(promotes, Ok(proof()));
     assert_eq!(requests(&out), []);
-    assert!(
-        !bench.status().data_intact,
-        "the intact data belonged to the old process"
-    );
+    assert_eq!(bench.status().presence, tenure_core::Presence::Exited);
     assert_eq!(bench.status().report.role, None);
 }
 
@@ -178,18 +171,18 @@ fn taken_over(before: &Bench) -> Bench {
 /// Like [`primary`] in epoch 1, but with other terms.
 fn by_other_ack_settings() -> Directive {
     let mut other = primary(1);
-    if let DesiredRole::Primary { write_acks, .. } = &mut other.wanted {
-        *write_acks = 2;
+    if let DesiredRole::Primary { acks, .. } = &mut other.wanted {
+        *acks = Acks::WaitFor(2);
     }
     other
 }
 
-/// Grants `directive`. Returns the id and `write_acks` of the resulting promotion, if any.
+/// Grants `directive`. Returns the id and `acks` of the resulting promotion, if any.
 fn promotes(bench: &mut Bench, directive: Directive) -> Option<(u64, u32)> {
     let answers = bench.beats();
     let all = requests(&bench.granted(answers, directive));
     all.into_iter()
-        .find_map(|(id, request)| Some((id, request.promotion()?.acks.write_acks)))
+        .find_map(|(id, request)| Some((id, request.promotion()?.acks.replicas())))
 }
 
 #[test]
@@ -205,9 +198,8 @@ fn a_restarted_agent_gives_the_primary_changed_ack_settings() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let mut next = taken_over(&bench);
-    let (id, write_acks) =
-        promotes(&mut next, by_other_ack_settings()).expect("the agent promotes");
-    assert_eq!(write_acks, 2);
+    let (id, acks) = promotes(&mut next, by_other_ack_settings()).expect("the agent promotes");
+    assert_eq!(acks, 2);
     assert_eq!(next.believes(), Some(1), "it serves meanwhile");
     next.conclude(id, Ok(proof()));
     assert_eq!(promotes(&mut next, by_other_ack_settings()), None);
@@ -220,14 +212,14 @@ fn reverted_ack_settings_are_applied_again_after_an_unconfirmed_change() {
     bench.promoted(1);
     let (id, _) = promotes(&mut bench, by_other_ack_settings()).expect("the agent promotes");
     let again = promotes(&mut taken_over(&bench), primary(1));
-    assert_eq!(again.map(|(_, write_acks)| write_acks), Some(1));
+    assert_eq!(again.map(|(_, acks)| acks), Some(1));
     let answers = bench.beat().sequence;
     bench.conclude(id, Err(unknown("it may have been done")));
     let out = bench.granted(answers, primary(1));
     assert_eq!(requests(&out), [], "not at once");
     bench.now = bench.now.after(Millis(100));
     let (_, what) = one(&bench.tell(tenure_core::agent::AgentInput::Tick));
-    assert_eq!(what.promotion().map(|goal| goal.acks.write_acks), Some(1));
+    assert_eq!(what.promotion().map(|goal| goal.acks.replicas()), Some(1));
 }
 
 /// A new primary's position differs from its position as a replica.
@@ -312,7 +304,7 @@ fn a_serving_first_primary_is_fenced_if_no_grant_confirms_it() {
     }
 }
 
-/// The store enforces `write_acks`, so the agent must pass on a change of the policy.
+/// The store enforces `acks`, so the agent must pass on a change of the policy.
 #[test]
 fn a_serving_primary_gets_changed_ack_settings() {
     let mut bench = Bench::new();
@@ -324,12 +316,12 @@ fn a_serving_primary_gets_changed_ack_settings() {
         "the same"
     );
     let mut other = primary(1);
-    if let DesiredRole::Primary { write_acks, .. } = &mut other.wanted {
-        *write_acks = 2;
+    if let DesiredRole::Primary { acks, .. } = &mut other.wanted {
+        *acks = Acks::WaitFor(2);
     }
     let answers = bench.beats();
     let (id, what) = one(&bench.granted(answers, other.clone()));
-    assert_eq!(what.promotion().map(|goal| goal.acks.write_acks), Some(2));
+    assert_eq!(what.promotion().map(|goal| goal.acks.replicas()), Some(2));
     assert_eq!(bench.believes(), Some(1), "it serves meanwhile");
     bench.conclude(id, Ok(proof()));
     let answers = bench.beats();

@@ -77,15 +77,3 @@ fn a_primary_that_somebody_has_made_a_replica_is_not_promoted_again() {
     let out = bench.see(running(1, Observed::Following { linked: true }));
     assert_eq!(requests(&out), []);
 }
-
-#[test]
-fn a_restarted_replica_is_complete_only_once_it_has_caught_up() {
-    let complete_run = |bench: &Bench| bench.kept().services[&service()].complete_run;
-    let mut bench = Bench::new();
-    bench.attached(1);
-    let (id, _) = one(&bench.see(running(2, Observed::Following { linked: false })));
-    bench.conclude(id, Ok(proof()));
-    assert_eq!(complete_run(&bench), 1);
-    bench.see(running(2, Observed::Following { linked: true }));
-    assert_eq!(complete_run(&bench), 2);
-}

@@ -5,8 +5,7 @@ use crate::failover::world::service;
 use tenure_core::agent::AgentInput;
 use tenure_core::store::{Goal, Observation, Observed};
 use tenure_core::{
-    Directive, Epoch, InstanceRole, Lifecycle, MembershipRecord, Millis, NodeId, Position,
-    Presence, Writes,
+    Directive, Epoch, InstanceRole, Lifecycle, MembershipRecord, Millis, NodeId, Presence, Writes,
 };
 
 /// Members without this agent's node.
@@ -101,17 +100,6 @@ fn the_members_and_the_latest_term_outlast_a_reboot() {
     let booted = Bench::booted(bench.kept());
     assert_eq!(booted.status().membership_record, Some(other_members()));
     assert_eq!(booted.beat().high_water_mark.term, 2);
-}
-
-#[test]
-fn only_a_grant_with_a_lease_proves_that_no_earlier_write_is_needed() {
-    let mut bench = Bench::new();
-    for (lease, needed) in [(0, Position::Unknown), (1_000, Position::Empty)] {
-        let mut grant = bench.grant(bench.beat().sequence, naming_other_members());
-        grant.lease = Millis(lease);
-        bench.tell(AgentInput::Granted(grant));
-        assert_eq!(bench.next_status().before_restart, needed);
-    }
 }
 
 #[test]

@@ -1,25 +1,23 @@
 //! A primary or a replica that has restarted, and may have lost writes (promises 4 and 12).
 
 use super::controller::{idle, position, serving};
-use super::scene::{Scene, exited, following, strict, with};
+use super::scene::{Scene, exited, strict, with};
 use crate::failover::world::{Setup, policy, service};
-use crate::fixture::set_primary;
+use crate::fixture::{DATA, OTHER_DATA, set_primary};
 use tenure_core::{
-    Command, Completeness, DesiredRole, Epoch, Health, InstanceStatus, LossPolicy,
-    MembershipRecord, Millis, Policy, Position, Presence, PrimaryPolicy, PrimaryState, Unfit,
-    Writes, controller::Blocker,
+    Command, Completeness, DataId, DesiredRole, Epoch, Health, InstanceStatus, MembershipRecord,
+    Millis, Mode, Policy, Position, Presence, PrimaryPolicy, PrimaryState, Unfit, Writes,
+    controller::Blocker,
 };
 
 fn available() -> Setup {
-    Setup::new(1, LossPolicy::Available)
+    Setup::new(1, Mode::ASYNCHRONOUS)
 }
 
-/// An instance that runs again at `offset`. `before_restart` is what its agent knows of the earlier
-/// process.
-fn restarted(offset: u64, before_restart: Position) -> InstanceStatus {
+/// An instance that runs again at `offset`, with data of this identity.
+fn restarted(offset: u64, data: DataId) -> InstanceStatus {
     let mut status = InstanceStatus {
-        data_intact: false,
-        before_restart,
+        data: Some(data),
         ..idle()
     };
     status.report.position = position(offset);
@@ -48,9 +46,9 @@ fn with_n2_chosen(mut scene: Scene) -> Scene {
 #[test]
 fn a_successor_that_was_chosen_as_complete_and_restarts_needs_a_proof_of_its_data() {
     for (status, resumes) in [
-        (restarted(100, position(100)), true),
-        (restarted(100, Position::Unknown), false),
-        (restarted(90, position(90)), false),
+        (restarted(100, DATA), true),
+        (restarted(100, OTHER_DATA), false),
+        (restarted(90, DATA), false),
     ] {
         let scene = with_n2_chosen(Scene::steady(&strict()));
         assert_eq!(may_resume(scene, 2, status.clone()), resumes, "{status:?}");
@@ -65,7 +63,7 @@ fn a_successor_that_was_chosen_with_a_loss_must_not_resume_with_less() {
         scene.statuses.remove(&3);
         scene.run(1_100);
         let scene = with_n2_chosen(scene);
-        let status = restarted(offset, Position::Unknown);
+        let status = restarted(offset, OTHER_DATA);
         assert_eq!(may_resume(scene, 2, status), resumes, "{offset}");
     }
 }
@@ -79,7 +77,7 @@ fn a_first_primary_that_has_had_a_member_must_not_resume_after_a_restart() {
             scene.set_members(&[1], syncing);
         }
         scene.bench.pass(1_200);
-        let status = restarted(100, Position::Unknown);
+        let status = restarted(100, OTHER_DATA);
         assert_eq!(may_resume(scene, 1, status), resumes, "{syncing:?}");
     }
 }
@@ -102,7 +100,7 @@ fn a_primary_that_was_named_by_hand_has_served_if_it_has_confirmed_or_has_a_repl
             scene.bench.commit(report);
         }
         scene.bench.pass(1_200);
-        let status = restarted(100, Position::Unknown);
+        let status = restarted(100, OTHER_DATA);
         assert_eq!(
             may_resume(scene, 2, status),
             resumes,
@@ -118,7 +116,7 @@ fn the_receipt_of_a_primary_that_goes_on_says_how_much_it_has_lost() {
     let mut ahead = serving(1);
     ahead.report.position = position(130);
     scene.says(1, ahead);
-    scene.says(1, restarted(100, Position::Unknown));
+    scene.says(1, restarted(100, OTHER_DATA));
     assert_eq!(
         scene.account().completeness,
         Completeness::Bounded { lacks: 30 }
@@ -132,7 +130,7 @@ fn a_restarted_primary_does_not_go_on_past_running_replicas_that_cannot_be_compa
     for (loaded, goes_on) in [(position(100), true), (own_history, false)] {
         let mut scene = Scene::steady(&strict());
         scene.pause();
-        let mut status = restarted(0, loaded.clone());
+        let mut status = restarted(0, DATA);
         (status.presence, status.report.position) = (Presence::Exited, loaded);
         scene.says(1, status);
         assert_eq!(scene.bench.promotions() == [1], goes_on);
@@ -157,28 +155,16 @@ fn is_proven_after(reports: impl IntoIterator<Item = InstanceStatus>, syncing: &
 #[test]
 fn a_restarted_replica_is_a_witness_only_if_it_has_lost_nothing_that_a_proof_needs() {
     for (status, syncing, is_witness) in [
-        (restarted(100, Position::Unknown), &[][..], false),
-        (restarted(100, position(100)), &[], true),
-        (restarted(90, position(100)), &[], false),
-        (restarted(100, Position::Empty), &[], false),
-        (restarted(100, Position::Empty), &[3], true),
+        (restarted(100, OTHER_DATA), &[][..], false),
+        (restarted(100, DATA), &[], true),
+        (restarted(100, OTHER_DATA), &[3], false),
+        (restarted(90, DATA), &[3], true),
     ] {
         assert_eq!(
             is_proven_after([status.clone()], syncing),
             is_witness,
             "{status:?}"
         );
-    }
-}
-
-/// Its link may be up before it has got back what it had acknowledged.
-#[test]
-fn a_restarted_replica_is_no_witness_just_because_it_follows_again() {
-    for has_caught_up in [false, true] {
-        let mut again = following();
-        again.report.facts.has_caught_up = has_caught_up;
-        let reports = [restarted(100, Position::Unknown), again];
-        assert_eq!(is_proven_after(reports, &[]), has_caught_up);
     }
 }
 
@@ -193,7 +179,7 @@ fn waits_for_the_others(in_sync: &[u64], syncing: &[u64]) -> Option<Millis> {
     scene.says(
         2,
         with(
-            restarted(100, Position::Unknown),
+            restarted(100, OTHER_DATA),
             Presence::Running,
             Health::Healthy,
         ),
@@ -223,7 +209,7 @@ fn a_restarted_member_waits_a_grace_for_the_others_and_one_that_was_no_member_wa
 /// never answers a survey.
 fn without_an_answer_of_n3(span: u64) -> Vec<u64> {
     let mut scene = Scene::steady(&available());
-    scene.statuses.insert(2, restarted(100, Position::Unknown));
+    scene.statuses.insert(2, restarted(100, OTHER_DATA));
     // Otherwise n2 would wait for the old primary too, because it has only just started.
     scene.run(10_000);
     scene.says(1, exited());
@@ -254,7 +240,7 @@ fn a_restarted_primary_that_has_lost_too_much_gives_way_if_there_is_another_inst
         scene.statuses.retain(|node, _| *node <= nodes);
         scene.statuses.get_mut(&1).unwrap().report.position = position(1 << 40);
         scene.run(1_200);
-        let mut status = restarted(100, Position::Unknown);
+        let mut status = restarted(100, OTHER_DATA);
         status.presence = Presence::Exited;
         scene.says(1, status);
         let decision = scene.after(0);
@@ -269,9 +255,9 @@ fn a_restarted_replica_does_not_wait_for_an_answer_of_the_restarted_primary() {
     let mut scene = Scene::steady(&available());
     scene
         .statuses
-        .extend([2, 3].map(|node| (node, restarted(100, Position::Unknown))));
+        .extend([2, 3].map(|node| (node, restarted(100, OTHER_DATA))));
     scene.run(20);
-    let mut primary = restarted(50, Position::Unknown);
+    let mut primary = restarted(50, OTHER_DATA);
     primary.presence = Presence::Exited;
     scene.says(1, primary);
     scene.answer(0);
@@ -282,7 +268,7 @@ fn a_restarted_replica_does_not_wait_for_an_answer_of_the_restarted_primary() {
 #[test]
 fn a_primary_whose_receipt_was_lost_in_a_restore_resumes_after_a_restart_only_without_data() {
     for (policy, resumes) in [
-        (policy(LossPolicy::Never), false),
+        (policy(Mode::STRICT), false),
         (PrimaryPolicy::stateless(), true),
     ] {
         let mut setup = strict().unassigned();
@@ -294,7 +280,7 @@ fn a_primary_whose_receipt_was_lost_in_a_restore_resumes_after_a_restart_only_wi
             primary: Some(super::controller::member(2)),
             epoch: Epoch(2),
             in_sync: crate::promotions::nodes(&[2]),
-            write_acks: policy.write_acks,
+            acks: policy.wanted_acks(),
             ..MembershipRecord::default()
         };
         scene.bench.commit(Command::Adopt {
@@ -303,10 +289,7 @@ fn a_primary_whose_receipt_was_lost_in_a_restore_resumes_after_a_restart_only_wi
             membership_record,
         });
         scene.bench.pass(1_500);
-        assert_eq!(
-            may_resume(scene, 2, restarted(100, Position::Unknown)),
-            resumes
-        );
+        assert_eq!(may_resume(scene, 2, restarted(100, OTHER_DATA)), resumes);
     }
 }
 

@@ -5,7 +5,7 @@ use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{join, report, set_lifecycle, set_primary};
 use tenure_core::{
-    Command, Epoch, Era, InstanceRole, InstanceStatus, Lifecycle, LossPolicy, Millis, NodeId, Note,
+    Command, Epoch, Era, InstanceRole, InstanceStatus, Lifecycle, Millis, Mode, NodeId, Note,
     Policy, PrimaryPolicy, PrimaryState, ProgramLease, Scope, ServerId,
     controller::{Blocker, ControllerInput, OperatorRequest},
     decision::Activity,
@@ -42,7 +42,7 @@ fn an_agent_that_knows_a_later_log_is_not_even_asked_whether_it_is_alive() {
 /// What the leader does about an exited primary, after the agents of `nodes` have claimed to know a
 /// later log.
 fn after_claims(nodes: &[u64], mark: Mark) -> Result<Activity, Blocker> {
-    let mut scene = Scene::steady(&Setup::of(1, 5, policy(LossPolicy::Never)));
+    let mut scene = Scene::steady(&Setup::of(1, 5, policy(Mode::STRICT)));
     scene.pause();
     scene.says(1, exited());
     for &node in nodes {
@@ -108,10 +108,10 @@ fn advance_wall(scene: &mut Scene, span: u64) {
     scene.bench.wall = scene.bench.state.wall();
 }
 
-fn with_anti_flap(loss: LossPolicy) -> Scene {
+fn with_anti_flap(mode: Mode) -> Scene {
     let policy = PrimaryPolicy {
         anti_flap_ms: Millis(60_000),
-        ..policy(loss)
+        ..policy(mode)
     };
     Scene::steady(&Setup::of(1, 3, policy))
 }
@@ -119,7 +119,7 @@ fn with_anti_flap(loss: LossPolicy) -> Scene {
 #[test]
 fn within_the_anti_flap_window_a_policy_that_allows_loss_fails_over_only_without_a_known_loss() {
     for (reported, is_blocked) in [(100, false), (101, true)] {
-        let mut scene = with_anti_flap(LossPolicy::Available);
+        let mut scene = with_anti_flap(Mode::ASYNCHRONOUS);
         fail_over(&mut scene, 1, 2, exited());
         let mut ahead = serving(2);
         ahead.report.position = super::controller::position(reported);
@@ -144,7 +144,7 @@ fn within_the_anti_flap_window_a_policy_that_allows_loss_fails_over_only_without
 /// The window of n1's own failure is over, and only that of n2's is open.
 #[test]
 fn a_node_whose_failure_is_long_past_may_exit_once_more() {
-    let mut scene = with_anti_flap(LossPolicy::Never);
+    let mut scene = with_anti_flap(Mode::STRICT);
     fail_over(&mut scene, 1, 2, exited());
     advance_wall(&mut scene, 60_000);
     fail_over(&mut scene, 2, 1, exited());

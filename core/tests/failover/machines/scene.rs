@@ -2,11 +2,11 @@
 
 use super::controller::{Bench, beat, idle, serving};
 use crate::failover::world::{Setup, service};
-use crate::promotions::nodes;
+
 use std::collections::BTreeMap;
 use tenure_core::{
-    Account, Command, Directive, Epoch, Health, InstanceRole, InstanceStatus, LossPolicy, Millis,
-    NodeId, Note, Presence, PrimaryState, Scope, Surveyed, Timestamp,
+    Account, Command, Directive, Epoch, Health, InstanceRole, InstanceStatus, Millis, Mode, NodeId,
+    Note, Presence, PrimaryState, Scope, Surveyed, Timestamp,
     controller::{Blocker, ControllerInput, ControllerOutput, OperatorRequest},
     decision::Activity,
 };
@@ -37,7 +37,7 @@ pub fn with(mut status: InstanceStatus, presence: Presence, health: Health) -> I
 }
 
 pub fn strict() -> Setup {
-    Setup::new(1, LossPolicy::Never)
+    Setup::new(1, Mode::STRICT)
 }
 
 impl Scene {
@@ -67,13 +67,7 @@ impl Scene {
     }
 
     pub fn set_members(&mut self, in_sync: &[u64], syncing: &[u64]) {
-        self.bench.commit(Command::SetMembers {
-            service: service(),
-            epoch: self.bench.state.assignment().epoch,
-            expected: self.bench.state.assignment().modified,
-            in_sync: nodes(in_sync),
-            syncing: nodes(syncing),
-        });
+        self.bench.set_members(in_sync, syncing);
     }
 
     /// Sends a heartbeat that confirms every grant so far. Returns the node's directive.

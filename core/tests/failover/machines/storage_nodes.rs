@@ -6,10 +6,10 @@ use tenure_core::copies::{CopiesCommand, ItemName, Placing, Reported};
 use tenure_core::decision::{Activity, Notice};
 use tenure_core::{
     Attributes, Command, CopiesPolicy, CopyOrder, Endpoint, Envelope, Epoch, Health, Heartbeat,
-    Incarnation, InstanceRole, InstanceStatus, LogIndex, LossPolicy, Member, Millis, Moment,
-    NodeId, NodeName, NodeRef, OrderProgress, OrderReport, Outcome, Policy, Presence,
-    PrimaryPolicy, PrimaryState, Report, Scope, ServerId, ServiceName, State, StorageNodeStatus,
-    StoredCopy, Timestamp,
+    Incarnation, InstanceRole, InstanceStatus, LogIndex, Member, Millis, Mode, Moment, NodeId,
+    NodeName, NodeRef, OrderProgress, OrderReport, Outcome, Policy, Presence, PrimaryPolicy,
+    PrimaryState, Report, Scope, ServerId, ServiceName, State, StorageNodeStatus, StoredCopy,
+    Timestamp,
     controller::{Controller, ControllerInput, ControllerOutput, ServerContext},
     invariants,
 };
@@ -136,7 +136,7 @@ impl Bench {
     /// Adds a service with a primary and a replica.
     pub fn primary_on(&mut self, name: &ServiceName, node: u64, replica: u64) {
         let policy = Policy::Primary(PrimaryPolicy {
-            loss: LossPolicy::Available,
+            mode: Mode::ASYNCHRONOUS,
             ..PrimaryPolicy::default()
         });
         self.commit(Command::AddService {
@@ -285,11 +285,10 @@ impl Bench {
             permits: Vec::new(),
             has_uncovered_pledges: false,
             linked: false,
-            data_intact: true,
+            data: Some(crate::fixture::DATA),
             stalled: Millis(0),
             writes: tenure_core::Writes::Unknown,
             sees_primary: None,
-            before_restart: Default::default(),
             reaches: None,
             rebuild: None,
             surveyed: None,
@@ -386,11 +385,10 @@ fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
         permits: Vec::new(),
         has_uncovered_pledges: false,
         linked: !primary,
-        data_intact: true,
+        data: Some(crate::fixture::DATA),
         stalled: Millis(0),
         writes: tenure_core::Writes::Unknown,
         sees_primary: None,
-        before_restart: Default::default(),
         reaches: None,
         rebuild: None,
         surveyed: None,

@@ -6,8 +6,7 @@ use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{id, join, note, report, set_primary};
 use tenure_core::decision::ProofGap;
 use tenure_core::{
-    Command, DesiredRole, Health, Incarnation, LossPolicy, Member, Millis, Phase, Presence,
-    ServerId,
+    Command, DesiredRole, Health, Incarnation, Member, Millis, Mode, Phase, Presence, ServerId,
     controller::{Blocker, ControllerInput, OperatorRequest},
 };
 
@@ -33,7 +32,7 @@ fn a_failover_that_begins_in_a_storm_loses_nothing() {
     for (rejoins, exits_after, promotions) in
         [(false, 11_000, 0), (false, 11_020, 1), (true, 2_000, 1)]
     {
-        let mut setup = Setup::of(1, 4, policy(LossPolicy::Available));
+        let mut setup = Setup::of(1, 4, policy(Mode::ASYNCHRONOUS));
         setup.zones = vec!["a"; 4];
         setup.automation.storm_budget = 1;
         let mut scene = Scene::steady(&setup);
@@ -53,7 +52,7 @@ fn a_failover_that_begins_in_a_storm_loses_nothing() {
 
 #[test]
 fn a_lossy_failover_waits_a_heartbeat_and_two_ticks_for_a_storm() {
-    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
     scene.statuses.retain(|node, _| *node == 2);
     scene.run(1_020);
     scene.answer(0);
@@ -333,11 +332,10 @@ fn goes_on_without_n3(setup: &Setup, in_sync: &[u64], syncing: &[u64]) -> bool {
 
 #[test]
 fn a_late_answer_is_awaited_only_from_a_replica_in_sync_and_only_if_writes_would_be_lost() {
-    let available = Setup::new(1, LossPolicy::Available);
+    let available = Setup::new(1, Mode::ASYNCHRONOUS);
     assert!(!goes_on_without_n3(&available, &[1, 2, 3], &[]));
     assert!(goes_on_without_n3(&available, &[1, 2], &[3]));
-    let mut two_acks = policy(LossPolicy::Never);
-    two_acks.write_acks = 2;
+    let two_acks = policy(Mode::Strict { acks: 2 });
     assert!(goes_on_without_n3(
         &Setup::of(1, 3, two_acks),
         &[1, 2, 3],
@@ -347,7 +345,7 @@ fn a_late_answer_is_awaited_only_from_a_replica_in_sync_and_only_if_writes_would
 
 #[test]
 fn the_time_of_a_loss_is_bounded_by_the_position_of_the_successor() {
-    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
     scene.statuses.get_mut(&3).unwrap().report.position = super::controller::position(10);
     scene.says(1, exited());
     scene.answer(0);
