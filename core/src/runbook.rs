@@ -51,8 +51,6 @@ codes! {
     ReplicasMissing = "replicas-missing",
     CopiesRestarted = "copies-restarted",
     ReplicasUnusable = "replicas-unusable",
-    ReplicasDiverged = "replicas-diverged",
-    NoReplicaInSync = "no-replica-in-sync",
     PrimaryWroteAlone = "primary-wrote-alone",
     NoWriteAcks = "no-write-acks",
     BestReplicaUnfit = "best-replica-unfit",
@@ -310,10 +308,9 @@ pub(crate) fn of_gap(gap: &ProofGap) -> RunbookCode {
         }
         ProofGap::NotAllBack { .. } => RunbookCode::ReplicasMissing,
         ProofGap::Restarted { .. } | ProofGap::ReturnedEmpty { .. } => RunbookCode::CopiesRestarted,
-        ProofGap::NotComparable { .. } => RunbookCode::ReplicasDiverged,
+        ProofGap::NotComparable { .. } => RunbookCode::ReplicasUnusable,
         ProofGap::PrimaryWroteAlone => RunbookCode::PrimaryWroteAlone,
-        ProofGap::NoWriteAcks => RunbookCode::NoWriteAcks,
-        ProofGap::OnlyPrimaryInSync => RunbookCode::NoReplicaInSync,
+        ProofGap::NoWriteAcks | ProofGap::OnlyPrimaryInSync => RunbookCode::NoWriteAcks,
         ProofGap::AheadButUnfit { .. } => RunbookCode::BestReplicaUnfit,
     }
 }
