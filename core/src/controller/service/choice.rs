@@ -3,7 +3,11 @@
 use super::{View, candidates, flapping, observed::Observed};
 use crate::decision::{Blocker, ProofGap};
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
-use crate::{Ground, Health, NodeId, Permission, limits::CONSIDERED_MAX};
+use crate::{Ground, Health, Millis, NodeId, Permission, limits::CONSIDERED_MAX};
+
+/// How long a store may take to start after a crash. A database that replays its log does not
+/// answer meanwhile, so its agent may take it for exited.
+const CRASH_RECOVERY: Millis = Millis(300_000);
 
 /// Falls back on an [interim primary](super::replicas) if only that keeps the service from being
 /// blocked.
@@ -66,8 +70,7 @@ fn choose_old_primary(input: FailoverInput<'_>) -> Result<FailoverDecision, Bloc
 ///
 /// After a power cut, the machines come back one by one, and the first may have the oldest data. So
 /// a successor that has restarted or was not in sync gets the mode's permission only after the
-/// members in sync have answered. It waits while they load their data, and otherwise for the
-/// agent's grace.
+/// members in sync have answered. It waits longer for a store that is starting than for a machine.
 pub(super) fn choose_after_failure(
     view: &View<'_>,
     observed: &Observed,
@@ -85,10 +88,14 @@ pub(super) fn choose_after_failure(
         .heard(best)
         .and_then(|known| known.running_since(view.name));
     let since = started.max(observed.failed_since).unwrap_or(view.now);
-    let is_early = view.now.since(since) < view.ctx.automation().agent_grace;
+    let patience = |node: NodeId| match view.status(node) {
+        Some(status) if !status.has_process() || status.report.health == Health::Starting => {
+            CRASH_RECOVERY
+        }
+        Some(_) | None => view.ctx.automation().agent_grace,
+    };
     let is_awaited = |node: &NodeId| {
-        let health = view.status(*node).map(|status| status.report.health);
-        *node != best && !are_back.contains(node) && (is_early || health == Some(Health::Starting))
+        *node != best && !are_back.contains(node) && view.now.since(since) < patience(*node)
     };
     let awaited = in_sync.iter().copied().filter(is_awaited);
     let awaited = view.names(awaited.take(CONSIDERED_MAX));

@@ -2,7 +2,7 @@
 //! data.
 
 use super::{Candidate, FailoverInput};
-use crate::{Epoch, HistoryId, Position, TestWrite, decision::Unusable};
+use crate::{Comparison, Epoch, HistoryId, Position, TestWrite, decision::Unusable};
 use std::cmp::Reverse;
 
 /// A candidate that has answered.
@@ -61,10 +61,12 @@ enum SyncStatus {
     InSync,
     /// A replica that is in the old primary's history, but has not caught up.
     Following,
+    /// A replica that is in sync, but lacks writes that the old primary has reported.
+    Behind,
     /// The old primary itself, after a restart.
     Primary,
-    /// A replica that is in sync, and has kept running, or whose position shows how much of the old
-    /// primary's writes it has.
+    /// A replica that is in sync, and is not known to lack anything. It has kept running, or its
+    /// position compares with the old primary's.
     Measured,
 }
 
@@ -175,7 +177,10 @@ fn standing(input: &FailoverInput<'_>, candidate: &Candidate, position: &Positio
         position.history().is_some() && position.history() == input.primary.history();
     let has_older_writes = unusable(input, candidate, position).is_none()
         || position.shared_with(&input.primary).is_some();
-    if is_in_sync && has_older_writes {
+    let is_behind = position.compare(&input.primary) == Comparison::Behind;
+    if is_in_sync && has_older_writes && is_behind {
+        SyncStatus::Behind
+    } else if is_in_sync && has_older_writes {
         SyncStatus::Measured
     } else if input.is_old_primary(node) {
         SyncStatus::Primary

@@ -5,6 +5,7 @@ use super::{FailoverInput, answers::Answer};
 use crate::decision::{Missing, PassedOver, ProofGap, Unusable};
 use crate::status::count;
 use crate::{Comparison, NodeId, Position};
+use std::collections::BTreeSet;
 
 /// The answer of the old primary, if its store runs again.
 pub(super) fn old_primary<'a>(
@@ -14,7 +15,7 @@ pub(super) fn old_primary<'a>(
     let own = answers
         .iter()
         .find(|answer| input.is_old_primary(answer.candidate.node));
-    own.filter(|own| own.candidate.is_back())
+    own.filter(|own| own.candidate.is_running())
 }
 
 /// Whether the old primary still has every write that it had taken.
@@ -50,6 +51,19 @@ pub(super) fn has_kept_all(
         && !has_later_data
 }
 
+/// The instances that must be back before one of them is the best survivor.
+///
+/// These are the members, unless fewer replicas are in sync than a write needs. That is so just
+/// after a failover, and the other copies of the acknowledged writes are then on former members.
+fn awaited(input: &FailoverInput<'_>) -> BTreeSet<NodeId> {
+    let assignment = input.assignment;
+    let mut awaited = &assignment.in_sync | &assignment.syncing;
+    if count(assignment.in_sync.iter()) <= assignment.acks {
+        awaited.extend(input.candidates.iter().map(|candidate| candidate.node));
+    }
+    awaited
+}
+
 /// Why `best`, which has the most data among those that may take over, is not the best survivor.
 /// None if it is.
 pub(super) fn obstacle(
@@ -62,11 +76,11 @@ pub(super) fn obstacle(
         return Some(ProofGap::PrimaryWroteAlone);
     }
     let candidate = |node: NodeId| input.candidates.iter().find(|other| other.node == node);
-    let members = || assignment.in_sync.union(&assignment.syncing).copied();
-    if !members().all(|node| candidate(node).is_some_and(super::Candidate::is_back)) {
-        let away = members()
-            .filter_map(candidate)
-            .filter(|other| !other.is_back());
+    let awaited = awaited(input);
+    let is_back = |node: &NodeId| candidate(*node).is_some_and(super::Candidate::is_back);
+    if !awaited.iter().all(is_back) {
+        let away = awaited.into_iter().filter(|node| !is_back(node));
+        let away = away.filter_map(candidate);
         let missing = away.map(|other| Missing {
             node: other.name.clone(),
             why: match other.is_running() {

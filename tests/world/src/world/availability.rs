@@ -161,10 +161,11 @@ impl World {
     /// best survivor. Returns what may still keep that one from serving.
     fn after_restart_of_all(&self, primary: u64, usable: &[u64]) -> Option<Option<Excuse>> {
         let assignment = self.assignment();
-        let mut members = assignment
-            .acknowledgers()
-            .map(|node| node.0)
-            .chain([primary]);
+        // With too few replicas in sync, former members have the other copies of the writes.
+        let awaits_all = assignment.in_sync.len() <= assignment.acks as usize;
+        let mut members = self
+            .node_ids()
+            .filter(|node| awaits_all || assignment.is_member(NodeId(*node)));
         let has_position = |node: u64| self.store(node).position(self.now) != Position::Unknown;
         if self.store(primary).writable
             || !members.all(|node| usable.contains(&node) && has_position(node))
