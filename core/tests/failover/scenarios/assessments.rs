@@ -5,9 +5,9 @@
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
-    Command, Completeness, ControlLoss, Endpoint, Epoch, Health, Lifecycle, Mode, Millis,
-    NodeId, NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, ServiceKind, Unfit,
-    Unmanaged, agent::AgentInput, controller::Blocker,
+    Command, Completeness, ControlLoss, Endpoint, Epoch, Health, Lifecycle, Millis, Mode, NodeId,
+    NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, ServiceKind, Unfit, Unmanaged,
+    agent::AgentInput, controller::Blocker,
 };
 
 #[track_caller]
@@ -19,23 +19,19 @@ fn comes_to_say(world: &mut World, line: &str) {
 }
 
 #[test]
-fn a_restart_of_all_stores_is_critical_and_loss_is_the_last_advice() {
+fn a_restart_of_all_stores_is_critical_until_the_last_machine_is_back() {
     let mut world = world(300);
     world.power_off(3);
     world.restart_store(2);
     world.restart_store(1);
     comes_to_say(&mut world, "CRITICAL writes_fail");
     world.run(Millis(4_000));
-    let advice = |world: &World| world.blocked().expect("blocked").to_string();
-    for way in ["loss=available", "--accept-loss", "reseed"] {
-        assert!(!advice(&world).contains(way), "{}", advice(&world));
+    let advice = world.blocked().expect("blocked").to_string();
+    for way in ["mode=asynchronous", "--accept-loss"] {
+        assert!(!advice.contains(way), "{advice}");
     }
     world.power_on(3);
-    world.run_until(Millis(5_000), |world| {
-        world
-            .blocked()
-            .is_some_and(|blocker| blocker.to_string().contains("tenure service reseed"))
-    });
+    world.run_until(Millis(3_000), |world| world.moved_to(2));
 }
 
 #[test]
@@ -491,7 +487,7 @@ fn a_first_primary_must_be_healthy_and_not_the_empty_one() {
         attached: 0,
         follows: false,
         recorded_epoch: None,
-waits_for: 0,
+        waits_for: 0,
     });
     world.run(Millis(500));
     let mut start = |on| {
@@ -513,7 +509,7 @@ fn a_first_primary_waits_until_it_and_its_replicas_have_no_epochs_of_an_earlier_
                 attached: 0,
                 follows: false,
                 recorded_epoch: (has_epochs == Some(node)).then_some(tenure_core::Epoch(1)),
-waits_for: 0,
+                waits_for: 0,
             });
         }
         world.run(Millis(500));

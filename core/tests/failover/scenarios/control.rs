@@ -2,7 +2,7 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World};
-use tenure_core::{Automation, ControlLoss, Mode, Millis};
+use tenure_core::{Automation, ControlLoss, Millis, Mode};
 
 #[test]
 fn the_loss_of_the_leader_moves_nothing() {

@@ -6,8 +6,8 @@ use crate::fixture::node_name;
 use tenure_core::controller::BlockerKind;
 use tenure_core::decision::Blocker;
 use tenure_core::{
-    Cause, Completeness, Epoch, FenceProof, Health, InstanceRole, Mode, Millis, NodeId,
-    Phase, PrimaryPolicy, Severity,
+    Cause, Completeness, Epoch, FenceProof, Health, InstanceRole, Millis, Mode, NodeId, Phase,
+    PrimaryPolicy, Severity,
 };
 
 #[test]

@@ -4,8 +4,7 @@ use super::{begun, done, note, pin, world};
 use crate::failover::world::{Setup, World, policy, service};
 use tenure_core::decision::{Blocker, PassedOver};
 use tenure_core::{
-    Command, Epoch, Mode, Millis, NodeId, PinKind, PrimaryPolicy, Scope,
-    controller::BlockerKind,
+    Command, Epoch, Millis, Mode, NodeId, PinKind, PrimaryPolicy, Scope, controller::BlockerKind,
 };
 
 fn blocker_kind(world: &World) -> Option<BlockerKind> {
@@ -134,7 +133,7 @@ fn each_store_may_exit_once_and_then_waits_for_the_window_or_for_an_operator() {
     };
     for acknowledged in [true, false] {
         let mut world = begun(&Setup::of(28, 3, careful));
-        for node in [1, 2] {
+        for node in [1, 2, 3] {
             world.kill_store(node);
             world.run_until(Millis(100), |world| world.moved_to(node + 1));
             world.restart_store(node);
@@ -144,7 +143,7 @@ fn each_store_may_exit_once_and_then_waits_for_the_window_or_for_an_operator() {
         assert_eq!(world.primary(), 1);
         world.kill_store(1);
         world.run(Millis(5_000));
-        assert_eq!(world.epoch(), 3);
+        assert_eq!(world.epoch(), 4);
         let blocked = world.blocked().unwrap();
         assert_eq!(blocked.kind(), BlockerKind::AntiFlap, "{blocked}");
         assert!(
@@ -154,13 +153,13 @@ fn each_store_may_exit_once_and_then_waits_for_the_window_or_for_an_operator() {
         if acknowledged {
             world.must(Command::Acknowledge {
                 service: world.services[0].clone(),
-                epoch: Epoch(3),
+                epoch: Epoch(4),
             });
-            world.run_until(Millis(700), |world| world.moved_to(4));
+            world.run_until(Millis(700), |world| world.moved_to(5));
         } else {
             world.run(Millis(50_000));
-            assert_eq!(world.epoch(), 3);
-            world.run_until(Millis(6_000), |world| world.moved_to(4));
+            assert_eq!(world.epoch(), 4);
+            world.run_until(Millis(6_000), |world| world.moved_to(5));
         }
         done(world);
     }

@@ -4,7 +4,7 @@ use super::{done, note, pin, world};
 use crate::failover::world::World;
 use crate::fixture::node_name;
 use tenure_core::{
-    Cause, Command, Epoch, Health, Mode, Millis, NodeId, PinKind, PrimaryState, Scope,
+    Cause, Command, Epoch, Health, Millis, Mode, NodeId, PinKind, PrimaryState, Scope,
     controller::BlockerKind,
     decision::{Activity, Blocker, Fact, SwitchoverStep},
 };

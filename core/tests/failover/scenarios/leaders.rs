@@ -2,9 +2,7 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, World};
-use tenure_core::{
-    Automation, Cause, Command, ControlLoss, Mode, Millis, Outcome, RejectCode,
-};
+use tenure_core::{Automation, Cause, Command, ControlLoss, Millis, Mode, Outcome, RejectCode};
 
 fn fencing(seed: u64) -> Setup {
     let mut setup = Setup::new(seed, Mode::STRICT);

@@ -5,7 +5,7 @@ use crate::failover::world::{Place, Setup, World, policy, service};
 use crate::fixture::node_name;
 use tenure_core::decision::Fact;
 use tenure_core::{
-    Command, ControlLoss, Epoch, Mode, Millis, Policy, PrimaryPolicy, ServiceName, Severity,
+    Command, ControlLoss, Epoch, Millis, Mode, Policy, PrimaryPolicy, ServiceName, Severity,
 };
 
 const LONG: Millis = Millis(6_000);
@@ -126,7 +126,10 @@ fn the_lease_of_a_removed_service_is_remembered() {
         policy: Policy::Primary(slow),
     });
     let expected = world.state.services()[&name].modified;
-    world.must(Command::RemoveService { name: name.clone(), expected });
+    world.must(Command::RemoveService {
+        name: name.clone(),
+        expected,
+    });
     assert_eq!(world.assignment_of(&name).lease_limit.own, LONG);
 }
 

@@ -6,7 +6,7 @@ use crate::failover::{
     world::{Place, Setup, Stall, World},
 };
 use tenure_core::{
-    Command, Completeness, Mode, Millis, NodeId,
+    Command, Completeness, Millis, Mode, NodeId,
     controller::{Blocker, BlockerKind},
     decision::Evidence,
 };
@@ -45,7 +45,12 @@ fn the_policy_never_blocks_an_unproven_failover() {
 
 #[test]
 fn a_bound_is_kept_and_the_receipt_says_how_much() {
-    let mut world = behind(Mode::Asynchronous { max_loss: Some(1_000) }, 61);
+    let mut world = behind(
+        Mode::Asynchronous {
+            max_loss: Some(1_000),
+        },
+        61,
+    );
     world.run_until(Millis(3_000), |world| world.moved_to(2));
     assert_eq!(world.primary(), 3);
     let Completeness::Bounded { lacks } = world.receipt().account.completeness else {
@@ -73,7 +78,12 @@ fn a_failover_over_the_loss_bound_is_blocked() {
 #[test]
 fn a_new_leader_does_not_know_the_position_of_the_old_primary() {
     for (loss, moves) in [
-        (Mode::Asynchronous { max_loss: Some(1_000_000) }, false),
+        (
+            Mode::Asynchronous {
+                max_loss: Some(1_000_000),
+            },
+            false,
+        ),
         (Mode::ASYNCHRONOUS, true),
     ] {
         let mut world = behind(loss, 63);
@@ -110,7 +120,9 @@ fn the_bound_is_kept_although_every_replica_answers() {
 fn a_failover_is_proven_only_if_writes_have_waited_for_replicas() {
     for loss in [
         Mode::STRICT,
-        Mode::Asynchronous { max_loss: Some(1_000) },
+        Mode::Asynchronous {
+            max_loss: Some(1_000),
+        },
         Mode::ASYNCHRONOUS,
     ] {
         let mut world = both_behind(loss, 64);
@@ -328,7 +340,8 @@ fn a_stuck_primary_gets_some_time_before_a_stale_replica_replaces_it() {
     );
 
     let mut stays_stuck = world.clone();
-    stays_stuck.run_until(Millis(4_000), |world| world.moved_to(2));
+    // The grace begins when the primary counts as stuck, which takes 2 s.
+    stays_stuck.run_until(Millis(4_500), |world| world.moved_to(2));
 
     world.store_mut(1).jammed = false;
     world.heal();

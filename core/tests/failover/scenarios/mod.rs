@@ -23,7 +23,7 @@ mod years;
 
 use super::world::{Setup, World};
 use tenure_core::decision::{ProofGap, Unusable};
-use tenure_core::{Command, Mode, Millis, NodeId, NodeRef, Note, PinKind};
+use tenure_core::{Command, Millis, Mode, NodeId, NodeRef, Note, PinKind};
 
 /// Three nodes in three zones, in sync and under write load.
 fn world(seed: u64) -> World {

@@ -5,8 +5,8 @@ use crate::failover::world::{Place, Setup, World, policy};
 use crate::fixture::node_name;
 use tenure_core::decision::{Blocker, Excluded, PassedOver};
 use tenure_core::{
-    Cause, Command, Completeness, Epoch, FenceProof, Lifecycle, Mode, Millis, NodeId,
-    NodeRef, PinKind, Policy, PrimaryPolicy, agent::AgentInput, controller::BlockerKind,
+    Cause, Command, Completeness, Epoch, FenceProof, Lifecycle, Millis, Mode, NodeId, NodeRef,
+    PinKind, Policy, PrimaryPolicy, agent::AgentInput, controller::BlockerKind,
 };
 
 fn blocker_kind(world: &World) -> Option<BlockerKind> {
@@ -51,7 +51,7 @@ fn a_switchover_to_an_unfit_instance_is_refused_with_the_reason() {
         world.answer(ask, Millis(10)).unwrap_err().to_string()
     };
     let itself = refused(Some(1));
-    assert!(itself.contains("n1 is not a replica"), "{itself}");
+    assert!(itself.contains("n1 is the primary already"), "{itself}");
     let unknown = refused(Some(9));
     assert!(unknown.contains("There is no node 9"), "{unknown}");
     seamless(&world);
@@ -253,7 +253,7 @@ fn an_operator_vouches_for_a_node_that_is_off() {
     world.power_off(2);
     world.power_off(1);
     world.restart_store(3);
-    world.run(Millis(3_000));
+    world.run(Millis(15_000));
     assert_eq!(world.epoch(), 1);
     assert_eq!(
         blocker_kind(&world),

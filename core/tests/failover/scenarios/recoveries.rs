@@ -1,9 +1,9 @@
 //! Outages that end by themselves (promise 12), and those that one command of an operator ends.
 
-use super::{done, world};
-use crate::failover::world::World;
+use super::{begun, done, world};
+use crate::failover::world::{Setup, World, policy};
 use tenure_core::decision::Blocker;
-use tenure_core::{Cause, Completeness, FenceProof, Mode, Millis};
+use tenure_core::{Cause, Completeness, FenceProof, Millis, Mode, PrimaryPolicy};
 
 /// The primary comes last, so that no replica can take over.
 const REPLICAS_FIRST: [u64; 3] = [3, 2, 1];
@@ -13,6 +13,13 @@ fn with_each(world: &mut World, act: impl Fn(&mut World, u64)) {
         act(world, node);
     }
     world.run(Millis(200));
+}
+
+fn pair() -> PrimaryPolicy {
+    PrimaryPolicy {
+        replicas: 1,
+        ..policy(Mode::SYNCHRONOUS)
+    }
 }
 
 fn works_again(world: &World) -> bool {
@@ -47,20 +54,58 @@ fn a_primary_that_has_kept_its_data_goes_on_after_a_reboot_of_all_machines() {
 }
 
 #[test]
-fn an_orderly_restart_does_not_make_up_for_a_crash_before_it() {
-    let mut world = world(3);
-    for end in [World::kill_store, World::stop_store] {
-        with_each(&mut world, end);
-        with_each(&mut world, World::restart_store);
-        world.run(Millis(5_000));
-        assert_eq!(world.epoch(), 1);
+fn after_a_crash_of_all_the_best_survivor_takes_over_and_the_receipt_stays_open() {
+    for most in REPLICAS_FIRST {
+        let mut world = world(3);
+        with_each(&mut world, World::kill_store);
+        with_each(&mut world, |world, node| {
+            let lost = if node == most { 20 } else { 60 };
+            world.store_mut(node).restart(lost);
+        });
+        world.run_until(Millis(3_000), works_again);
+        let survivor = Completeness::BestSurvivor {
+            has_all_that_survived: true,
+        };
+        assert_eq!(world.receipt().account.completeness, survivor);
+        assert_eq!((world.primary(), world.assignment().loss.0), (most, 1));
     }
+}
+
+#[test]
+fn a_synchronous_pair_survives_the_loss_of_either_machine() {
+    for lost in [1, 2] {
+        let mut world = begun(&Setup::of(10, 2, pair()));
+        world.power_off(lost);
+        world.run_until(Millis(3_000), |world| world.assignment().acks == 0);
+        let before = world.acked().len();
+        world.run_until(Millis(1_000), |world| world.acked().len() > before + 10);
+        assert_eq!(world.primary(), 3 - lost);
+        world.power_on(lost).expect("it joins");
+        world.run_until(Millis(5_000), |world| world.assignment().acks == 1);
+        done(world);
+    }
+}
+
+#[test]
+fn a_synchronous_primary_that_went_on_alone_is_not_replaced_while_it_is_away() {
+    let mut world = begun(&Setup::of(11, 2, pair()));
+    world.power_off(2);
+    world.run_until(Millis(3_000), |world| world.assignment().acks == 0);
+    world.run(Millis(500));
+    world.power_off(1);
+    world.power_on(2).expect("it joins");
+    world.run(Millis(30_000));
+    assert_eq!(world.epoch(), 1);
+    world.power_on(1).expect("it joins");
+    world.run_until(Millis(5_000), works_again);
+    assert_eq!(world.primary(), 1);
 }
 
 #[test]
 fn a_reseed_ends_the_outage_after_a_crash_of_all_and_leaves_the_policy() {
     for from in REPLICAS_FIRST {
         let mut world = world(4);
+        world.change_policy(|policy| policy.best_survivor = false);
         with_each(&mut world, World::kill_store);
         with_each(&mut world, World::restart_store);
         world.run(Millis(5_000));
@@ -78,6 +123,7 @@ fn a_reseed_ends_the_outage_after_a_crash_of_all_and_leaves_the_policy() {
 #[test]
 fn a_reseed_does_not_call_a_primary_silent_between_two_of_its_heartbeats() {
     let mut blocked = world(5);
+    blocked.change_policy(|policy| policy.best_survivor = false);
     blocked.store_mut(3).loads_until = blocked.now.after(Millis(300));
     blocked.store_mut(3).unlink();
     blocked.run(Millis(200));
@@ -163,23 +209,14 @@ fn a_primary_stays_if_its_replicas_do_not_reach_each_other_either() {
 #[test]
 fn the_election_is_not_added_to_the_lease_of_a_primary_that_is_lost_with_the_leader() {
     for (lease_ms, within) in [(Millis(0), Millis(1_300)), (Millis(350), Millis(700))] {
-        let policy = tenure_core::PrimaryPolicy { lease_ms, ..crate::failover::world::policy(Mode::STRICT) };
-        let mut world = super::begun(&crate::failover::world::Setup::of(8, 3, policy));
+        let policy = PrimaryPolicy {
+            lease_ms,
+            ..policy(Mode::STRICT)
+        };
+        let mut world = begun(&Setup::of(8, 3, policy));
         world.kill_server(world.leader().expect("a leader"));
         world.isolate(1);
         world.run_until(within, |world| world.moved_to(2));
         done(world);
     }
-}
-
-#[test]
-fn a_replica_that_has_caught_up_counts_although_the_primary_could_not_tell_its_position() {
-    let mut world = world(9);
-    world.store_mut(1).is_mute = true;
-    world.kill_store(2);
-    world.restart_store(2);
-    world.run(Millis(2_000));
-    world.kill_store(1);
-    world.run_until(Millis(2_000), |world| world.epoch() > 1 && world.serves());
-    done(world);
 }

@@ -3,7 +3,7 @@
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World, service};
 use tenure_core::{
-    Command, Epoch, Era, Heartbeat, Mode, Millis, NodeId, PrimaryState, Problem, State,
+    Command, Epoch, Era, Heartbeat, Millis, Mode, NodeId, PrimaryState, Problem, State,
     controller::Blocker,
 };
 

@@ -9,8 +9,7 @@ use crate::fixture::node_name;
 use tenure_core::controller::BlockerKind;
 use tenure_core::store::FenceKind;
 use tenure_core::{
-    Cause, FenceProof, Incarnation, Mode, Millis, NodeId, PrimaryPolicy, Rejoin,
-    decision::Evidence,
+    Cause, FenceProof, Incarnation, Millis, Mode, NodeId, PrimaryPolicy, Rejoin, decision::Evidence,
 };
 
 /// The lease expired while no agent ran. So the new agent fences first.
@@ -92,8 +91,11 @@ fn a_machine_that_is_rebooted_at_once_is_replaced_at_once() {
 /// service is held.
 #[test]
 fn the_only_instance_serves_again_after_its_machine_was_rebooted() {
-    for (loss, serves) in [(Mode::ASYNCHRONOUS, true), (Mode::STRICT, false)] {
-        let policy = policy(loss);
+    for (best_survivor, serves) in [(true, true), (false, false)] {
+        let policy = PrimaryPolicy {
+            best_survivor,
+            ..policy(Mode::STRICT)
+        };
         let mut world = World::new(&Setup::of(94, 1, policy));
         world.run_until(Millis(3_000), |world| world.moved_to(1));
         world.power_off(1);
@@ -221,7 +223,7 @@ fn a_candidate_that_restarts_before_its_promotion_does_not_serve() {
 /// The only candidate restarts before its promotion. The leader holds the service until an operator
 /// decides.
 #[test]
-fn the_last_candidate_waits_for_an_operator_after_a_restart() {
+fn the_last_candidate_waits_for_the_former_members_after_a_restart() {
     let mut tried = 0;
     for seed in 140..150 {
         let mut world = world(seed);
@@ -240,8 +242,11 @@ fn the_last_candidate_waits_for_an_operator_after_a_restart() {
         world.net.weather.slow_log = (0, 0);
         world.run(Millis(5_000));
         assert!(!world.serves(), "{}", world.describe());
-        world.set_mode(Mode::ASYNCHRONOUS);
-        world.run_until(Millis(2_000), World::serves);
+        assert_eq!(world.epoch(), 2);
+        world.store_mut(1).restart(0);
+        world.power_on(3).expect("a leader");
+        world.run_until(Millis(5_000), World::is_whole);
+        done(world);
     }
     assert!(tried > 0);
 }

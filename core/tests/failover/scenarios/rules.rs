@@ -4,7 +4,7 @@
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, service};
 use tenure_core::controller::BlockerKind;
-use tenure_core::{Command, Health, Mode, Millis, NodeId, NodeRef, Policy, PrimaryPolicy};
+use tenure_core::{Command, Health, Millis, Mode, NodeId, NodeRef, Policy, PrimaryPolicy};
 
 fn require(world: &mut World, acks: u32) {
     world.set_mode(Mode::Strict { acks });
@@ -34,8 +34,8 @@ fn a_higher_number_of_acknowledgements_proves_nothing_about_earlier_writes() {
 fn a_higher_number_of_acknowledgements_counts_once_all_replicas_caught_up() {
     let mut world = world(61);
     require(&mut world, 2);
-    assert_eq!(world.assignment().in_sync.len(), 1);
-    world.run_until(Millis(2_000), World::is_whole);
+    assert_eq!(world.assignment().acks, 1);
+    world.run_until(Millis(2_000), |world| world.assignment().acks == 2);
     world.run(Millis(300));
     world.kill_store(1);
     world.kill_store(2);

@@ -2,9 +2,7 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, Stall, World};
-use tenure_core::{
-    Command, Mode, Millis, NodeId, PrimaryPolicy, Severity, controller::Blocker,
-};
+use tenure_core::{Command, Millis, Mode, NodeId, PrimaryPolicy, Severity, controller::Blocker};
 
 /// Stalls that last longer than any timeout of the leader.
 fn stalls() -> [Stall; 3] {

@@ -2,7 +2,7 @@
 
 use super::begun;
 use crate::failover::world::{Setup, World, policy, service};
-use tenure_core::{Command, Mode, Millis, Policy, ServiceName, controller::BlockerKind};
+use tenure_core::{Command, Millis, Mode, Policy, ServiceName, controller::BlockerKind};
 
 /// Four nodes in one zone and two in another.
 fn zones(seed: u64) -> Setup {

@@ -3,7 +3,7 @@
 use super::begun;
 use crate::failover::world::{Setup, World, policy};
 use tenure_core::{
-    Automation, Command, Mode, Millis, NodeId, Note, PinKind, Policy, Problem, Scope, balance,
+    Automation, Command, Millis, Mode, NodeId, Note, PinKind, Policy, Problem, Scope, balance,
 };
 
 const AWAY_MAX: Millis = Millis(20_000);
