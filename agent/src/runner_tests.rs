@@ -119,7 +119,6 @@ fn a_restarted_agent_keeps_the_saved_lease() {
             writes_in: Some(Epoch(3)),
             wrote_in: Some(Epoch(3)),
             run: 1,
-            data_intact: true,
             leased_until: clock::now().after(Millis(60_000)),
             ..PersistentService::default()
         };

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tenure_agent::driver::{BUILT_IN, Driver, InstanceAt, parse};
 use tenure_client::store::{
-    AckSettings, Aspect, FenceKind, Goal, Observed, PrimaryGoal, Proof, StoreError, StoreRequest,
+    Acks, Aspect, FenceKind, Goal, Observed, PrimaryGoal, Proof, StoreError, StoreRequest,
 };
 use tenure_core::copies::{Checksum, ItemName};
 use tenure_core::{
@@ -118,10 +118,7 @@ const MEASURE: StoreRequest = StoreRequest::Reach {
 fn primary(aspect: Aspect, pause: Option<Millis>) -> StoreRequest {
     let goal = Goal::Primary(PrimaryGoal {
         epoch: Epoch(7),
-        acks: AckSettings {
-            write_acks: 1,
-            strict: true,
-        },
+        acks: Acks::WaitFor(1),
         members: BTreeMap::from([(NodeId(2), endpoint()), (NodeId(3), endpoint())]),
         pause,
     });

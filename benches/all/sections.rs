@@ -48,7 +48,7 @@ const fn line(metric: &'static str, heading: &'static str) -> Line {
 }
 
 const TENURE: Column = column(Side::Tenure, "tenure-tls", "Tenure");
-const OBJECTIVE: Column = column(Side::Tenure, "tenure-350", "Tenure, outage=350ms");
+const SHORT_LEASE: Column = column(Side::Tenure, "tenure-300", "Tenure, lease=300ms");
 const SENTINEL: Column = column(Side::Peer, "sentinel-500", "Sentinel");
 
 const FAULTS: &[Line] = &[
@@ -88,11 +88,11 @@ const REDIS: Section = Section {
         "redis",
         &[
             TENURE,
-            OBJECTIVE,
+            SHORT_LEASE,
             SENTINEL,
             column(Side::Peer, "valkey-300", "Valkey Cluster"),
         ],
-        "--rounds 5 --only switchover,kill,stop,cut --tls --skip tenure --outage-ms 350 --sentinel-down-after 500",
+        "--rounds 5 --only switchover,kill,stop,cut --tls --skip tenure --lease-ms 300 --sentinel-down-after 500",
     )
 };
 
@@ -210,8 +210,8 @@ pub const SECTIONS: [Section; 10] = [
     ),
     failover(
         "redis-zones",
-        &[TENURE, OBJECTIVE, SENTINEL],
-        "--round-trip-ms 2 --rounds 3 --only switchover,kill,stop,cut --tls --skip tenure,valkey --outage-ms 350 \
+        &[TENURE, SHORT_LEASE, SENTINEL],
+        "--round-trip-ms 2 --rounds 3 --only switchover,kill,stop,cut --tls --skip tenure,valkey --lease-ms 300 \
          --sentinel-down-after 500",
     ),
     failover(

@@ -47,7 +47,7 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
                 options.sentinel_deployments.min(options.rounds),
             ),
             Setup::Valkey { .. } => continue,
-            Setup::Tenure | Setup::Secure { .. } | Setup::Objective { .. } => {
+            Setup::Tenure | Setup::Secure { .. } | Setup::Lease { .. } => {
                 (tenure::describe(options)?, 1)
             }
         };
@@ -146,7 +146,7 @@ async fn deployment(
             .await
         }
         Setup::Valkey { .. } => Err(Error::Refused("a cluster has no Sentinel".to_owned())),
-        Setup::Tenure | Setup::Secure { .. } | Setup::Objective { .. } => {
+        Setup::Tenure | Setup::Secure { .. } | Setup::Lease { .. } => {
             rounds(
                 Tenure::<Redis>::start(context, &launcher, Access::Open).await?,
                 &launcher,

@@ -16,7 +16,7 @@ pub struct Options {
     #[arg(long, value_enum, default_value_t = StoreKind::Redis)]
     pub store: StoreKind,
     /// Measure redis-py, ioredis, node-redis and redis-rs in their Sentinel mode.
-    #[arg(long, conflicts_with_all = ["store", "json", "outage_ms", "tls", "anonymous_clients"])]
+    #[arg(long, conflicts_with_all = ["store", "json", "lease_ms", "tls", "anonymous_clients"])]
     pub clients: bool,
     /// With --clients: share the rounds of each fault among this many deployments, because
     /// Sentinel's rounds are slow.
@@ -50,10 +50,9 @@ pub struct Options {
     /// 100 ms.
     #[arg(long, value_delimiter = ',', value_name = "MS", default_values_t = [300])]
     pub valkey_node_timeout: Vec<u64>,
-    /// Also measure Tenure with this outage objective. Each fault waits until the leader has fitted
-    /// the leases.
+    /// Also measure Tenure with this lease for the service.
     #[arg(long, value_name = "MS")]
-    pub outage_ms: Option<u64>,
+    pub lease_ms: Option<u64>,
     /// With the fault `stop`, also freeze the leader of the servers, as if it shared the primary's
     /// machine.
     #[arg(long)]
@@ -122,7 +121,7 @@ pub enum StoreKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setup {
     Secure { anonymous_clients: usize },
-    Objective { outage_ms: u64 },
+    Lease { lease_ms: u64 },
     Sentinel { down_after: u64 },
     Valkey { node_timeout: u64 },
     Tenure,
@@ -134,7 +133,7 @@ impl Setup {
         match self {
             Self::Sentinel { down_after } => format!("sentinel-{down_after}"),
             Self::Valkey { node_timeout } => format!("valkey-{node_timeout}"),
-            Self::Objective { outage_ms } => format!("tenure-{outage_ms}"),
+            Self::Lease { lease_ms } => format!("tenure-{lease_ms}"),
             Self::Tenure => "tenure".to_owned(),
             Self::Secure {
                 anonymous_clients: 0,
@@ -249,10 +248,7 @@ impl Options {
             .into_iter()
             .chain(self.anonymous_clients);
         setups.extend(floods.map(|anonymous_clients| Setup::Secure { anonymous_clients }));
-        setups.extend(
-            self.outage_ms
-                .map(|outage_ms| Setup::Objective { outage_ms }),
-        );
+        setups.extend(self.lease_ms.map(|lease_ms| Setup::Lease { lease_ms }));
         setups
     }
 

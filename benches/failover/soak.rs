@@ -21,14 +21,10 @@ const PACE: Duration = Duration::from_millis(10);
 pub async fn run<S: Measured>(context: &Context<'_>, minutes: u32) -> Result<(), Error> {
     let (_data, launcher) = context.launcher()?;
     let stack = Tenure::<S>::start(context, &launcher, Access::Open).await?;
-    if let Some(outage_ms) = context.options.outage_ms {
-        stack.set_objective(outage_ms).await?;
+    if let Some(lease_ms) = context.options.lease_ms {
+        stack.set_lease(lease_ms).await?;
     }
     let say = |line: String| drop(writeln!(std::io::stdout(), "{line}"));
-    say(format!(
-        "before the load: {}",
-        stack.remark().await.unwrap_or_default()
-    ));
     let (epoch, term) = stack.epoch_and_term().await?;
     let writers = Writers::start(
         S::write(context.options),
@@ -49,13 +45,12 @@ pub async fn run<S: Measured>(context: &Context<'_>, minutes: u32) -> Result<(),
         failovers = epoch_now - epoch;
         say(format!(
             "{minute} min with {} busy cores: {failovers} false failovers, {} new terms, {} writes, {} refused, \
-             longest gap {:.0} ms; {}",
+             longest gap {:.0} ms",
             busy.len(),
             term_now.saturating_sub(term),
             trace.acks.len(),
             trace.refused.len(),
             trace.longest_gap_ms(began, now),
-            stack.remark().await.unwrap_or_default()
         ));
     }
     if failovers > 0 {

@@ -54,12 +54,6 @@ pub trait Stack: Sized {
         Ok(None)
     }
 
-    /// Waits until the system has chosen its settings. Returns what a reader of the figures must
-    /// know about them.
-    async fn remark(&self) -> Option<String> {
-        None
-    }
-
     /// Stops all processes.
     async fn stop(self) -> Result<(), Error>;
 }

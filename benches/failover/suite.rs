@@ -48,9 +48,9 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
                     let stack = Valkey::start(context, &launcher, node_timeout).await?;
                     turn.run(stack, &mut report).await?;
                 }
-                Setup::Objective { outage_ms } => {
+                Setup::Lease { lease_ms } => {
                     let stack = Tenure::<S>::start(context, &launcher, Access::Secure).await?;
-                    stack.set_objective(outage_ms).await?;
+                    stack.set_lease(lease_ms).await?;
                     turn.run(stack, &mut report).await?;
                 }
                 Setup::Tenure => {
@@ -88,8 +88,8 @@ fn conditions<S: Measured>(context: &Context<'_>) -> Result<Conditions, Error> {
                 programs.push(&options.valkey_server);
                 valkey::describe(options, node_timeout)?
             }
-            Setup::Objective { outage_ms } => format!(
-                "{}; mutual TLS; an outage objective of {outage_ms} ms shortens lease and heartbeat",
+            Setup::Lease { lease_ms } => format!(
+                "{}; mutual TLS; the service has a lease of {lease_ms} ms",
                 tenure::describe(options)?
             ),
             Setup::Tenure => tenure::describe(options)?,
@@ -147,9 +147,6 @@ impl Turn<'_> {
                 continue;
             }
             self.progress(fault.name());
-            if let Some(remark) = stack.remark().await {
-                report.note(format!("{system}: before {fault}: {remark}"));
-            }
             let label = format!("{}{at}-{fault}", T::KEY_PREFIX);
             let term = stack.term().await;
             let observed = match faults::measure(self.context, &mut stack, fault, &label).await {

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use tenure_benches::run::version_of;
 use tenure_client::Consistency;
-use tenure_core::decision::{Fact, LeaseLimit};
 use tenure_core::{Command, Millis, Note, Policy, Receipt};
 use testkit::Error;
 use testkit::cluster::{self, Access, Cluster};
@@ -25,7 +24,7 @@ pub fn describe(options: &Options) -> Result<String, Error> {
     let version = version_of(&options.tenure)?;
     Ok(format!(
         "{version}; {SERVERS} servers and {NODES} agents with default settings (heartbeat 100 ms, lease 1 s, \
-         control_loss pledge); loss never, write_acks 1, no anti-flap window"
+         control_loss pledge); mode strict, no anti-flap window"
     ))
 }
 
@@ -72,9 +71,9 @@ impl<S: Measured> Tenure<S> {
         Ok(stack)
     }
 
-    pub async fn set_objective(&self, outage_ms: u64) -> Result<(), Error> {
-        let set = async || self.aim_at(Millis(outage_ms)).await;
-        SETTLE.until("the objective", set).await
+    pub async fn set_lease(&self, lease_ms: u64) -> Result<(), Error> {
+        let set = async || self.try_set_lease(Millis(lease_ms)).await;
+        SETTLE.until("the lease", set).await
     }
 
     /// Every address at which a server or an agent listens.
@@ -82,12 +81,12 @@ impl<S: Measured> Tenure<S> {
         self.deployment.cluster.ports()
     }
 
-    async fn aim_at(&self, outage: Millis) -> Result<(), String> {
+    async fn try_set_lease(&self, lease: Millis) -> Result<(), String> {
         let (client, name) = (&self.deployment.client, self.deployment.service());
         let service = operator::resolve(client, &name).await?.service;
         let (expected, mut policy) = (service.modified, service.policy);
         if let Policy::Primary(policy) = &mut policy {
-            policy.outage_ms = outage;
+            policy.lease_ms = lease;
         }
         let update = Command::UpdateService {
             name,
@@ -100,34 +99,6 @@ impl<S: Measured> Tenure<S> {
             .await
             .map(drop)
             .map_err(|error| error.to_string())
-    }
-
-    /// What the leader says about the objective. Fails while the leader measures a node, or a
-    /// longer lease still runs.
-    async fn objective(&self) -> Result<Option<String>, String> {
-        let explained = self
-            .deployment
-            .client
-            .admin()
-            .explain(&self.deployment.service())
-            .await;
-        let facts = explained.map_err(|error| error.to_string())?.1.facts;
-        let (mut outcome, mut leases) = (None, Vec::new());
-        if Fact::lease_is_shrinking(&facts) {
-            return Err("a longer lease still runs".to_owned());
-        }
-        for fact in facts {
-            if let Fact::Objective { met, .. } = fact {
-                outcome = Some(if met { "met" } else { "NOT met" });
-            } else if let Fact::Lease { lease, limit, .. } = fact {
-                if matches!(limit, LeaseLimit::Measuring { .. }) {
-                    return Err(format!("{limit:?}"));
-                }
-                leases.push(format!("lease {lease}, limit {limit:?}"));
-            }
-        }
-        leases.dedup();
-        Ok(outcome.map(|outcome| format!("objective {outcome}: {}", leases.join("; "))))
     }
 
     /// The epoch of the service, and the term of the servers.
@@ -205,13 +176,6 @@ impl<S: Measured> Stack for Tenure<S> {
 
     async fn receipt(&self) -> Result<Option<Receipt>, Error> {
         self.deployment.latest_receipt().await.map(Some)
-    }
-
-    async fn remark(&self) -> Option<String> {
-        let fitted = SETTLE
-            .every_ms(100)
-            .until("fitted leases", async || self.objective().await);
-        fitted.await.unwrap_or_else(|error| Some(error.to_string()))
     }
 
     async fn stop(self) -> Result<(), Error> {

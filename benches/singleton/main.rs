@@ -35,9 +35,9 @@ struct Options {
     /// Faults of each kind, for each system
     #[arg(long, default_value_t = 5)]
     rounds: u64,
-    /// The outage objective of Tenure's service
-    #[arg(long, default_value_t = 350)]
-    outage_ms: u64,
+    /// The lease of Tenure's service
+    #[arg(long, default_value_t = 300)]
+    lease_ms: u64,
     /// Write the conditions and every sample to this file
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -102,7 +102,7 @@ async fn bench(options: &Options, data: &Path) -> Result<(), Error> {
     let (_etcd, endpoints) = start_etcd(&launcher, &network)?;
     let servers = cluster.endpoints().join(",");
     let policy = Policy::Primary(PrimaryPolicy {
-        outage_ms: Millis(options.outage_ms),
+        lease_ms: Millis(options.lease_ms),
         ..PrimaryPolicy::stateless()
     });
     operator::add_service(
@@ -128,10 +128,7 @@ async fn bench(options: &Options, data: &Path) -> Result<(), Error> {
             "etcdctl --endpoints {endpoints} lock --ttl 1 cron --"
         ))
     };
-    let method = vec![format!(
-        "Tenure's service has outage={}ms",
-        options.outage_ms
-    )];
+    let method = vec![format!("Tenure's service has lease={}ms", options.lease_ms)];
     let mut report = Report::new(Conditions::look(
         data,
         &[&options.tenure, "etcd".as_ref()],

@@ -95,8 +95,8 @@ pub use {
 /// [`Client::admin`].
 pub mod records {
     pub use tenure_core::{
-        Assignment, Command, CopiesPolicy, Done, Event, Filter, Instance, Key, Mode,
-        NodeRecord, NodeRef, PeersPolicy, Policy, PrimaryPolicy, Receipt, Record, RecordKind,
-        Reject, RejectCode, Service, decision::Blocker,
+        Assignment, Command, CopiesPolicy, Done, Event, Filter, Instance, Key, Mode, NodeRecord,
+        NodeRef, PeersPolicy, Policy, PrimaryPolicy, Receipt, Record, RecordKind, Reject,
+        RejectCode, Service, decision::Blocker,
     };
 }

@@ -154,7 +154,7 @@ mod tests {
     fn a_hold_carries_its_number_and_sentence() {
         let why = "The switchover was cancelled, because another entry in the servers' log has overtaken it. \
                    Run `tenure status` to see who is primary now.";
-        let sent = blocked(&Blocker::SwitchoverOvertaken);
+        let sent = blocked(&Blocker::Overtaken);
         assert_eq!(sent.detail, why);
         let status = status(Code::FailedPrecondition, sent.clone());
         let message = refusal(&status);

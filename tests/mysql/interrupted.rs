@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use tenure_agent::driver::InstanceAt;
 use tenure_client::store::Reconciler;
-use tenure_core::store::{AckSettings, Aspect, Goal, PrimaryGoal, Proof, StoreRequest};
+use tenure_core::store::{Acks, Aspect, Goal, PrimaryGoal, Proof, StoreRequest};
 use tenure_core::{Endpoint, Epoch, Millis, NodeId, Rejoin};
 use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::dialect::Dialect;
@@ -39,10 +39,7 @@ impl Deployment {
         let replicas = ALL.into_iter().filter(|node| *node != primary);
         PrimaryGoal {
             epoch,
-            acks: AckSettings {
-                write_acks: 1,
-                strict: true,
-            },
+            acks: Acks::WaitFor(1),
             members: replicas
                 .map(|node| (NodeId(node), self.endpoint(node)))
                 .collect(),

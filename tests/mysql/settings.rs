@@ -1,6 +1,6 @@
 //! The policy of a running service changes. Its primary follows the new policy.
 
-use tenure_core::LossPolicy;
+use tenure_core::Mode;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::dialect::Dialect;
 
@@ -28,7 +28,7 @@ impl Deployment {
 async fn a_serving_primary_switches_to_a_policy_of_no_loss() {
     let mut deployment = Deployment::empty(Plan::default()).await;
     deployment
-        .policy(|policy| policy.loss = LossPolicy::Available)
+        .policy(|policy| policy.mode = Mode::ASYNCHRONOUS)
         .await;
     deployment.serving().await;
     let load = deployment.busy().await;
@@ -38,9 +38,7 @@ async fn a_serving_primary_switches_to_a_policy_of_no_loss() {
         "the policy requires no wait yet"
     );
     let before = Moment::now();
-    deployment
-        .policy(|policy| policy.loss = LossPolicy::Never)
-        .await;
+    deployment.policy(|policy| policy.mode = Mode::STRICT).await;
     deployment
         .until("its commits wait for replicas", || async {
             deployment.waits(primary).await.then_some(())
@@ -64,7 +62,9 @@ pub async fn a_primary_that_lacks_one_acknowledgement_keeps_its_role(dialect: Di
     let lost: &[u64] = match dialect {
         Dialect::MariaDb => &[2, 3],
         Dialect::MySql => {
-            deployment.policy(|policy| policy.write_acks = 2).await;
+            deployment
+                .policy(|policy| policy.mode = Mode::Strict { acks: 2 })
+                .await;
             let count = "SELECT @@rpl_semi_sync_source_wait_for_replica_count";
             deployment.shows(1, count, "2").await;
             deployment.whole().await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use redis::Value;
-use tenure_core::{ControlLoss, LossPolicy, Millis};
+use tenure_core::{ControlLoss, Millis, Mode};
 
 use super::deployment::Load;
 use super::deployment::{Deployment, eventually};
@@ -103,7 +103,7 @@ async fn the_successor_fences_a_primary_whose_agent_is_gone() {
         .decide_by(|automation| automation.agent_grace = Millis(2_000))
         .await;
     deployment
-        .policy(|policy| policy.loss = LossPolicy::Available)
+        .policy(|policy| policy.mode = Mode::ASYNCHRONOUS)
         .await;
     let (primary, epoch) = deployment.primary().await;
     let port = deployment.port(primary);

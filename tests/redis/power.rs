@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use tenure_client::FailoverOptions;
 use tenure_client::ops::{End, Scoped};
 use tenure_core::controller::BlockerKind;
-use tenure_core::{Completeness, Epoch, LossPolicy, Note, Rejoin};
+use tenure_core::{Completeness, Epoch, Mode, Note, Rejoin};
 use testkit::redis::link::Info;
 use testkit::store::Store as _;
 
@@ -77,7 +77,7 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
         "nobody was promoted"
     );
     deployment
-        .policy(|policy| policy.loss = LossPolicy::Available)
+        .policy(|policy| policy.mode = Mode::ASYNCHRONOUS)
         .await;
     load.acknowledged(200).await;
     println!("{:?}, epoch {epoch} before", deployment.primary().await);
@@ -86,9 +86,7 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
         primary,
         "the old primary has the most data"
     );
-    deployment
-        .policy(|policy| policy.loss = LossPolicy::Never)
-        .await;
+    deployment.policy(|policy| policy.mode = Mode::STRICT).await;
     deployment.whole().await;
     deployment.nothing_lost(load).await;
     deployment.stop().await;
@@ -127,7 +125,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     let paused = ops.pause(&scope, End::Never, Note::default(), None);
     let paused = paused.await.expect("paused");
     deployment
-        .policy(|policy| policy.loss = LossPolicy::Available)
+        .policy(|policy| policy.mode = Mode::ASYNCHRONOUS)
         .await;
     let options = FailoverOptions::default()
         .with_to(Some(node(others[1])))
@@ -145,9 +143,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
         "the loss is counted"
     );
     load.acknowledged(200).await;
-    deployment
-        .policy(|policy| policy.loss = LossPolicy::Never)
-        .await;
+    deployment.policy(|policy| policy.mode = Mode::STRICT).await;
     deployment.start_store(primary);
     deployment.whole().await;
     let said = deployment.returned(next).await;

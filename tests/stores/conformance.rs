@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use tenure_agent::driver::{self, InstanceAt};
 use tenure_client::store::Reconciler;
 use tenure_core::store::{
-    AckSettings, Aspect, FenceKind, Goal, Observed, PrimaryGoal, Proof, StoreRequest,
+    Acks, Aspect, FenceKind, Goal, Observed, PrimaryGoal, Proof, StoreRequest,
 };
 use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, ServiceName};
 use testkit::deployment::config::STORES;
@@ -223,10 +223,7 @@ impl<S: Conforms> Trio<S> {
         };
         PrimaryGoal {
             epoch: self.epoch,
-            acks: AckSettings {
-                write_acks: 1,
-                strict: true,
-            },
+            acks: Acks::WaitFor(1),
             members: members.iter().map(member).collect(),
             pause: None,
         }

@@ -106,7 +106,7 @@ impl Slip {
             (Self::TooManyAcks, Policy::Primary(policy)) => {
                 let policy = Policy::Primary(PrimaryPolicy {
                     replicas: 11,
-                    write_acks: 11,
+                    mode: tenure_core::Mode::Strict { acks: 11 },
                     ..policy
                 });
                 Command::UpdateService {

@@ -42,7 +42,6 @@ fn shared(observations: &[(&str, Observation)], at: Moment) -> Arc<SharedState> 
         writes_in: Some(Epoch(4)),
         wrote_in: Some(Epoch(4)),
         run: 1,
-        data_intact: true,
         leased_until: clock::now().after(Millis(60_000)),
         ..PersistentService::default()
     };

@@ -221,8 +221,8 @@ mod tests {
     use std::sync::Arc;
 
     use tenure_core::{
-        Assignment, Endpoint, Epoch, Incarnation, Instance, LossPolicy, Member, NodeId, Note,
-        Policy, PrimaryPolicy, Record, Report, Revision, Service,
+        Assignment, Endpoint, Epoch, Incarnation, Instance, Member, NodeId, Note, Policy,
+        PrimaryPolicy, Record, Report, Revision, Service,
     };
 
     use super::*;
@@ -254,15 +254,10 @@ mod tests {
                 modified: first,
             }))
         };
-        let policy = PrimaryPolicy {
-            loss: LossPolicy::Never,
-            write_acks: 1,
-            ..PrimaryPolicy::default()
-        };
         let all = [
             Record::Service(Arc::new(Service {
                 name: service.clone(),
-                policy: Policy::Primary(policy),
+                policy: Policy::Primary(PrimaryPolicy::default()),
                 created: first,
                 modified: first,
             })),
@@ -273,6 +268,7 @@ mod tests {
                 }),
                 epoch: Epoch(1),
                 in_sync: [NodeId(1), NodeId(2)].into(),
+                acks: 1,
                 ..Assignment::vacant(service.clone(), first)
             })),
         ];

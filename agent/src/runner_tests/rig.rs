@@ -38,6 +38,7 @@ fn endpoint(node: NodeId) -> Endpoint {
 
 fn directive(epoch: Epoch, wanted: DesiredRole) -> Directive {
     Directive {
+        lease: None,
         successor: None,
         rebuild: None,
         membership_record: None,
@@ -55,8 +56,7 @@ fn directive(epoch: Epoch, wanted: DesiredRole) -> Directive {
 
 pub(super) fn primary(epoch: Epoch) -> Directive {
     let wanted = DesiredRole::Primary {
-        write_acks: 0,
-        strict: false,
+        acks: tenure_core::store::Acks::WaitFor(0),
         members: BTreeMap::new(),
         detached: BTreeSet::new(),
     };

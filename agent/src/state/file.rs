@@ -6,8 +6,8 @@
 //! the right one, because nothing that depends on a record happens before it is written.
 //!
 //! No save waits for a sync: the page cache outlives the process. After a reboot only epochs,
-//! identities of data, membership records, the high-water mark and the length of the longest pledge are
-//! still valid. So a new epoch, identity, membership record, era or longer pledge is synced,
+//! identities of data, membership records, the high-water mark and the length of the longest pledge
+//! are still valid. So a new epoch, identity, membership record, era or longer pledge is synced,
 //! beside the saves.
 
 use std::collections::BTreeSet;
@@ -206,21 +206,27 @@ fn latest(path: &Path, bytes: &[u8]) -> Result<Option<Record>, StateError> {
 mod tests {
     use super::*;
     use std::collections::BTreeMap;
-    use tenure_core::agent::{PersistentRules, PersistentService};
-    use tenure_core::{ControlLoss, Endpoint, Epoch, Millis, Moment, ServiceName};
+    use tenure_core::agent::{KnownData, PersistentRules, PersistentService};
+    use tenure_core::{
+        ControlLoss, DataId, Endpoint, Epoch, Incarnation, Millis, Moment, ServiceName,
+    };
 
     fn kept(epoch: u64, names: &[&str]) -> PersistentState {
         let service = PersistentService {
-            complete_run: 7,
+            data: Some(KnownData {
+                id: DataId(9),
+                run: 7,
+                incarnation: Incarnation(2),
+            }),
             epoch: Epoch(epoch),
             writes_in: Some(Epoch(epoch)),
             wrote_in: Some(Epoch(epoch)),
             run: epoch,
-            data_intact: true,
+            has_restarted: false,
             leased_until: Moment(epoch * 1_000),
             pledged_until: Moment(7),
             surveyed: Epoch(1),
-            ack_settings: None,
+            acks: None,
             leaseholder: None,
         };
         let services = names.iter();
@@ -271,23 +277,20 @@ mod tests {
         \"data_intact\":true,\"leased_until\":4000,\"pledged_until\":7,\"surveyed\":1}}";
 
     #[test]
-    fn the_ack_settings_of_a_promotion_are_kept_where_they_are_known() {
+    fn the_acks_of_a_promotion_are_kept_where_they_are_known() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
         let (mut file, _) = open(&directory, &["a"]);
         let mut known = kept_by_rules();
         for service in known.services.values_mut() {
-            service.ack_settings = Some(tenure_core::store::AckSettings {
-                write_acks: 2,
-                strict: true,
-            });
+            service.acks = Some(tenure_core::store::Acks::WaitFor(2));
         }
         file.write(&known).unwrap();
         assert_eq!(open(&directory, &["a"]).1, Some(known));
         let bytes = directory.read(FILE).unwrap().unwrap();
         let text = String::from_utf8_lossy(&bytes);
         assert!(
-            text.contains("\"surveyed\":1,\"ack_settings\":{\"write_acks\":2,\"strict\":true}}"),
+            text.contains("\"surveyed\":1,\"acks\":{\"wait_for\":2}}"),
             "{text}"
         );
     }
@@ -307,7 +310,10 @@ mod tests {
             "the first record goes into the second slot"
         );
         let end = place.iter().rposition(|byte| *byte != 0).unwrap();
-        let services = SERVICES.replace("\"leased_until", "\"complete_run\":7,\"leased_until");
+        let services = SERVICES.replace(
+            "\"data_intact\":true",
+            "\"has_restarted\":false,\"data\":{\"id\":9,\"run\":7,\"incarnation\":2}",
+        );
         let body = format!(
             "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{services},\
              \"pledgers\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\

@@ -4,9 +4,10 @@
 use std::fs;
 
 use proptest::prelude::*;
-use tenure_core::agent::{PersistentRules, PersistentService, PersistentState};
+use tenure_core::agent::{KnownData, PersistentRules, PersistentService, PersistentState};
+use tenure_core::store::Acks;
 use tenure_core::{
-    ControlLoss, Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, ServiceName,
+    ControlLoss, DataId, Endpoint, Epoch, Incarnation, Member, Millis, Moment, NodeId, ServiceName,
 };
 use tenure_garble::{fewer_cases, frugally, garbled};
 
@@ -27,34 +28,36 @@ fn identity() -> Identity {
 
 fn kept() -> impl Strategy<Value = PersistentState> {
     let epochs = || proptest::option::of(any::<u64>().prop_map(Epoch));
-    let ack_settings =
-        proptest::option::of(any::<(u32, bool)>().prop_map(|(write_acks, strict)| {
-            tenure_core::store::AckSettings { write_acks, strict }
-        }));
+    let acks = proptest::option::of(prop_oneof![
+        any::<u32>().prop_map(Acks::WaitFor),
+        Just(Acks::RefuseWrites)
+    ]);
     let service = (
         any::<(u64, u64, bool, [u64; 3])>(),
         epochs(),
         epochs(),
-        ack_settings,
+        acks,
     );
     let service = service.prop_map(
-        |((epoch, run, data_intact, [a, b, c]), writes_in, wrote_in, ack_settings)| {
-            PersistentService {
-                complete_run: 7,
-                epoch: Epoch(epoch),
-                writes_in,
-                wrote_in,
+        |((epoch, run, has_restarted, [a, b, c]), writes_in, wrote_in, acks)| PersistentService {
+            data: wrote_in.map(|Epoch(any)| KnownData {
+                id: DataId(any),
                 run,
-                data_intact,
-                leased_until: Moment(a),
-                pledged_until: Moment(b),
-                surveyed: Epoch(c),
-                ack_settings,
-                leaseholder: writes_in.map(|Epoch(any)| Member {
-                    node: NodeId(any),
-                    incarnation: Incarnation(any),
-                }),
-            }
+                incarnation: Incarnation(any),
+            }),
+            epoch: Epoch(epoch),
+            writes_in,
+            wrote_in,
+            run,
+            has_restarted,
+            leased_until: Moment(a),
+            pledged_until: Moment(b),
+            surveyed: Epoch(c),
+            acks,
+            leaseholder: writes_in.map(|Epoch(any)| Member {
+                node: NodeId(any),
+                incarnation: Incarnation(any),
+            }),
         },
     );
     let name = "[a-z]{1,9}".prop_map(|name| ServiceName::new(&name).expect("the setup works"));

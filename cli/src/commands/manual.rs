@@ -44,7 +44,7 @@ Example:
     },
     /// Declare which instances are in sync, and so have every acknowledged write
     #[command(after_help = "\
-With loss=never, only an in-sync instance can become primary.
+Unless the mode is asynchronous, only an in-sync instance can become primary.
 
 Example:
   tenure service manual in-sync hosted-db db-1 db-2 db-3")]

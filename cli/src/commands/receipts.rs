@@ -134,7 +134,8 @@ pub(super) fn outage(receipt: &Receipt) -> Option<String> {
         )),
         (
             Completeness::Proven { .. }
-            | Completeness::BestSurvivor { .. } | Completeness::Bounded { .. }
+            | Completeness::BestSurvivor { .. }
+            | Completeness::Bounded { .. }
             | Completeness::Unknown
             | Completeness::Kept
             | Completeness::Stateless,
@@ -183,7 +184,8 @@ fn timeline(view: &ReceiptView) -> Vec<String> {
         Completeness::Equal => format!("{old} pauses its writes"),
         _ if is_planned(&view.record) => format!("{old} is asked to stop"),
         Completeness::Proven { .. }
-        | Completeness::BestSurvivor { .. } | Completeness::Bounded { .. }
+        | Completeness::BestSurvivor { .. }
+        | Completeness::Bounded { .. }
         | Completeness::Unknown
         | Completeness::Kept
         | Completeness::Stateless => format!("last sign of life from {old}"),

@@ -12,9 +12,9 @@ use tenure_agent::{Launch, driver::OperatorTools};
 use tenure_client::ops::RehearsalKind;
 use tenure_client::{
     PrimaryWatcher,
-    ops::{Ops, OpsErrorKind, find_service},
+    ops::{Ops, OpsErrorKind},
 };
-use tenure_core::{Epoch, Millis, Policy, ServiceName};
+use tenure_core::{Epoch, Millis, ServiceName};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -121,14 +121,14 @@ impl Prober {
         let tools = config.and_then(|config| Launch::new(config).tools().ok()?.remove(service));
         let state = ops.service_state(service).await?;
         // Without a primary the rehearsal is refused anyway, with a better reason.
-        let Policy::Primary(policy) = find_service(&state, service)?.policy else {
+        let Some(assignment) = state.assignment(service) else {
             return Ok(None);
         };
         let primary = ops.client().follow(service).await?;
         let (Some(mut tools), Some(now)) = (tools, primary.current()) else {
             return Ok(None);
         };
-        let acks = policy.write_acks;
+        let acks = assignment.acks;
         match timeout(
             WRITE_WITHIN,
             tools.test_write(&now.endpoint, now.epoch, acks),

@@ -15,7 +15,7 @@ use tenure_core::{NodeRef, ServiceName};
 #[command(after_help = "\
 Use this command when only you can decide which data count: after a crash of every instance, or
 after you have restored a backup on one of them. The instance on --from becomes the primary, and
-the others follow it. Writes that it lacks are lost, even under loss=never. The policy stays as it
+the others follow it. Writes that it lacks are lost, even in the strict mode. The policy stays as it
 is, and the receipt records your decision.
 
 With --only, the primary stays as it is, and one replica copies all its data again.

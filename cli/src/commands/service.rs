@@ -78,7 +78,7 @@ Example:
     /// Keep the data of one instance, and give up those of the others
     Reseed(reseed::ReseedArgs),
     /// Change the policy of a service
-    #[command(after_help = help("set redis-server loss=available outage=500ms"))]
+    #[command(after_help = help("set redis-server mode=synchronous lease=500ms"))]
     Set {
         /// Name of the service
         service: ServiceName,
@@ -105,8 +105,8 @@ Example:
 
 fn help(example: &str) -> String {
     format!(
-        "Keys of kind=primary, with their defaults:\n{}\n  loss is never, bounded or available. loss=bounded needs \
-         loss_bound=N,\n  which is how far the new primary's replication position may be behind the old one's.\n\n\
+        "Keys of kind=primary, with their defaults:\n{}\n  mode is strict, synchronous or asynchronous. strict:N and \
+         synchronous:N wait for N replicas.\n  asynchronous:N lets a failover lose at most N bytes or transactions.\n\n\
          Keys of kind=peers:\n{}\n\nKeys of kind=copies:\n{}\n\n\
          Example:\n  tenure service {example}",
         keys(&PrimaryPolicy::default()),
@@ -319,29 +319,15 @@ async fn start(
     Ok(Exit::ok_if(started.pending.is_empty()))
 }
 
-/// Says whether a new outage objective is met. That is known only once the old, longer lease has
-/// expired.
+/// Says whether a new outage objective is met.
 async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, CommandError> {
     let admin = context.ops().await?.client().admin();
-    while let Ok((_, explained)) = admin.explain(service).await {
+    if let Ok((_, explained)) = admin.explain(service).await {
         let mut facts = explained.facts;
-        if !Fact::lease_is_shrinking(&facts) {
-            facts.retain(|fact| {
-                matches!(
-                    fact,
-                    Fact::Objective { .. } | Fact::Lease { .. } | Fact::ServiceLease { .. }
-                )
-            });
-            context.out.show(&facts, || lines(&facts))?;
-            return Ok(Exit::ok_if(
-                !facts
-                    .iter()
-                    .any(|fact| matches!(fact, Fact::Objective { met: false, .. })),
-            ));
-        }
-        if !context.looks_again().await {
-            break;
-        }
+        facts.retain(|fact| matches!(fact, Fact::Objective { .. } | Fact::Lease { .. }));
+        context.out.show(&facts, || lines(&facts))?;
+        let is_missed = |fact: &Fact| matches!(fact, Fact::Objective { met: false, .. });
+        return Ok(Exit::ok_if(!facts.iter().any(is_missed)));
     }
     // The change is committed, so a leader that cannot answer must not make it look failed.
     remark(&format!(

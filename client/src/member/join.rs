@@ -2,7 +2,7 @@
 
 use crate::{Client, Consistency, Error, Refusal};
 use backon::{BackoffBuilder, ExponentialBuilder};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tenure_core::{
     Attributes, Automation, Command, Created, Detail, Era, Filter, Incarnation, Member, Millis,
     NodeId, NodeName, NodeRecord, NodeRef, Record, RecordKind, Reject, Zone,
@@ -44,7 +44,8 @@ pub struct NodeSpec {
 pub struct Joined {
     /// The node and its new incarnation.
     pub member: Member,
-    /// The longest lease that the cluster's settings allowed at the join.
+    /// The longest lease that the cluster's settings, or a service on this node, allowed at the
+    /// join.
     pub longest_lease: Millis,
 }
 
@@ -173,6 +174,10 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
         Some(node) => (node.id, node.incarnation),
         None => (add(client, spec).await?, Incarnation(0)),
     };
+    let longest_lease = match known {
+        Some(_) => longest_own_lease(client, id).await?,
+        None => Millis(0),
+    };
     let node = NodeRef::Id(id);
     let join = Command::JoinNode { node, last };
     let era = client.admin().execute(join).await?.revision.era();
@@ -187,7 +192,7 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
             node: id,
             incarnation: era.incarnation_after(last).max(lowest_after(spec.former)),
         },
-        longest_lease: automation.longest_lease(),
+        longest_lease: longest_lease.max(automation.longest_lease()),
     })
 }
 
@@ -245,6 +250,41 @@ async fn read(client: &Client) -> Result<(Vec<Arc<NodeRecord>>, Automation, Era)
         }
     }
     Ok((nodes, automation, era))
+}
+
+/// The longest lease that a service with an instance on this node has set for its primary. The
+/// node may have pledged for that long just before it went down.
+async fn longest_own_lease(client: &Client, node: NodeId) -> Result<Millis, Error> {
+    let list = async |kind: RecordKind| {
+        let filter = Filter {
+            kinds: [kind].into(),
+            ..Filter::default()
+        };
+        let discovery = client.discovery();
+        let listed = discovery.list(&filter, Consistency::Linearizable).await;
+        listed.map(|listed| listed.records)
+    };
+    let mut leases = BTreeMap::new();
+    for record in list(RecordKind::Assignment).await? {
+        if let Record::Assignment(assignment) = record
+            && assignment.lease_limit.own > Millis(0)
+        {
+            leases.insert(assignment.service.clone(), assignment.lease_limit.own);
+        }
+    }
+    let mut longest = Millis(0);
+    if leases.is_empty() {
+        return Ok(longest);
+    }
+    for record in list(RecordKind::Instance).await? {
+        if let Record::Instance(instance) = record
+            && instance.node == node
+            && let Some(lease) = leases.get(&instance.service)
+        {
+            longest = longest.max(*lease);
+        }
+    }
+    Ok(longest)
 }
 
 /// The cluster's record of the node, if there is one.

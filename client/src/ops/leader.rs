@@ -321,8 +321,8 @@ fn completeness_view(state: &State, completeness: &Completeness) -> Completeness
         proof,
         heard: None,
         lacks: None,
-has_all_that_survived: None,
-ground: completeness.ground(),
+        has_all_that_survived: None,
+        ground: completeness.ground(),
     };
     match completeness {
         Completeness::First => plain("first"),
@@ -333,7 +333,12 @@ ground: completeness.ground(),
             heard: Some(node_names(state, heard)),
             ..plain("proven")
         },
-Completeness::BestSurvivor { has_all_that_survived } => CompletenessView { has_all_that_survived: Some(*has_all_that_survived), ..plain("best_survivor") },
+        Completeness::BestSurvivor {
+            has_all_that_survived,
+        } => CompletenessView {
+            has_all_that_survived: Some(*has_all_that_survived),
+            ..plain("best_survivor")
+        },
         Completeness::Bounded { lacks } => CompletenessView {
             lacks: Some(*lacks),
             ..plain("bounded")

@@ -65,7 +65,10 @@ impl Ops {
         else {
             return Ok(());
         };
-        let command = Command::ReleaseInstance { service: service.clone(), node: instance.node.into() };
+        let command = Command::ReleaseInstance {
+            service: service.clone(),
+            node: instance.node.into(),
+        };
         self.client.admin().execute(command).await.map(drop)
     }
 
@@ -75,7 +78,7 @@ impl Ops {
         let service = &names::service(service)?;
         let state = self.leaving_state().await?;
         let order = state.pauses().get(&Scope::Service(service.clone()));
- let is_released = order.is_some_and(|order| order.kind == PauseKind::PrimaryReleased);
+        let is_released = order.is_some_and(|order| order.kind == PauseKind::PrimaryReleased);
         let left = state
             .instances(service)
             .filter(|instance| !(is_released && is_primary(&state, instance)));

@@ -182,7 +182,7 @@ mod tests {
         let service = topology.services.values().next().unwrap();
         assert_eq!(service.instances.values().next().unwrap().preference, 100);
         assert!(
-            matches!(service.policy, Policy::Primary(primary) if (primary.write_acks, primary.outage_ms) == (0, Millis(1_000)))
+            matches!(service.policy, Policy::Primary(primary) if (primary.mode, primary.outage_ms) == (tenure_core::Mode::STRICT, Millis(1_000)))
         );
     }
 

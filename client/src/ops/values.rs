@@ -174,7 +174,9 @@ pub fn new_policy(given: &[Pair]) -> Result<Policy, Error> {
         )));
     };
     let mut base = Policy::default_for(kind);
-    if let Policy::Primary(primary) = &mut base && get(given, "stateless") == Some("true") {
+    if let Policy::Primary(primary) = &mut base
+        && get(given, "stateless") == Some("true")
+    {
         *primary = PrimaryPolicy::stateless();
     }
     changed_policy(base, &without(given, &["kind"]))
@@ -225,16 +227,11 @@ mod tests {
             ..PrimaryPolicy::default()
         });
         assert_eq!(
-            new_policy(&given(
-                "kind=primary mode=asynchronous:9 outage=350ms"
-            )),
+            new_policy(&given("kind=primary mode=asynchronous:9 outage=350ms")),
             Ok(policy)
         );
         let default = Policy::default_for(ServiceKind::Primary);
-        assert_eq!(
-            changed_policy(policy, &pairs(&default)),
-            Ok(default)
-        );
+        assert_eq!(changed_policy(policy, &pairs(&default)), Ok(default));
         assert_eq!(changed_policy(policy, &[]), Ok(policy));
     }
 
@@ -279,8 +276,13 @@ mod tests {
                 "kind=primary replicas=few",
                 "replicas=few is invalid: the value must be a whole number",
             ),
-("kind=primary mode=some", "mode=some is invalid: mode must be strict, synchronous or asynchronous"),
-("kind=primary mode=strict:4", "the number in mode is 4, but cannot be more than replicas, which is 1",
+            (
+                "kind=primary mode=some",
+                "mode=some is invalid: mode must be strict, synchronous or asynchronous",
+            ),
+            (
+                "kind=primary mode=strict:4",
+                "the number in mode is 4, but cannot be more than replicas, which is 1",
             ),
             (
                 "kind=copies spread_zones=yes",

@@ -3,7 +3,7 @@
 
 use tenure_core::agent::WriteRight;
 use tenure_core::store::{
-    AckSettings, Aspect, Conclusion, Intents, Maintenance, PrimaryGoal, RequestError, StoreRequest,
+    Acks, Aspect, Conclusion, Intents, Maintenance, PrimaryGoal, RequestError, StoreRequest,
 };
 use tenure_core::{
     ControlLoss, DesiredRole, Directive, Epoch, HighWaterMark, Incarnation, Lifecycle, Member,
@@ -116,10 +116,7 @@ fn spawn_instance(reconciler: Reconciler) -> (Arc<Slot>, Reports, JoinSet<()>) {
 fn primary_goal() -> Goal {
     Goal::Primary(PrimaryGoal {
         epoch: Epoch(1),
-        acks: AckSettings {
-            write_acks: 0,
-            strict: false,
-        },
+        acks: Acks::WaitFor(0),
         members: BTreeMap::new(),
         pause: None,
     })
@@ -352,6 +349,7 @@ impl Link for Generous {
         self.1.changed().await.ok()?;
         let sequence = *self.1.borrow_and_update();
         let directive = Directive {
+            lease: None,
             successor: None,
             rebuild: None,
             membership_record: None,
@@ -359,8 +357,7 @@ impl Link for Generous {
             epoch: Epoch(1),
             leaseholder: None,
             wanted: DesiredRole::Primary {
-                write_acks: 0,
-                strict: false,
+                acks: tenure_core::store::Acks::WaitFor(0),
                 members: BTreeMap::new(),
                 detached: BTreeSet::new(),
             },

@@ -101,7 +101,7 @@ fn position(position: &Position) -> String {
 mod tests {
     use super::*;
     use tenure_core::Epoch;
-    use tenure_core::store::{AckSettings, PrimaryGoal};
+    use tenure_core::store::{Acks, PrimaryGoal};
 
     #[test]
     fn requests_read_as_sentences() {
@@ -112,10 +112,7 @@ mod tests {
         };
         let promote = of_role(Goal::Primary(PrimaryGoal {
             epoch: Epoch(1),
-            acks: AckSettings {
-                write_acks: 1,
-                strict: true,
-            },
+            acks: Acks::WaitFor(1),
             members: [].into(),
             pause: None,
         }));

@@ -164,7 +164,9 @@ impl From<io::Error> for StoreError {
 impl From<&StoreError> for RequestError {
     fn from(error: &StoreError) -> Self {
         let why = Note::truncated(&error.to_string());
-        if error.is_unknown() {
+        if matches!(error, StoreError::UnderWay { .. }) {
+            Self::NotYet(why)
+        } else if error.is_unknown() {
             Self::Unknown(why)
         } else {
             Self::Refused(why)

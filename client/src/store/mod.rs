@@ -25,8 +25,8 @@ pub use lease::Validity;
 pub use presence::{PresenceSender, PresenceWatch};
 pub use reconciler::{IntentLog, Reconciler, warn};
 pub use tenure_core::store::{
-    Acks, Aspect, Attempt, FenceKind, Goal, Intent, Maintenance, Next, Observation,
-    Observed, Planned, Precondition, PrimaryGoal, Proof, Repair, Repairs, StepKind, StoreRequest,
+    Acks, Aspect, Attempt, FenceKind, Goal, Intent, Maintenance, Next, Observation, Observed,
+    Planned, Precondition, PrimaryGoal, Proof, Repair, Repairs, StepKind, StoreRequest,
     StoreVersion, Upkeep,
 };
 

@@ -102,9 +102,9 @@ impl<W: AsyncFnMut() -> bool> Check<W> {
 
     async fn missing_replica(&mut self, epoch: Epoch) -> Checked {
         let mut goal = primary_goal(epoch, &[]);
-        goal.acks.write_acks = 1;
+        goal.acks = tenure_client::store::Acks::WaitFor(1);
         self.store.reach(Goal::Primary(goal), Aspect::Role).await?;
-        self.refuses("a write waits for `write_acks` replicas")
+        self.refuses("a write waits for as many replicas as the goal names")
             .await?;
         self.store.fence(FenceKind::Full).await?;
         Ok(())

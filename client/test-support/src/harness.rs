@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 use tenure_client::store::{
-    AckSettings, Aspect, FenceKind, Goal, Observation, PrimaryGoal, Proof, Reconciler, Store,
-    StoreError, StoreRequest, Validity, test_lease,
+    Acks, Aspect, FenceKind, Goal, Observation, PrimaryGoal, Proof, Reconciler, Store, StoreError,
+    StoreRequest, Validity, test_lease,
 };
 use tenure_core::{Endpoint, Epoch, NodeId, ReplicaKind};
 use tokio::time::{sleep, timeout};
@@ -135,10 +135,7 @@ impl StoreHarness {
 pub(crate) fn primary_goal(epoch: Epoch, replicas: &[Endpoint]) -> PrimaryGoal {
     PrimaryGoal {
         epoch,
-        acks: AckSettings {
-            write_acks: u32::try_from(replicas.len()).unwrap_or(u32::MAX),
-            strict: true,
-        },
+        acks: Acks::WaitFor(u32::try_from(replicas.len()).unwrap_or(u32::MAX)),
         members: (1..).map(NodeId).zip(replicas.iter().cloned()).collect(),
         pause: None,
     }

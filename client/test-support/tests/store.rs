@@ -122,7 +122,10 @@ async fn each_flaw_breaks_its_rule() {
         (Ignores::Fence, "a fenced instance refuses writes"),
         (Ignores::Lease, "writes end with the lease"),
         (Ignores::Pause, "a pause holds writes back"),
-        (Ignores::Acks, "a write waits for `write_acks` replicas"),
+        (
+            Ignores::Acks,
+            "a write waits for as many replicas as the goal names",
+        ),
         (Ignores::Position, "the position grows with each write"),
     ] {
         assert_eq!(check(Some(flaw)).await, Err(ConformanceError::Broken(rule)));

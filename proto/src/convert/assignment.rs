@@ -4,8 +4,8 @@ use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    Assignment, DataId, Epoch, Identity, LeaseLimit, Loss, MembershipRecord, Millis, NodeId, Pin, PinKind, Revision, Timestamp,
-    limits::IN_SYNC_MAX,
+    Assignment, DataId, Epoch, Identity, LeaseLimit, Loss, MembershipRecord, Millis, NodeId, Pin,
+    PinKind, Revision, Timestamp, limits::IN_SYNC_MAX,
 };
 
 /// The nodes of an in-sync set, or of another set of a service's members.
@@ -29,7 +29,9 @@ fn identities<W, T>(
 }
 
 fn identity(wire: v1::assignment::Identity) -> Result<Identity, ParseError> {
-    let foreign = wire.foreign.map(|name| field::history_id(".foreign", &name));
+    let foreign = wire
+        .foreign
+        .map(|name| field::history_id(".foreign", &name));
     Ok(Identity {
         data: DataId(wire.data),
         foreign: foreign.transpose()?,
@@ -67,8 +69,8 @@ impl TryFrom<v1::Assignment> for Assignment {
             modified: Revision(wire.modified),
             recovering: field::optional("recovering", wire.recovering)?.map(Box::new),
             lease_limit: wire.lease_limit.map(lease_limit).unwrap_or_default(),
-identities: identities(wire.identities, identity)?,
-acks: wire.acks,
+            identities: identities(wire.identities, identity)?,
+            acks: wire.acks,
         })
     }
 }
@@ -84,7 +86,7 @@ impl TryFrom<v1::MembershipRecord> for MembershipRecord {
             in_sync: nodes("in_sync", wire.in_sync)?,
             syncing: nodes("syncing", wire.syncing)?,
             acks: wire.acks,
-identities: identities(wire.identities, |data| Ok(DataId(data)))?,
+            identities: identities(wire.identities, |data| Ok(DataId(data)))?,
             signature: field::signature(&wire.signature),
             modified: Revision(wire.modified),
         })
@@ -93,7 +95,7 @@ identities: identities(wire.identities, |data| Ok(DataId(data)))?,
 
 impl From<&MembershipRecord> for v1::MembershipRecord {
     fn from(membership_record: &MembershipRecord) -> Self {
-let identities = membership_record.identities.iter();
+        let identities = membership_record.identities.iter();
         Self {
             primary: membership_record.primary.map(Into::into),
             epoch: membership_record.epoch.0,
@@ -101,7 +103,7 @@ let identities = membership_record.identities.iter();
             in_sync: nodes_to_wire(&membership_record.in_sync),
             syncing: nodes_to_wire(&membership_record.syncing),
             acks: membership_record.acks,
-identities: identities.map(|(node, data)| (node.0, data.0)).collect(),
+            identities: identities.map(|(node, data)| (node.0, data.0)).collect(),
             modified: membership_record.modified.0,
             signature: field::signature_to_wire(membership_record.signature),
         }
@@ -120,9 +122,12 @@ impl From<&Assignment> for v1::Assignment {
             reason: assignment.reason.as_str().to_owned(),
             modified: assignment.modified.0,
             recovering: assignment.recovering.as_deref().map(Into::into),
-            lease_limit: Some(v1::assignment::LeaseLimit { own_ms: assignment.lease_limit.own.0, includes_clusters: assignment.lease_limit.includes_clusters }),
-identities: assignment.identities.iter().map(identity_to_wire).collect(),
-acks: assignment.acks,
+            lease_limit: Some(v1::assignment::LeaseLimit {
+                own_ms: assignment.lease_limit.own.0,
+                includes_clusters: assignment.lease_limit.includes_clusters,
+            }),
+            identities: assignment.identities.iter().map(identity_to_wire).collect(),
+            acks: assignment.acks,
         }
     }
 }

@@ -117,12 +117,12 @@ impl TryFrom<v1::Pause> for Pause {
             until: until(wire.until_ms),
             reason: field::note("reason", &wire.reason)?,
             modified: Revision(wire.modified),
-kind: match field::known("kind", wire.kind)? {
-v1::pause::Kind::Operator => PauseKind::Operator,
-v1::pause::Kind::Leaving => PauseKind::Leaving,
-v1::pause::Kind::PrimaryReleased => PauseKind::PrimaryReleased,
-v1::pause::Kind::SuspectCatalog => PauseKind::SuspectCatalog,
-},
+            kind: match field::known("kind", wire.kind)? {
+                v1::pause::Kind::Operator => PauseKind::Operator,
+                v1::pause::Kind::Leaving => PauseKind::Leaving,
+                v1::pause::Kind::PrimaryReleased => PauseKind::PrimaryReleased,
+                v1::pause::Kind::SuspectCatalog => PauseKind::SuspectCatalog,
+            },
         })
     }
 }
@@ -134,12 +134,12 @@ impl From<&Pause> for v1::Pause {
             until_ms: until_to_wire(pause.until),
             reason: pause.reason.as_str().to_owned(),
             modified: pause.modified.0,
-kind: i32::from(match pause.kind {
-PauseKind::Operator => v1::pause::Kind::Operator,
-PauseKind::Leaving => v1::pause::Kind::Leaving,
-PauseKind::PrimaryReleased => v1::pause::Kind::PrimaryReleased,
-PauseKind::SuspectCatalog => v1::pause::Kind::SuspectCatalog,
-}),
+            kind: i32::from(match pause.kind {
+                PauseKind::Operator => v1::pause::Kind::Operator,
+                PauseKind::Leaving => v1::pause::Kind::Leaving,
+                PauseKind::PrimaryReleased => v1::pause::Kind::PrimaryReleased,
+                PauseKind::SuspectCatalog => v1::pause::Kind::SuspectCatalog,
+            }),
         }
     }
 }

@@ -16,7 +16,7 @@ use tenure_core::{
     PledgeRequest, Pledger, ReplicaKind, Revision,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
     recovery::Lineage,
-store::Acks,
+    store::Acks,
 };
 
 impl TryFrom<v1::Grant> for Grant {
@@ -83,7 +83,7 @@ impl TryFrom<v1::Directive> for Directive {
             leaseholder: leaseholder(wire.leaseholder)?,
             membership_record: field::optional("membership_record", wire.membership_record)?,
             wanted: wanted(wire.wanted)?,
-lease: wire.lease_ms.map(Millis),
+            lease: wire.lease_ms.map(Millis),
             quiesce: wire.quiesce_ms.map(Millis),
             survey: wire.survey,
             probe: wire.probe,
@@ -103,7 +103,7 @@ impl From<&Directive> for v1::Directive {
             leaseholder: directive.leaseholder.map(Into::into),
             membership_record: directive.membership_record.as_ref().map(Into::into),
             wanted: Some(wanted_to_wire(&directive.wanted)),
-lease_ms: directive.lease.map(|lease| lease.0),
+            lease_ms: directive.lease.map(|lease| lease.0),
             quiesce_ms: directive.quiesce.map(|quiesce| quiesce.0),
             survey: directive.survey,
             probe: directive.probe,
@@ -139,9 +139,9 @@ fn primary(wire: v1::directive::Primary) -> Result<DesiredRole, ParseError> {
     }
     Ok(DesiredRole::Primary {
         acks: match wire.acks.ok_or_else(|| field::no_choice("acks"))? {
-primary::Acks::WaitFor(replicas) => Acks::WaitFor(replicas),
-primary::Acks::RefuseWrites(_) => Acks::RefuseWrites,
-},
+            primary::Acks::WaitFor(replicas) => Acks::WaitFor(replicas),
+            primary::Acks::RefuseWrites(_) => Acks::RefuseWrites,
+        },
         members,
         detached,
     })
@@ -180,14 +180,14 @@ fn wanted_to_wire(wanted: &DesiredRole) -> v1::directive::Wanted {
     use v1::directive::{Peer, Primary, Replica, Standby, Wanted as Kind};
     match wanted {
         DesiredRole::Primary {
-acks,
+            acks,
             members,
             detached,
         } => Kind::Primary(Primary {
             acks: Some(match *acks {
-Acks::WaitFor(replicas) => primary::Acks::WaitFor(replicas),
-Acks::RefuseWrites => primary::Acks::RefuseWrites(true),
-}),
+                Acks::WaitFor(replicas) => primary::Acks::WaitFor(replicas),
+                Acks::RefuseWrites => primary::Acks::RefuseWrites(true),
+            }),
             members: members.iter().map(pledger_to_wire).collect(),
             detached: nodes_to_wire(detached),
         }),

@@ -4,8 +4,8 @@ use super::position::{position, position_to_wire};
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
-    DataId, Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState, RebuildAnswer,
-    Rejoin, Returned, Revision, SelfTests, Surveyed, Writes,
+    DataId, Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState,
+    RebuildAnswer, Rejoin, Returned, Revision, SelfTests, Surveyed, Writes,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
     recovery::{LeaderContact, Lineage},
 };

@@ -6,8 +6,8 @@ use crate::{
     v1::{self, instance_facts as wire},
 };
 use tenure_core::{
-    AckControl, AgentFacts, BarrierKind, CopyNeed, Epoch, InstanceFacts, MemoryLimit, Millis, Note, OptOut,
-    ProgramLease, TestWrite, Unfit, Unmanaged,
+    AckControl, AgentFacts, BarrierKind, CopyNeed, Epoch, InstanceFacts, MemoryLimit, Millis, Note,
+    OptOut, ProgramLease, TestWrite, Unfit, Unmanaged,
 };
 
 fn note(name: &str, text: Option<String>) -> Result<Option<Note>, ParseError> {
@@ -42,7 +42,7 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
                 attached: unmanaged.attached,
                 follows: unmanaged.follows,
                 recorded_epoch: unmanaged.recorded_epoch.map(Epoch),
-waits_for: unmanaged.waits_for,
+                waits_for: unmanaged.waits_for,
             }),
             warning: note("warning", facts.warning)?,
             destroyed: note("destroyed", facts.destroyed)?,
@@ -73,11 +73,11 @@ waits_for: unmanaged.waits_for,
             }),
             is_gateway: facts.is_gateway,
             wrote_alone: facts.wrote_alone,
-needs_copy: match field::known("needs_copy", facts.needs_copy)? {
-wire::CopyNeed::Unspecified => None,
-wire::CopyNeed::Soon => Some(CopyNeed::Soon),
-wire::CopyNeed::ToFollow => Some(CopyNeed::ToFollow),
-},
+            needs_copy: match field::known("needs_copy", facts.needs_copy)? {
+                wire::CopyNeed::Unspecified => None,
+                wire::CopyNeed::Soon => Some(CopyNeed::Soon),
+                wire::CopyNeed::ToFollow => Some(CopyNeed::ToFollow),
+            },
             agent: field::optional("agent", facts.agent)?,
         })
     }
@@ -123,7 +123,7 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
                 attached: unmanaged.attached,
                 follows: unmanaged.follows,
                 recorded_epoch: unmanaged.recorded_epoch.map(|epoch| epoch.0),
-waits_for: unmanaged.waits_for,
+                waits_for: unmanaged.waits_for,
             }),
             warning: text(&facts.warning),
             destroyed: text(&facts.destroyed),
@@ -151,11 +151,11 @@ waits_for: unmanaged.waits_for,
             keeps_lease: facts.program.map(|lease| lease == ProgramLease::Kept),
             is_gateway: facts.is_gateway,
             wrote_alone: facts.wrote_alone,
-needs_copy: i32::from(match facts.needs_copy {
-None => wire::CopyNeed::Unspecified,
-Some(CopyNeed::Soon) => wire::CopyNeed::Soon,
-Some(CopyNeed::ToFollow) => wire::CopyNeed::ToFollow,
-}),
+            needs_copy: i32::from(match facts.needs_copy {
+                None => wire::CopyNeed::Unspecified,
+                Some(CopyNeed::Soon) => wire::CopyNeed::Soon,
+                Some(CopyNeed::ToFollow) => wire::CopyNeed::ToFollow,
+            }),
             agent: facts.agent.as_ref().map(|agent| wire::Agent {
                 version: agent.version.to_string(),
                 feature_level: agent.feature_level,

@@ -108,7 +108,9 @@ impl TryFrom<v1::Completeness> for Completeness {
             Kind::Proven(heard) => Self::Proven {
                 heard: nodes("proven.nodes", heard.nodes)?,
             },
-Kind::BestSurvivor(best) => Self::BestSurvivor { has_all_that_survived: best.has_all_that_survived },
+            Kind::BestSurvivor(best) => Self::BestSurvivor {
+                has_all_that_survived: best.has_all_that_survived,
+            },
             Kind::Bounded(lacks) => Self::Bounded { lacks },
             Kind::Unknown(_) => Self::Unknown,
         })
@@ -126,7 +128,11 @@ impl From<&Completeness> for v1::Completeness {
             Completeness::Proven { heard } => Kind::Proven(Heard {
                 nodes: nodes_to_wire(heard),
             }),
-&Completeness::BestSurvivor { has_all_that_survived } => Kind::BestSurvivor(BestSurvivor { has_all_that_survived }),
+            &Completeness::BestSurvivor {
+                has_all_that_survived,
+            } => Kind::BestSurvivor(BestSurvivor {
+                has_all_that_survived,
+            }),
             Completeness::Bounded { lacks } => Kind::Bounded(*lacks),
             Completeness::Unknown => Kind::Unknown(true),
         };

@@ -65,8 +65,8 @@ impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
     type Error = ParseError;
 
     fn try_from(wire: v1::PrimaryPolicy) -> Result<Self, ParseError> {
-Ok(Self {
-mode: field::message("mode", wire.mode)?,
+        Ok(Self {
+            mode: field::message("mode", wire.mode)?,
             replicas: wire.replicas,
             best_survivor: wire.best_survivor.unwrap_or(true),
             anti_flap_ms: Millis(wire.anti_flap_ms),
@@ -77,7 +77,7 @@ mode: field::message("mode", wire.mode)?,
             stuck_after_ms: Millis(wire.stuck_after_ms),
             max_lag_ms: Millis(wire.max_lag_ms),
             stop_timeout_ms: Millis(wire.stop_timeout_ms),
-switchover_ms: Millis(wire.switchover_ms),
+            switchover_ms: Millis(wire.switchover_ms),
         })
     }
 }
@@ -113,8 +113,8 @@ impl From<&Policy> for v1::Policy {
 
 impl From<&PrimaryPolicy> for v1::PrimaryPolicy {
     fn from(policy: &PrimaryPolicy) -> Self {
-Self {
-mode: Some(policy.mode.into()),
+        Self {
+            mode: Some(policy.mode.into()),
             replicas: policy.replicas,
             best_survivor: Some(policy.best_survivor),
             anti_flap_ms: policy.anti_flap_ms.0,
@@ -125,7 +125,7 @@ mode: Some(policy.mode.into()),
             stuck_after_ms: policy.stuck_after_ms.0,
             max_lag_ms: policy.max_lag_ms.0,
             stop_timeout_ms: policy.stop_timeout_ms.0,
-switchover_ms: policy.switchover_ms.0,
+            switchover_ms: policy.switchover_ms.0,
         }
     }
 }

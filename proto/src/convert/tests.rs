@@ -112,8 +112,7 @@ fn commands_between_servers_have_no_api_message() {
         to: sample::member(),
         succeeds: Epoch(1),
         expected: Revision(1),
-        in_sync: [NodeId(7)].into(),
-        syncing: [].into(),
+        members: tenure_core::Membership::default(),
         account: operate::receipts().remove(0).account,
         reason: note("why"),
     };
@@ -121,8 +120,7 @@ fn commands_between_servers_have_no_api_message() {
         service: sample::service(),
         epoch: Epoch(1),
         expected: Revision(1),
-        in_sync: [NodeId(7)].into(),
-        syncing: [].into(),
+        members: tenure_core::Membership::default(),
     };
     let complete = Command::CompleteReceipt {
         service: sample::service(),

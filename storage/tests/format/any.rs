@@ -51,17 +51,17 @@ pub fn revision() -> impl Strategy<Value = Revision> {
 }
 
 fn policy() -> impl Strategy<Value = Policy> {
-    let loss = prop_oneof![
-        Just(LossPolicy::Never),
-        any::<u64>().prop_map(LossPolicy::Bounded),
-        Just(LossPolicy::Available),
+    let mode = prop_oneof![
+        any::<u32>().prop_map(|acks| Mode::Strict { acks }),
+        any::<u32>().prop_map(|acks| Mode::Synchronous { acks }),
+        any::<Option<u64>>().prop_map(|max_loss| Mode::Asynchronous { max_loss }),
     ];
-    let primary = (loss, any::<u32>(), any::<u32>(), any::<u64>()).prop_map(
-        |(loss, replicas, write_acks, flap)| {
+    let primary = (mode, any::<u32>(), any::<bool>(), any::<u64>()).prop_map(
+        |(mode, replicas, best_survivor, flap)| {
             Policy::Primary(PrimaryPolicy {
-                loss,
+                mode,
                 replicas,
-                write_acks,
+                best_survivor,
                 anti_flap_ms: Millis(flap),
                 outage_ms: Millis(350),
                 ..PrimaryPolicy::default()

@@ -86,7 +86,9 @@ fn completeness() -> impl Strategy<Value = Completeness> {
         Just(Completeness::First),
         Just(Completeness::Equal),
         Just(Completeness::Stateless),
-        Just(Completeness::Kept),
+        any::<bool>().prop_map(|has_all_that_survived| Completeness::BestSurvivor {
+            has_all_that_survived
+        }),
         Just(Completeness::Kept),
         btree_set(node(), 0..20).prop_map(|heard| Completeness::Proven { heard }),
         any::<u64>().prop_map(|lacks| Completeness::Bounded { lacks }),
@@ -198,8 +200,27 @@ fn command_on_automation() -> impl Strategy<Value = Command> {
     ]
 }
 
+fn members() -> impl Strategy<Value = Membership> {
+    let identity = (any::<u64>(), option::of(epoch())).prop_map(|(data, epoch)| Identity {
+        data: DataId(data),
+        foreign: epoch.map(HistoryId::of_epoch),
+    });
+    let nodes = || btree_set(node(), 0..20);
+    (
+        nodes(),
+        nodes(),
+        btree_map(node(), identity, 0..5),
+        any::<u32>(),
+    )
+        .prop_map(|(in_sync, syncing, identities, acks)| Membership {
+            in_sync,
+            syncing,
+            identities,
+            acks,
+        })
+}
+
 fn command_on_receipts() -> impl Strategy<Value = Command> {
-    let members = || (btree_set(node(), 0..20), btree_set(node(), 0..20));
     prop_oneof![
         (
             service(),
@@ -210,26 +231,24 @@ fn command_on_receipts() -> impl Strategy<Value = Command> {
             note()
         )
             .prop_map(
-                |(service, to, (succeeds, expected), (in_sync, syncing), account, reason)| {
+                |(service, to, (succeeds, expected), members, account, reason)| {
                     Command::Promote {
                         service,
                         to,
                         succeeds,
                         expected,
-                        in_sync,
-                        syncing,
+                        members,
                         account,
                         reason,
                     }
                 }
             ),
         (service(), epoch(), revision(), members()).prop_map(
-            |(service, epoch, expected, (in_sync, syncing))| Command::SetMembers {
+            |(service, epoch, expected, members)| Command::SetMembers {
                 service,
                 epoch,
                 expected,
-                in_sync,
-                syncing
+                members
             }
         ),
         (service(), epoch(), timeline()).prop_map(|(service, epoch, timeline)| {

@@ -39,6 +39,19 @@ fn automation(modified: Revision) -> Automation {
     }
 }
 
+fn members() -> Membership {
+    let foreign = Identity {
+        data: DataId(11),
+        foreign: Some(HistoryId::of_epoch(Epoch(3))),
+    };
+    Membership {
+        in_sync: [NodeId(300), NodeId(2)].into(),
+        syncing: [NodeId(1)].into(),
+        identities: [(NodeId(300), DataId(1 << 50).into()), (NodeId(1), foreign)].into(),
+        acks: 1,
+    }
+}
+
 fn scopes() -> [Scope; 3] {
     [
         Scope::Cluster,
@@ -66,6 +79,11 @@ fn accounts() -> Vec<Account> {
         },
         Completeness::Bounded { lacks: 1 << 20 },
         Completeness::Unknown,
+        Completeness::Kept,
+        Completeness::Stateless,
+        Completeness::BestSurvivor {
+            has_all_that_survived: true,
+        },
     ];
     let considered = |node, position, passed_over| Considered {
         node: NodeId(node),
@@ -84,10 +102,7 @@ fn accounts() -> Vec<Account> {
     let account = |(at, cause): (usize, Cause)| Account {
         cause,
         fence: proofs[at % proofs.len()],
-        completeness: match cause == Cause::CutOff {
-            true => Completeness::Kept,
-            false => known[at % known.len()].clone(),
-        },
+        completeness: known[at % known.len()].clone(),
         evidence: [Evidence::OperatorAsked, Evidence::NoPrimaryYet][..at % 3].to_vec(),
         considered: [
             considered(300, position.clone(), None),
@@ -124,8 +139,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         to: member(300),
         succeeds: Epoch(6),
         expected: Revision(20),
-        in_sync: [NodeId(300), NodeId(2)].into(),
-        syncing: [NodeId(1)].into(),
+        members: members(),
         account,
         reason: note("node db-2 was lost"),
     };
@@ -185,16 +199,15 @@ fn commands_on_receipts() -> Vec<(&'static str, Command)> {
                 service: name(),
                 epoch,
                 expected: Revision(20),
-                in_sync: [NodeId(300)].into(),
-                syncing: [NodeId(2), NodeId(1)].into(),
+                members: members(),
             },
         ),
+        ("OrderToLeave", Command::OrderToLeave { service: name() }),
         (
-            "LimitLease",
-            Command::LimitLease {
+            "ReleaseInstance",
+            Command::ReleaseInstance {
                 service: name(),
-                expected: Revision(20),
-                limit: Some(Millis(300)),
+                node: NodeId(300).into(),
             },
         ),
         (
@@ -246,6 +259,9 @@ pub fn records() -> Vec<Record> {
             epoch: Epoch(7),
             in_sync: [NodeId(300)].into(),
             syncing: [NodeId(2), NodeId(1)].into(),
+            identities: members().identities,
+            acks: 1,
+            lease_limit: LeaseLimit::of(Millis(400)),
             reason: note("node db-2 was lost"),
             ..Assignment::vacant(service("mysql-server"), modified)
         })),
@@ -256,8 +272,14 @@ pub fn records() -> Vec<Record> {
             dropped: 3,
         })),
     ];
-    for scope in scopes() {
+    let kinds = [
+        PauseKind::Operator,
+        PauseKind::Leaving,
+        PauseKind::SuspectCatalog,
+    ];
+    for (scope, kind) in scopes().into_iter().zip(kinds) {
         all.push(Record::Pause(Arc::new(Pause {
+            kind,
             until: (scope != Scope::Cluster).then_some(Timestamp(1_800_000_000_000)),
             scope,
             reason: note("upgrade"),

@@ -71,6 +71,7 @@ pub fn report() -> Report {
                 number: 12,
             }),
             unmanaged: Some(Unmanaged {
+                waits_for: 2,
                 has_data: true,
                 attached: 2,
                 follows: false,
@@ -84,7 +85,8 @@ pub fn report() -> Report {
             ended: true,
             resigned: true,
             from_agent: true,
-            has_caught_up: true,
+            is_volatile: true,
+            needs_copy: Some(tenure_core::CopyNeed::Soon),
             agent: Some(AgentFacts {
                 version: note("0.2.0"),
                 feature_level: 1,
@@ -94,21 +96,23 @@ pub fn report() -> Report {
     }
 }
 
-pub fn policies() -> [Policy; 5] {
-    let primary = |loss| {
+pub fn policies() -> [Policy; 6] {
+    let primary = |mode| {
         Policy::Primary(PrimaryPolicy {
-            loss,
+            mode,
             replicas: 2,
-            write_acks: 1,
+            best_survivor: mode != Mode::ASYNCHRONOUS,
+            switchover_ms: Millis(6_000),
             anti_flap_ms: Millis(60_000),
             outage_ms: Millis(350),
             ..PrimaryPolicy::default()
         })
     };
     [
-        primary(LossPolicy::Never),
-        primary(LossPolicy::Bounded(0)),
-        primary(LossPolicy::Available),
+        primary(Mode::STRICT),
+        primary(Mode::Synchronous { acks: 2 }),
+        primary(Mode::Asynchronous { max_loss: Some(0) }),
+        primary(Mode::ASYNCHRONOUS),
         Policy::Peers(PeersPolicy { healthy_min: 3 }),
         Policy::Copies(CopiesPolicy::default()),
     ]
@@ -121,9 +125,16 @@ pub fn commands() -> Vec<(&'static str, Command)> {
     all.extend(service_commands());
     all.extend(role_commands());
     all.extend(recovery_commands());
-    for (name, policy) in ["never", "bounded", "available", "peers", "copies"]
-        .into_iter()
-        .zip(policies())
+    for (name, policy) in [
+        "strict",
+        "synchronous",
+        "bounded",
+        "asynchronous",
+        "peers",
+        "copies",
+    ]
+    .into_iter()
+    .zip(policies())
     {
         let command = Command::AddService {
             name: service("redis-server"),
@@ -164,7 +175,8 @@ fn recovery_commands() -> Vec<(&'static str, Command)> {
             loss: Loss(8),
             in_sync: [NodeId(6)].into(),
             syncing: [NodeId(10)].into(),
-            write_acks: 1,
+            acks: 1,
+            identities: [(NodeId(6), DataId(60))].into(),
             modified: Revision(11),
             signature: recovery::Signature::default(),
         },

@@ -2,9 +2,10 @@
 
 use tenure_core::decision::{Evidence, PassedOver};
 use tenure_core::{
-    Account, Ancestor, Automation, Cause, Command, Completeness, Considered, Endpoint, Epoch,
-    FenceProof, HistoryId, Incarnation, Member, Millis, NodeId, NodeRef, Note, Phase, Policy,
-    Position, Rejoin, Returned, Revision, Scope, ServiceKind, ServiceName, State, limits,
+    Account, Ancestor, Automation, Cause, Command, Completeness, Considered, DataId, Endpoint,
+    Epoch, FenceProof, HistoryId, Incarnation, Member, Membership, Millis, NodeId, NodeRef, Note,
+    Phase, Policy, Position, Rejoin, Returned, Revision, Scope, ServiceKind, ServiceName, State,
+    limits,
 };
 use tenure_storage::format::encode_key;
 
@@ -81,8 +82,14 @@ fn a_world() -> Vec<Command> {
         succeeds: Epoch(0),
         // The service was added by the first entry.
         expected: Revision(1),
-        in_sync: [NodeId(1)].into(),
-        syncing: [NodeId(2), NodeId(3)].into(),
+        members: Membership {
+            in_sync: [NodeId(1)].into(),
+            syncing: [NodeId(2), NodeId(3)].into(),
+            identities: (1..=3)
+                .map(|node| (NodeId(node), DataId(node).into()))
+                .collect(),
+            acks: 0,
+        },
         account: account(),
         reason: note("first"),
     });

@@ -2,9 +2,7 @@
 //! have no leader for a while.
 
 use tenure_client::{Client, Consistency, FailoverOptions, Resolved};
-use tenure_core::{
-    Epoch, Mode, Millis, NodeRef, Policy, PrimaryPolicy, Receipt, ServiceName,
-};
+use tenure_core::{Epoch, Millis, Mode, NodeRef, Policy, PrimaryPolicy, Receipt, ServiceName};
 
 use super::config::node_name;
 use crate::Error;

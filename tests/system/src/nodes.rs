@@ -13,9 +13,7 @@ use tenure_client::store::{
 use tenure_core::store::{
     Aspect, Attempt, FenceKind, Goal, Next, Observation, Observed, Proof, in_one_step,
 };
-use tenure_core::{
-    Endpoint, LossPolicy, Millis, Policy, Position, Presence, PrimaryPolicy, ServiceName,
-};
+use tenure_core::{Endpoint, Millis, Policy, Position, Presence, PrimaryPolicy, ServiceName};
 
 use crate::deployment::{Change, Deployment};
 pub use crate::hosts::{NODES, host};
@@ -33,11 +31,9 @@ pub fn service() -> ServiceName {
 /// Its policy: no acknowledged write may be lost.
 pub fn policy() -> Policy {
     Policy::Primary(PrimaryPolicy {
-        loss: LossPolicy::Never,
         replicas: 2,
-        write_acks: 1,
         anti_flap_ms: Millis(2_000),
-        outage_ms: Millis(400),
+        lease_ms: Millis(400),
         ..PrimaryPolicy::default()
     })
 }

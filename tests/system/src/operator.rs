@@ -14,8 +14,8 @@
 //!
 //! When the faults are over, the operator repeats each kind of act that has not succeeded yet, and
 //! it must succeed then. The service must recover without help, with one exception: if a failover
-//! is blocked because the loss may exceed the bound of `loss=bounded`, the operator accepts the
-//! loss. The operator never combines `loss=never` with `write_acks=0`, which blocks every failover.
+//! is blocked because the loss may exceed the bound of the asynchronous mode, the operator accepts
+//! the loss.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -24,7 +24,7 @@ use std::time::Duration;
 use tenure_client::{Client, Consistency, Error, MovedPrimary, Resolved};
 use tenure_core::decision::Blocker;
 use tenure_core::{
-    Command, Completeness, Epoch, Lifecycle, LossPolicy, NodeId, NodeRecord, NodeRef, Note, Policy,
+    Command, Completeness, Epoch, Lifecycle, Mode, NodeId, NodeRecord, NodeRef, Note, Policy,
     PrimaryPolicy,
 };
 use tenure_dice::Dice;
@@ -39,12 +39,15 @@ use crate::nodes::{self, NODES, Stores};
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// How long the operator waits for a drain before going on. The node then stays draining.
 const DRAIN_WITHIN: Duration = Duration::from_secs(4);
-/// The values of `loss`. A lagging replica exceeds the lower bound.
-const LOSSES: [LossPolicy; 4] = [
-    LossPolicy::Never,
-    LossPolicy::Bounded(5),
-    LossPolicy::Bounded(1_000),
-    LossPolicy::Available,
+/// The modes. A lagging replica exceeds the lower bound.
+const MODES: [Mode; 5] = [
+    Mode::STRICT,
+    Mode::SYNCHRONOUS,
+    Mode::Asynchronous { max_loss: Some(5) },
+    Mode::Asynchronous {
+        max_loss: Some(1_000),
+    },
+    Mode::ASYNCHRONOUS,
 ];
 
 /// How far the operator's work has come.
@@ -153,8 +156,8 @@ impl Operator {
             }
             Act::Drain => self.drain().await?,
             Act::Reactivation => self.reactivate().await?,
-            Act::WriteAcks => self.change_policy(other_write_acks).await?,
-            Act::Loss => self.change_policy(other_loss).await?,
+            Act::WriteAcks => self.change_policy(other_acks).await?,
+            Act::Loss => self.change_policy(other_mode).await?,
         };
         let attempts = &mut self.desk.counts.borrow_mut()[act as usize];
         match ended {
@@ -325,14 +328,7 @@ impl Operator {
         let service = self.read().await;
         let before = policy_of(&service)?;
         let policy = change(&mut self.dice, before);
-        // A stricter policy leaves only the primary in sync. If its store has died, nothing could
-        // prove a successor complete.
-        let is_stricter = policy.acks_in_force() > before.acks_in_force();
-        if is_stricter && !self.stores.lock().are_all_seen_complete() {
-            return Ok(Ended::NotAsked);
-        }
-        let (loss, write_acks) = (policy.loss, policy.write_acks);
-        self.note(format!("asks for {loss:?} with write_acks={write_acks}"));
+        self.note(format!("asks for mode={}", policy.mode));
         self.desk.is_changing_policy.set(true);
         let command = Command::UpdateService {
             name: nodes::service(),
@@ -378,7 +374,7 @@ impl Operator {
         let blocker = explained.ok().and_then(|(_, said)| said.decision.err());
         if let Some(
             blocker @ Blocker::NotProven {
-                loss: LossPolicy::Bounded(_),
+                mode: Mode::Asynchronous { max_loss: Some(_) },
                 ..
             },
         ) = blocker
@@ -392,25 +388,27 @@ impl Operator {
 
 fn any_loss(_: &mut Dice, policy: PrimaryPolicy) -> PrimaryPolicy {
     PrimaryPolicy {
-        loss: LossPolicy::Available,
+        mode: Mode::ASYNCHRONOUS,
         ..policy
     }
 }
 
-fn other_write_acks(_: &mut Dice, policy: PrimaryPolicy) -> PrimaryPolicy {
-    PrimaryPolicy {
-        write_acks: if policy.write_acks == 1 { 2 } else { 1 },
-        ..policy
-    }
+fn other_acks(_: &mut Dice, policy: PrimaryPolicy) -> PrimaryPolicy {
+    let acks = if policy.mode.acks() == 2 { 1 } else { 2 };
+    let mode = match policy.mode {
+        Mode::Synchronous { .. } => Mode::Synchronous { acks },
+        Mode::Strict { .. } | Mode::Asynchronous { .. } => Mode::Strict { acks },
+    };
+    PrimaryPolicy { mode, ..policy }
 }
 
-/// Mostly returns to `never`, under which the most is promised.
-fn other_loss(dice: &mut Dice, policy: PrimaryPolicy) -> PrimaryPolicy {
-    let others = Vec::from_iter(LOSSES.into_iter().filter(|loss| *loss != policy.loss));
-    let loss = if policy.loss != LossPolicy::Never && !dice.one_in(4) {
-        LossPolicy::Never
+/// Mostly returns to the strict mode, in which the most is promised.
+fn other_mode(dice: &mut Dice, policy: PrimaryPolicy) -> PrimaryPolicy {
+    let others = Vec::from_iter(MODES.into_iter().filter(|mode| *mode != policy.mode));
+    let mode = if policy.mode.goes_on_alone() && !dice.one_in(4) {
+        Mode::STRICT
     } else {
         others[dice.up_to(others.len() - 1)]
     };
-    PrimaryPolicy { loss, ..policy }
+    PrimaryPolicy { mode, ..policy }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenure_core::{
-    Completeness, Epoch, LossPolicy, Millis, Note, Phase, Policy, Receipt, Revision, State,
+    Completeness, Epoch, Millis, Mode, Note, Phase, Policy, Receipt, Revision, State,
 };
 
 use crate::deployment::LostWrite;
@@ -23,7 +23,7 @@ const LATE: Millis = Millis(1_000);
 struct Committed {
     receipt: Arc<Receipt>,
     /// The policy before and after the step that committed it. One step may apply several entries.
-    policies: [LossPolicy; 2],
+    policies: [Mode; 2],
     /// The reason that the operator has given, if any.
     reason: Note,
 }
@@ -31,11 +31,10 @@ struct Committed {
 impl Committed {
     fn excuses(&self, lost: &LostWrite) -> bool {
         let account = &self.receipt.account;
-        let allows = |policy: &LossPolicy| match (&account.completeness, policy) {
-            (Completeness::Unknown, LossPolicy::Available) => true,
-            (Completeness::Bounded { lacks }, LossPolicy::Bounded(bound)) if lacks > bound => false,
+        let allows = |mode: &Mode| match account.completeness {
+            Completeness::Unknown => mode.permission().allows(None),
             // The bound counts from the old primary's last report. An offset is a number of writes.
-            (Completeness::Bounded { lacks }, LossPolicy::Bounded(_) | LossPolicy::Available) => {
+            Completeness::Bounded { lacks } if mode.permission().allows(Some(lacks)) => {
                 let reported = account.old_primary.offset().unwrap_or_default();
                 lost.inherited as u64 + lacks >= reported
             }
@@ -49,7 +48,7 @@ impl Committed {
 #[derive(Default)]
 pub struct Receipts {
     revision: Revision,
-    policy: Option<LossPolicy>,
+    policy: Option<Mode>,
     in_sync: usize,
     committed: BTreeMap<Epoch, Committed>,
 }
@@ -73,7 +72,7 @@ impl Receipts {
         else {
             return;
         };
-        let before = self.policy.replace(policy.loss).unwrap_or(policy.loss);
+        let before = self.policy.replace(policy.mode).unwrap_or(policy.mode);
         self.in_sync = assignment.in_sync.len();
         let Some(receipt) = state.receipt(&name, assignment.epoch) else {
             return;
@@ -81,7 +80,7 @@ impl Receipts {
         let committed = self.committed.entry(receipt.epoch);
         let committed = committed.or_insert_with(|| Committed {
             receipt: receipt.clone(),
-            policies: [before, policy.loss],
+            policies: [before, policy.mode],
             reason: assignment.reason.clone(),
         });
         // The timeline is completed later.

@@ -387,7 +387,7 @@ impl<'a> Run<'a> {
         };
         self.until("under the last policy", HEAL_WITHIN, |run| {
             match run.stores.lock().acks_needed() {
-                Some(needed) if needed == policy.acks_in_force() as usize => Ok(()),
+                Some(needed) if needed == policy.wanted_acks() as usize => Ok(()),
                 needed => Err(format!("writes wait for {needed:?} under {policy:?}")),
             }
         })

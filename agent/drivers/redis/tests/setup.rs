@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tenure_agent::driver::InstanceAt;
 use tenure_client::store::{
-    AckSettings, Aspect, FenceKind, Goal, Observation, Observed, PrimaryGoal, Proof, Reconciler,
+    Acks, Aspect, FenceKind, Goal, Observation, Observed, PrimaryGoal, Proof, Reconciler,
     StoreError, StoreRequest, WriteAccess,
 };
 use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, ServiceName};
@@ -67,10 +67,7 @@ pub async fn promote(driver: &mut Reconciler, epoch: u64) {
 fn primary(epoch: u64) -> PrimaryGoal {
     PrimaryGoal {
         epoch: Epoch(epoch),
-        acks: AckSettings {
-            write_acks: 1,
-            strict: false,
-        },
+        acks: Acks::WaitFor(0),
         members: BTreeMap::new(),
         pause: None,
     }
@@ -124,10 +121,7 @@ pub fn promotion(epoch: u64) -> StoreRequest {
 
 /// A promotion after which Redis refuses writes unless it has this many replicas.
 pub fn strict_promotion(epoch: u64, write_acks: u32) -> StoreRequest {
-    let acks = AckSettings {
-        write_acks,
-        strict: true,
-    };
+    let acks = Acks::WaitFor(write_acks);
     reach(
         Aspect::Role,
         PrimaryGoal {

@@ -8,7 +8,7 @@ use super::{AdoptArgs, Setup, Store};
 use crate::{agent, agent_file::AgentFile, commands::check::Checked, exit::CommandError};
 use tenure_client::ops::{DataLoss, Ops, values};
 use tenure_core::{
-    Command, Instance, LossPolicy, NodeName, NodeRef, Policy, ServiceName, Severity, State, wording,
+    Command, Instance, NodeName, NodeRef, Policy, ServiceName, Severity, State, wording,
 };
 
 pub(super) async fn hand_over(
@@ -69,12 +69,8 @@ async fn policy(store: &mut Store) -> String {
         None => store.found.replicas.len(),
     };
     match replicas {
-        // A write that waits for the only replica would stop whenever that replica is away.
-        1 => "kind=primary replicas=1 write_acks=0 loss=available".to_owned(),
-        _ => format!(
-            "kind=primary replicas={} write_acks=1 loss=never",
-            replicas.max(2)
-        ),
+        1 => "kind=primary replicas=1 mode=synchronous".to_owned(),
+        _ => format!("kind=primary replicas={} mode=strict", replicas.max(2)),
     }
 }
 
@@ -223,9 +219,8 @@ fn tell_applications(
     let (service, file) = (&store.service, AgentFile::read(&setup.home.agent())?);
     let next = &mut setup.report.next;
     let policy = state.services().get(service).map(|service| service.policy);
-    if matches!(policy, Some(Policy::Primary(primary)) if primary.loss != LossPolicy::Never || primary.write_acks == 0)
-    {
-        next.push(format!("A failover of {service} can lose writes. To prevent that, it needs two replicas, write_acks=1 and loss=never."));
+    if matches!(policy, Some(Policy::Primary(primary)) if primary.wanted_acks() == 0) {
+        next.push(format!("A failover of {service} can lose writes. To prevent that, run `tenure service set {service} mode=synchronous`."));
     }
     let Some(own) = file.published(service) else {
         let wait = if store.driver == "redis" {

@@ -144,14 +144,14 @@ impl Plan<'_> {
         for (service, Monitored { instances, .. }) in &self.services {
             let replicas = instances.len() - 1;
             // A primary that needs its only replica would take no write after a failover.
-            let (loss, acks) = if replicas > 1 {
-                ("never", 1)
+            let mode = if replicas > 1 {
+                "strict"
             } else {
-                ("available", 0)
+                "synchronous"
             };
             text += &format!(
-                "\n[services.{service}]\nkind = \"primary\"\nloss = \"{loss}\"\nreplicas = {replicas}\n\
-                 write_acks = {acks}\n[services.{service}.instances]\n"
+                "\n[services.{service}]\nkind = \"primary\"\nmode = \"{mode}\"\nreplicas = {replicas}\n\
+                 [services.{service}.instances]\n"
             );
             for (place, endpoint) in places(instances).zip(instances) {
                 text += &format!("{} = \"{endpoint}\"\n", self.node(Some(place)));

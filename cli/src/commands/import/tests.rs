@@ -28,8 +28,8 @@ fn the_files_match_the_sentinel_configuration_and_hold_no_password() {
     for wanted in [
         r#"names = { "My_Master" = "my-master", "my.master" = "my-master-2" }"#,
         r#"addresses = { 1 = "10.0.0.1:26379", 2 = "10.0.0.2:26380" }"#,
-        "\"never\"\nreplicas = 2\nwrite_acks = 1",
-        "\"available\"\nreplicas = 1\nwrite_acks = 0",
+        "\"strict\"\nreplicas = 2",
+        "\"synchronous\"\nreplicas = 1",
         r#"node-10-0-0-11-2 = "10.0.0.11:6380""#,
         "/etc/tenure/sentinel-password",
         "/etc/tenure/my-master-password",

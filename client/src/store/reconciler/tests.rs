@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use tenure_core::store::{AckSettings, Intent, Precondition, PrimaryGoal, Repairs};
+use tenure_core::store::{Acks, Intent, Precondition, PrimaryGoal, Repairs};
 use tenure_core::{Endpoint, Epoch};
 
 use super::*;
@@ -440,10 +440,7 @@ async fn a_lost_journal_makes_the_instance_unknown_until_an_operator_has_looked(
 async fn a_store_that_has_restarted_unnoticed_is_neither_promoted_nor_measured() {
     let primary = Goal::Primary(PrimaryGoal {
         epoch: Epoch(1),
-        acks: AckSettings {
-            write_acks: 1,
-            strict: true,
-        },
+        acks: Acks::WaitFor(1),
         members: BTreeMap::new(),
         pause: None,
     });

@@ -42,6 +42,11 @@ pub(super) fn records() -> Vec<Record> {
     let mut all = vec![];
     for (at, scope) in scopes().into_iter().enumerate() {
         all.push(Record::Pause(Arc::new(Pause {
+            kind: match scope {
+                Scope::Cluster => tenure_core::PauseKind::Operator,
+                Scope::Service(_) => tenure_core::PauseKind::PrimaryReleased,
+                Scope::Node(_) => tenure_core::PauseKind::SuspectCatalog,
+            },
             scope,
             until: (at > 0).then_some(Timestamp(5)),
             reason: note("upgrade"),

@@ -123,13 +123,18 @@ fn nodes_and_names() -> Vec<(Asked, &'static str)> {
 fn services_and_reports() -> Vec<(Asked, &'static str)> {
     vec![
         (add_service(None), "add_service.policy.kind"),
-        (primary(|p| p.loss = 0), "add_service.policy.primary.loss"),
-        (primary(|p| p.loss = -1), "add_service.policy.primary.loss"),
         (
-            primary(|p| p.loss_bound = 1),
-            "add_service.policy.primary.loss_bound",
+            primary(|p| p.mode = None),
+            "add_service.policy.primary.mode",
         ),
-        (primary(|p| p.write_acks = 9), "add_service.policy"),
+        (
+            primary(|p| p.mode = Some(v1::Mode::default())),
+            "add_service.policy.primary.mode.kind",
+        ),
+        (
+            primary(|p| p.mode = Some(tenure_core::Mode::Strict { acks: 9 }.into())),
+            "add_service.policy",
+        ),
         (report(|m, _| m.member = None), "report_instance.member"),
         (
             report(|m, _| m.member = Some(v1::Member::default())),

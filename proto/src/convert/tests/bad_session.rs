@@ -135,8 +135,7 @@ fn primary(change: fn(&mut v1::directive::Primary)) -> v1::directive::Wanted {
         agent: String::new(),
     };
     let mut primary = v1::directive::Primary {
-        write_acks: 1,
-        strict: true,
+        acks: Some(v1::directive::primary::Acks::WaitFor(1)),
         members: (8..=9).map(pledger).collect::<Pledgers>(),
         detached: vec![9],
     };

@@ -3,12 +3,12 @@
 use super::automation;
 use std::{collections::BTreeMap, sync::Arc};
 use tenure_core::{
-    AgentFacts, Assignment, Attributes, BarrierKind, ClientId, Command, CopiesPolicy, Endpoint,
-    Epoch, Health, HistoryEntry, HistoryEvent, Incarnation, Instance, InstanceFacts, InstanceRole,
-    Lifecycle, Loss, LossPolicy, Member, MemoryLimit, Millis, NodeId, NodeName, NodeRecord,
-    NodeRef, Note, Pin, PinKind, Policy, Position, PrimaryPolicy, Record, Report, Revision,
-    ServerId, ServerRecord, ServerStatus, Service, ServiceKind, ServiceName, Settings, Subject,
-    TestWrite, Timestamp, Unfit, Unmanaged, Zone,
+    AgentFacts, Assignment, Attributes, BarrierKind, ClientId, Command, CopiesPolicy, DataId,
+    Endpoint, Epoch, Health, HistoryEntry, HistoryEvent, HistoryId, Identity, Incarnation,
+    Instance, InstanceFacts, InstanceRole, LeaseLimit, Lifecycle, Loss, Member, MemoryLimit,
+    Millis, Mode, NodeId, NodeName, NodeRecord, NodeRef, Note, Pin, PinKind, Policy, Position,
+    PrimaryPolicy, Record, Report, Revision, ServerId, ServerRecord, ServerStatus, Service,
+    ServiceKind, ServiceName, Settings, Subject, TestWrite, Timestamp, Unfit, Unmanaged, Zone,
 };
 
 pub(super) fn note(text: &str) -> Note {
@@ -43,17 +43,19 @@ pub(super) fn member() -> Member {
 }
 
 pub(super) fn policies() -> Vec<Policy> {
-    let losses = [
-        LossPolicy::Never,
-        LossPolicy::Bounded(0),
-        LossPolicy::Bounded(9),
-        LossPolicy::Available,
+    let modes = [
+        Mode::STRICT,
+        Mode::Synchronous { acks: 2 },
+        Mode::Asynchronous { max_loss: Some(0) },
+        Mode::Asynchronous { max_loss: Some(9) },
+        Mode::ASYNCHRONOUS,
     ];
-    let with = |loss| {
+    let with = |mode| {
         Policy::Primary(PrimaryPolicy {
-            loss,
+            mode,
             replicas: 2,
-            write_acks: 1,
+            best_survivor: mode != Mode::ASYNCHRONOUS,
+            switchover_ms: Millis(6_000),
             anti_flap_ms: Millis(500),
             outage_ms: Millis(350),
             lease_ms: Millis(4_000),
@@ -67,7 +69,7 @@ pub(super) fn policies() -> Vec<Policy> {
         spread_zones: false,
         ..CopiesPolicy::default()
     };
-    let mut all: Vec<Policy> = losses.map(with).into();
+    let mut all: Vec<Policy> = modes.map(with).into();
     all.extend([
         Policy::default_for(ServiceKind::Peers),
         Policy::Copies(spread),
@@ -154,6 +156,19 @@ pub(super) fn assignments() -> Vec<Assignment> {
     };
     let followed = Assignment {
         syncing: [NodeId(9), NodeId(10)].into(),
+        identities: [
+            (NodeId(7), DataId(70).into()),
+            (
+                NodeId(9),
+                Identity {
+                    data: DataId(90),
+                    foreign: Some(HistoryId::of_epoch(Epoch(3))),
+                },
+            ),
+        ]
+        .into(),
+        acks: 2,
+        lease_limit: LeaseLimit::of(Millis(4_000)),
         ..held.clone()
     };
     vec![vacant, held, followed]
@@ -314,6 +329,11 @@ pub(super) fn commands_of_services() -> Vec<Command> {
             expected,
             in_sync: [NodeId(7), NodeId(9)].into(),
         },
+        Command::OrderToLeave { service: service() },
+        Command::ReleaseInstance {
+            service: service(),
+            node: NodeId(7).into(),
+        },
     ];
     all.extend(
         reports()
@@ -382,6 +402,7 @@ fn instance_facts() -> InstanceFacts {
             number: 12,
         }),
         unmanaged: Some(Unmanaged {
+            waits_for: 2,
             has_data: true,
             attached: 2,
             follows: false,
@@ -395,7 +416,8 @@ fn instance_facts() -> InstanceFacts {
         ended: true,
         resigned: true,
         from_agent: true,
-        has_caught_up: true,
+        is_volatile: true,
+        needs_copy: Some(tenure_core::CopyNeed::Soon),
         agent: Some(AgentFacts {
             version: note("0.2.0"),
             feature_level: 1,

@@ -38,11 +38,10 @@ pub(super) fn quiet() -> InstanceStatus {
         permits: vec![],
         has_uncovered_pledges: false,
         linked: false,
-        data_intact: false,
+        data: None,
         stalled: Millis(0),
         writes: tenure_core::Writes::Unknown,
         sees_primary: None,
-        before_restart: Default::default(),
         reaches: None,
         rebuild: None,
         surveyed: None,
@@ -122,11 +121,10 @@ pub(super) fn telling() -> InstanceStatus {
         permits: vec![NodeId(9), NodeId(8)],
         has_uncovered_pledges: true,
         linked: true,
-        data_intact: true,
+        data: Some(tenure_core::DataId(7)),
         stalled: Millis(3),
         writes: tenure_core::Writes::Failing,
         sees_primary: Some(false),
-        before_restart: Default::default(),
         reaches: None,
         rebuild: None,
         surveyed: Some(Surveyed {
@@ -216,8 +214,7 @@ fn wishes() -> Vec<DesiredRole> {
     };
     vec![
         DesiredRole::Primary {
-            write_acks: 1,
-            strict: true,
+            acks: tenure_core::store::Acks::WaitFor(1),
             members: [
                 (NodeId(8), pledger(None)),
                 (NodeId(9), pledger(Some(endpoint()))),
@@ -226,8 +223,7 @@ fn wishes() -> Vec<DesiredRole> {
             detached: [NodeId(9)].into(),
         },
         DesiredRole::Primary {
-            write_acks: 0,
-            strict: false,
+            acks: tenure_core::store::Acks::WaitFor(0),
             members: [].into(),
             detached: [].into(),
         },
@@ -244,6 +240,7 @@ fn wishes() -> Vec<DesiredRole> {
 pub(super) fn grant(control_loss: ControlLoss) -> Grant {
     let wishes = wishes().into_iter().enumerate();
     let directive = |(at, wanted)| Directive {
+        lease: (at % 2 == 0).then_some(Millis(300)),
         successor: None,
         rebuild: None,
         membership_record: None,

@@ -152,7 +152,7 @@ impl Model for Sql {
         let mut dice = Dice::new(world.seed ^ 0x0005_91d1_a1ec);
         let policy = world.state.services()[&world.services[service]].policy;
         // MariaDB can wait for only one replica.
-        let needs_mysql = matches!(policy, Policy::Primary(policy) if policy.write_acks > 1);
+        let needs_mysql = matches!(policy, Policy::Primary(policy) if policy.wanted_acks() > 1);
         let dialect = if needs_mysql || dice.percent(35) {
             Dialect::MySql
         } else {

@@ -577,8 +577,7 @@ impl Sql {
         if seen.role == linked {
             seen.role = Observed::Following { linked: is_fit };
         }
-        let is_behind =
-            facts.applied_position() == Position::Empty;
+        let is_behind = facts.applied_position() == Position::Empty;
         seen.health = if is_failing {
             Health::Failing
         } else if world.now < store.loads_until || (seen.role == linked && is_behind) {
@@ -589,6 +588,6 @@ impl Sql {
             store.health
         };
         let run = notes.run;
-notes.reported_run = run;
+        notes.reported_run = run;
     }
 }

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::StoreError;
-use tenure_core::store::{
-    AckSettings, Intents, Maintenance, Precondition, PrimaryGoal, Repair, Upkeep,
-};
+use tenure_core::store::{Acks, Intents, Maintenance, Precondition, PrimaryGoal, Repair, Upkeep};
 use tenure_core::{Millis, Rejoin, Timestamp};
 
 use super::*;
@@ -285,10 +283,7 @@ fn follow() -> Wanted {
 fn primary_goal(aspect: Aspect, write_acks: u32, pause: Option<Millis>) -> Wanted {
     let goal = Goal::Primary(PrimaryGoal {
         epoch: PRIMARY_ROLE.epoch,
-        acks: AckSettings {
-            write_acks,
-            strict: true,
-        },
+        acks: Acks::WaitFor(write_acks),
         members: BTreeMap::new(),
         pause,
     });

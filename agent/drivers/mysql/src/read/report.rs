@@ -428,7 +428,7 @@ impl Mysql {
         seen.facts.ack_control = may_stay_silent.then_some(AckControl::PerReplica);
         seen.facts.test_write = self.checks.test_write;
         let run = facts.notes.run;
-self.journal.note(|notes| notes.reported_run = run);
+        self.journal.note(|notes| notes.reported_run = run);
         if seen.role == (Observed::Following { linked: true }) && seen.health.serves() {
             self.journal.note(|notes| notes.is_on_trial = false);
         }
@@ -461,6 +461,7 @@ self.journal.note(|notes| notes.reported_run = run);
             .filter(|replica| replica.receives())
             .and_then(Replica::primary);
         let unmanaged = Unmanaged {
+            waits_for: 0,
             has_data: !schemas.is_ok_and(|answers| {
                 answers
                     .concat()
@@ -598,9 +599,7 @@ self.journal.note(|notes| notes.reported_run = run);
         // Between two tries a stuck replica runs for a moment, but it applies nothing.
         let is_misattached = facts.settings.is_managed
             && replica.is_some_and(|replica| facts.is_misattached(replica));
-        let is_fit = failing.is_none()
-            && difference.is_none()
-            && !is_misattached;
+        let is_fit = failing.is_none() && difference.is_none() && !is_misattached;
         let linked = Observed::Following { linked: true };
         let role = if facts.role() == linked {
             Observed::Following { linked: is_fit }

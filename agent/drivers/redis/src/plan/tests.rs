@@ -7,7 +7,7 @@ use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_core::Timestamp;
-use tenure_core::store::{AckSettings, Intents, Maintenance};
+use tenure_core::store::{Acks, Intents, Maintenance};
 
 use super::*;
 use crate::facts::info::{Attached, HistoryPosition, Memory, Process, Replication, Upstream};
@@ -228,10 +228,7 @@ fn replica() -> Goal {
 fn primary(pause: Option<Millis>) -> Goal {
     Goal::Primary(PrimaryGoal {
         epoch: Epoch(2),
-        acks: AckSettings {
-            write_acks: 1,
-            strict: true,
-        },
+        acks: Acks::WaitFor(1),
         members: Default::default(),
         pause,
     })

@@ -99,7 +99,7 @@ impl Redis {
         add_bars(facts, &mut reported, &mut remarks);
         let mut seen = self.health(facts, remarks);
         let run = self.latest_run();
-self.journal.note(|notes| notes.reported_run = run);
+        self.journal.note(|notes| notes.reported_run = run);
         seen.facts = reported;
         seen.attributes = Attributes::new(attributes).unwrap_or_default();
         if let Some(busy) = self.supervisor.saw(&seen, self.checks.process.flatten()) {
@@ -147,14 +147,13 @@ self.journal.note(|notes| notes.reported_run = run);
         let errors: Vec<String> = errors.into_iter().flatten().collect();
         // The leader leaves out a replica that does not link in time. A full resync takes longer,
         // and so may a comparison of all keys, so the replica reports that it is starting.
-        let health =
-            if own.persistence.loading || is_syncing || is_waiting || is_comparing {
-                Health::Starting
-            } else if errors.is_empty() {
-                Health::Healthy
-            } else {
-                Health::Degraded
-            };
+        let health = if own.persistence.loading || is_syncing || is_waiting || is_comparing {
+            Health::Starting
+        } else if errors.is_empty() {
+            Health::Healthy
+        } else {
+            Health::Degraded
+        };
         let run = self.latest_run();
         self.checkpoints.note_report(run);
         Observation {
@@ -224,6 +223,7 @@ fn instance_facts(facts: &Facts) -> InstanceFacts {
         test_write: own.test_write,
         ack_control: Some(AckControl::RefusesWrites),
         unmanaged: (!facts.is_managed).then(|| Unmanaged {
+            waits_for: 0,
             // A Redis that never had a replica stays at offset 0, whatever it holds.
             has_data: own.keys > 0 || own.persistence.loading,
             attached: u32::try_from(own.replication.attached.len()).unwrap_or(u32::MAX),

@@ -1,7 +1,7 @@
 //! Reading sends no write to a real Redis, and changes no file.
 
 use tenure_agent::driver::{InstanceAt, Journal};
-use tenure_client::store::{AckSettings, Aspect, Goal, PrimaryGoal, Purpose, Store};
+use tenure_client::store::{Acks, Aspect, Goal, PrimaryGoal, Purpose, Store};
 use tenure_core::{Endpoint, Epoch, Millis, NodeId, ServiceName};
 
 use crate::Redis;
@@ -84,10 +84,7 @@ fn store(server: &Server, role: Option<Role>) -> Redis {
 async fn read_everything(redis: &mut Redis, other: &Server) {
     let primary = Goal::Primary(PrimaryGoal {
         epoch: Epoch(1),
-        acks: AckSettings {
-            write_acks: 1,
-            strict: true,
-        },
+        acks: Acks::WaitFor(1),
         members: [(NodeId(2), endpoint(other))].into(),
         pause: Some(Millis(1)),
     });

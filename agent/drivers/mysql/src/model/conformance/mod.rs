@@ -9,7 +9,7 @@ mod real;
 use std::collections::BTreeMap;
 
 use tenure_core::store::{
-    AckSettings, Aspect, FenceKind, Goal, Observation, Observed, PrimaryGoal, Proof, RequestError,
+    Acks, Aspect, FenceKind, Goal, Observation, Observed, PrimaryGoal, Proof, RequestError,
     StoreRequest,
 };
 use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position};
@@ -155,10 +155,7 @@ impl<D: Deployment> Script<D> {
         let member = |node: &u64| (NodeId(*node), self.deployment.endpoint(*node));
         Goal::Primary(PrimaryGoal {
             epoch: self.epoch,
-            acks: AckSettings {
-                write_acks: 1,
-                strict: true,
-            },
+            acks: Acks::WaitFor(1),
             members: self.members.iter().map(member).collect(),
             pause,
         })

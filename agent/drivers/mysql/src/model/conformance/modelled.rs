@@ -8,7 +8,7 @@ use tenure_core::store::{
     Aspect, Attempt, Goal, Intents, Maintenance, Next, Observation, Proof, RequestError,
     StoreRequest, Upkeep,
 };
-use tenure_core::{Endpoint, LossPolicy, Millis, Moment};
+use tenure_core::{Endpoint, Millis, Mode, Moment};
 use tenure_world::store::Flavor;
 use tenure_world::world::model::{Model, refused};
 use tenure_world::world::{Setup, World};
@@ -34,7 +34,7 @@ pub(super) struct Modelled {
 
 impl Modelled {
     pub(super) fn new(dialect: Dialect) -> Self {
-        let mut setup = Setup::new(1, LossPolicy::Never).unassigned();
+        let mut setup = Setup::new(1, Mode::STRICT).unassigned();
         setup.flavor = Flavor::Sql;
         setup.copy_time = Millis(200);
         let mut world = World::new(&setup);

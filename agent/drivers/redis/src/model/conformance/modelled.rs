@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_core::store::{Aspect, Attempt, Goal, Next, Proof, StepKind, StoreRequest, Upkeep};
-use tenure_core::{LossPolicy, Millis};
+use tenure_core::{Millis, Mode};
 use tenure_world::store::Flavor;
 use tenure_world::world::model::{At, Model as _};
 use tenure_world::world::{Setup, World};
@@ -34,7 +34,7 @@ impl Modelled {
     pub(super) fn start() -> Self {
         let mut world = World::new(&Setup {
             flavor: Flavor::Redis,
-            ..Setup::new(1, LossPolicy::Never).unassigned()
+            ..Setup::new(1, Mode::STRICT).unassigned()
         });
         for node in NODES {
             world.kill_agent(node);

@@ -1,6 +1,6 @@
 //! The requests and faults of the comparison.
 
-use tenure_core::store::{AckSettings, Aspect, FenceKind, Goal, PrimaryGoal, StoreRequest};
+use tenure_core::store::{Acks, Aspect, FenceKind, Goal, PrimaryGoal, StoreRequest};
 use tenure_core::{Endpoint, Epoch, Millis, NodeId};
 
 /// Longer than the whole test, so that no pause ends by itself.
@@ -54,10 +54,7 @@ impl Request {
         // The plan looks only at the part of the goal that the aspect names.
         let mut wanted = PrimaryGoal {
             epoch: Epoch(0),
-            acks: AckSettings {
-                write_acks: 1,
-                strict: true,
-            },
+            acks: Acks::WaitFor(1),
             members: Default::default(),
             pause: None,
         };
@@ -65,7 +62,7 @@ impl Request {
         match *self {
             Self::Promote { epoch, acks } => {
                 wanted.epoch = Epoch(epoch);
-                wanted.acks.write_acks = acks;
+                wanted.acks = Acks::WaitFor(acks);
                 reach(Goal::Primary(wanted), Aspect::Role)
             }
             Self::Members(nodes) => {
