@@ -261,7 +261,7 @@ impl Instance {
             StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
                 (Goal::Primary(goal), Aspect::Role) => {
                     assert!(
-                        now < self.lease.until && now >= self.pledge.until,
+                        now < self.lease.until && self.pledge.until <= now,
                         "P1: a promotion needs a lease, and must break no pledge"
                     );
                     assert!(

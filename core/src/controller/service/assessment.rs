@@ -184,7 +184,7 @@ fn idle(
 ) -> Assessment {
     let node = view.ctx.name_of(known.member.node);
     let idle = view.now.since(since);
-    let lease = view.patience();
+    let lease = view.silence_limit();
     let (cause, time_limit) = if view.now.since(known.hears_at) >= lease {
         (Cause::OneWayPartition, lease)
     } else if status.presence == Presence::Running && status.report.health == Health::Starting {

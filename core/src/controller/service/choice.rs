@@ -5,8 +5,7 @@ use crate::decision::{Blocker, ProofGap};
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
 use crate::{Ground, Health, Millis, NodeId, Permission, limits::CONSIDERED_MAX};
 
-/// How long a store may take to start after a crash. A database that replays its log does not
-/// answer meanwhile, so its agent may take it for exited.
+/// How long a store may take to start after a crash.
 const CRASH_RECOVERY: Millis = Millis(300_000);
 
 /// Falls back on an [interim primary](super::replicas) if only that keeps the service from being
@@ -69,8 +68,8 @@ fn choose_old_primary(input: FailoverInput<'_>) -> Result<FailoverDecision, Bloc
 /// As [`choose_automatically`], for a primary that has failed.
 ///
 /// After a power cut, the machines come back one by one, and the first may have the oldest data. So
-/// a successor that has restarted or was not in sync gets the mode's permission only after the
-/// members in sync have answered. It waits longer for a store that is starting than for a machine.
+/// unless a replica in sync has kept its data, the mode's permission waits for the members in sync
+/// to answer. It waits longer for a store that is starting than for a machine.
 pub(super) fn choose_after_failure(
     view: &View<'_>,
     observed: &Observed,
@@ -80,22 +79,24 @@ pub(super) fn choose_after_failure(
     let are_back = Vec::from_iter(are_back.map(|other| other.node));
     let decision = choose_automatically(view, input)?;
     let (best, in_sync) = (decision.to, &view.assignment.in_sync);
-    let is_current = in_sync.contains(&best) && view.has_logged_data(best);
-    if decision.completeness.ground() != Ground::Permission || is_current {
+    let is_current = |node: &NodeId| in_sync.contains(node) && view.has_logged_data(*node);
+    let is_recent = is_current(&best) || are_back.iter().any(is_current);
+    if decision.completeness.ground() != Ground::Permission || is_recent {
         return Ok(decision);
     }
     let started = view
         .heard(best)
         .and_then(|known| known.running_since(view.name));
     let since = started.max(observed.failed_since).unwrap_or(view.now);
-    let patience = |node: NodeId| match view.status(node) {
-        Some(status) if !status.has_process() || status.report.health == Health::Starting => {
-            CRASH_RECOVERY
-        }
+    let is_stale = !view.assignment.is_member(best);
+    let longest_wait = |node: NodeId| match view.status(node) {
+        Some(status) if status.report.health == Health::Starting => CRASH_RECOVERY,
+        // MySQL opens its port only after its crash recovery.
+        Some(status) if is_stale && !status.has_process() => CRASH_RECOVERY,
         Some(_) | None => view.ctx.automation().agent_grace,
     };
     let is_awaited = |node: &NodeId| {
-        *node != best && !are_back.contains(node) && view.now.since(since) < patience(*node)
+        *node != best && !are_back.contains(node) && view.now.since(since) < longest_wait(*node)
     };
     let awaited = in_sync.iter().copied().filter(is_awaited);
     let awaited = view.names(awaited.take(CONSIDERED_MAX));

@@ -276,7 +276,7 @@ fn is_leader_late(view: &View<'_>) -> bool {
     let mut heard = view.nodes().filter_map(|node| view.heard(node));
     // A primary that gets no grants at all is worse off than the others.
     heard.all(|known| known.gets_grants_late(view.ctx))
-        && own <= slowest_other.plus(view.patience())
+        && own <= slowest_other.plus(view.silence_limit())
 }
 
 /// Whether the primary is the service's first one, and has not confirmed its role yet.

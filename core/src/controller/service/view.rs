@@ -125,7 +125,7 @@ impl<'a> View<'a> {
 
     /// The longer of the service's lease and the cluster's. A short lease hastens only the verdict
     /// on the primary's silence.
-    pub fn patience(&self) -> Millis {
+    pub fn silence_limit(&self) -> Millis {
         self.primary_lease().max(self.ctx.primary_lease())
     }
 
@@ -193,7 +193,7 @@ impl<'a> View<'a> {
             < if is_primary {
                 self.primary_lease()
             } else {
-                self.patience()
+                self.silence_limit()
             }
     }
 
@@ -287,7 +287,7 @@ impl<'a> View<'a> {
 
     /// Whether the leader's grants reach a node. A silent node gets the benefit of the doubt.
     pub fn hears_grants(&self, node: NodeId) -> bool {
-        let hears = |known: &MemberState| self.now.since(known.hears_at) < self.patience();
+        let hears = |known: &MemberState| self.now.since(known.hears_at) < self.silence_limit();
         self.heard(node).is_none_or(hears)
     }
 
