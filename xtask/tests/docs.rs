@@ -163,6 +163,28 @@ fn what_the_documents_name_is_there() {
 }
 
 #[test]
+fn each_test_that_a_premise_names_exists() {
+    let page = std::fs::read_to_string(root().join("docs/concepts/protocol.md")).expect("the page");
+    let premises = page
+        .split("\n## ")
+        .find(|part| part.starts_with("Premises"));
+    let quoted = premises
+        .expect("the premises")
+        .split('`')
+        .skip(1)
+        .step_by(2);
+    let mut names: BTreeSet<&str> = quoted
+        .filter(|name| name.matches('_').count() > 3)
+        .collect();
+    assert!(!names.is_empty(), "the premises name no test");
+    let files = source::files(&root()).expect("the sources");
+    for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
+        names.retain(|name| !file.text.contains(&format!("fn {name}")));
+    }
+    assert!(names.is_empty(), "no test has these names: {names:?}");
+}
+
+#[test]
 fn the_book_has_every_page() {
     let summary =
         std::fs::read_to_string(root().join("docs/SUMMARY.md")).expect("the table of contents");
