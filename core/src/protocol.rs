@@ -1,8 +1,9 @@
-//! The decisions of the failover protocol that need neither a clock nor the leader's memory.
+//! The decisions of the failover protocol that need no messages, and take the time as an argument.
 //!
 //! They are public so that the models in `tests/models` can check the code that runs.
 //! `docs/concepts/protocol.md` states the protocol under the same names.
 
-pub use crate::agent::KnownData;
+pub use crate::agent::{KnownData, pledges::Pledges};
+pub use crate::controller::leases::OutstandingLeases;
 pub use crate::planner::failover::{Candidate, FailoverDecision, FailoverInput, choose};
 pub use crate::planner::members::{Barrier, Changes, Heard, Premise};

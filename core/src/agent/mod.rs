@@ -13,7 +13,7 @@ mod identity;
 mod instance;
 mod io;
 mod observation;
-mod pledges;
+pub(crate) mod pledges;
 mod standing;
 
 pub use identity::KnownData;

@@ -23,10 +23,10 @@ const ROUNDS_MAX: usize = 64;
 
 /// The rounds of one service. They overlap, because an answer may take longer than a heartbeat. A
 /// pledge counts from the time when its own request was sent.
-#[derive(Debug, Default, Clone)]
-pub(super) struct Pledges {
+#[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
+pub struct Pledges {
     /// Until when the pledges allow the primary to take writes.
-    pub(super) until: Moment,
+    pub until: Moment,
     /// The end of the time that a member may not have pledged. 0 once a granted lease covers it.
     uncovered_until: Moment,
     rounds: VecDeque<Round>,
@@ -37,7 +37,7 @@ pub(super) struct Pledges {
     asked_at: Option<Moment>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Round {
     request: u64,
     until: Moment,
@@ -56,7 +56,7 @@ impl Pledges {
 
     /// Begins another round. If there is no node to ask, the round counts at once: no other node
     /// could be promoted.
-    pub(super) fn ask(
+    pub fn ask(
         &mut self,
         request: u64,
         now: Moment,
@@ -82,7 +82,7 @@ impl Pledges {
     }
 
     /// Handles an answer. A refusal does not cancel an earlier pledge of the same node.
-    pub(super) fn answered(&mut self, request: u64, from: NodeId, pledged: bool) {
+    pub fn answered(&mut self, request: u64, from: NodeId, pledged: bool) {
         let mut rounds = self.rounds.iter_mut();
         let Some(round) = rounds.find(|round| round.request == request) else {
             return;
@@ -106,7 +106,7 @@ impl Pledges {
     /// The time that is pledged already stays, because a program may rely on it. It is *uncovered*
     /// until a granted lease lasts as long, and the leader counts no new member as in sync
     /// meanwhile.
-    pub(super) fn on_members(&mut self, mut members: impl Iterator<Item = NodeId>) {
+    pub fn on_members(&mut self, mut members: impl Iterator<Item = NodeId>) {
         if members.any(|node| !self.pledgers.contains(&node)) {
             *self = Self {
                 until: self.until,
@@ -117,7 +117,7 @@ impl Pledges {
     }
 
     /// Notes a granted lease. The leader waits for its end before a failover, whoever has pledged.
-    pub(super) fn on_lease(&mut self, until: Moment) {
+    pub fn on_lease(&mut self, until: Moment) {
         if until >= self.uncovered_until {
             self.uncovered_until = Moment(0);
         }
@@ -125,7 +125,7 @@ impl Pledges {
 
     /// Whether the primary has time that a member may not have pledged, and that no granted lease
     /// covers.
-    pub(super) fn are_uncovered(&self) -> bool {
+    pub fn are_uncovered(&self) -> bool {
         self.uncovered_until > Moment(0)
     }
 
@@ -139,7 +139,7 @@ impl Pledges {
     }
 
     /// Forgets all pledges. They no longer allow the primary to take writes.
-    pub(super) fn end(&mut self) {
+    pub fn end(&mut self) {
         *self = Self::default();
     }
 

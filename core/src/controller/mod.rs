@@ -26,6 +26,8 @@ mod leader;
 mod reports;
 mod service;
 
+pub(crate) use service::leases;
+
 pub use crate::decision::{Blocker, BlockerKind};
 pub use cluster::Hearing;
 pub use context::ServerContext;

@@ -4,8 +4,8 @@ use crate::{Member, Moment};
 use std::collections::BTreeMap;
 
 /// The members that may be taking writes of one service, each with the latest end of its lease.
-#[derive(Debug, Clone, Default)]
-pub(super) struct OutstandingLeases {
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct OutstandingLeases {
     until: BTreeMap<Member, Moment>,
     /// Until when a member that this leader does not know of may be taking writes.
     unknown_until: Moment,
@@ -66,6 +66,7 @@ impl OutstandingLeases {
         self.unknown_until = Moment(0);
     }
 
+    /// Forgets the leases that have ended.
     pub fn forget_past(&mut self, now: Moment) {
         self.until.retain(|_, until| now < *until);
     }

@@ -30,7 +30,7 @@ mod failed;
 mod failover;
 mod flapping;
 mod lag;
-mod leases;
+pub(crate) mod leases;
 mod membership;
 mod observed;
 mod paths;
