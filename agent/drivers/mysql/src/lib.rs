@@ -16,22 +16,24 @@
 //! * A position is the epoch written into the data, and the number of transactions (`lineage`,
 //!   `gtid`). A replica counts all transactions that it received, because it acknowledged them. It
 //!   applies them before it takes writes. Before it follows another primary, it applies them or
-//!   counts as a new store (`plan`). It also counts as a new store if anybody else makes it discard
-//!   them (`relay_log`).
-//! * With `write_acks`, commits wait for replicas: semi-synchronous replication at `AFTER_SYNC`.
+//!   begins a new run (`plan`). It also begins one if anybody else makes it discard them
+//!   (`relay_log`).
+//! * Commits wait for the acknowledgements in force: semi-synchronous replication at `AFTER_SYNC`.
 //!   The timeout is the longest possible, so commits never fall back to no wait. The agent sets
-//!   this before it lets writes in, and keeps it while the primary takes writes. Only an adopted
-//!   primary starts to wait later (`plan`). The agent ends a wait only by disconnecting the clients
-//!   (`fence`, `ack_waits`).
+//!   this before it lets writes in, and changes the number on a serving primary when the leader
+//!   says so (`plan`). Otherwise it ends a wait only by disconnecting the clients (`fence`,
+//!   `ack_waits`).
 //! * To stop a replica from acknowledging, the primary locks its account and ends its connection
 //!   (`accounts`). Only then does Tenure's log say that this replica does not count. Only after
 //!   that may fewer replicas acknowledge a commit.
 //! * A server that recovers from a crash with `rpl_semi_sync_slave_enabled` set discards
 //!   transactions. These are the ones that no replica had acknowledged, and nothing saves them. So
 //!   the agent sets this variable only while the server runs.
-//! * The driver fences a restarted server before it reports anything about it. A restarted primary
-//!   that keeps its commits counts as the same store. A restarted replica counts as a new store,
-//!   because it may have lost what it had received.
+//! * The driver fences a restarted server before it reports anything about it. Each process is a
+//!   new run. A primary that synced each commit continues its earlier run, so its data keep their
+//!   identity. A replica never does, because it acknowledges what is only in its relay log.
+//! * A replica begins a copy of all data only as a reader, so that the leader decides when the
+//!   primary can do without it (`plan`).
 
 mod connection;
 mod facts;

@@ -1047,6 +1047,14 @@ pub(crate) fn stop_replication(dialect: Dialect) -> Change {
     })
 }
 
+/// Stops applying the relay log. The replica goes on receiving.
+pub(crate) fn stop_applier(dialect: Dialect) -> Change {
+    change(match dialect {
+        Dialect::MariaDb => "STOP SLAVE SQL_THREAD",
+        Dialect::MySql => "STOP REPLICA SQL_THREAD",
+    })
+}
+
 /// Starts both threads. If both were stopped, MariaDB discards its relay log.
 pub(crate) fn start_replication(dialect: Dialect) -> Change {
     change(match dialect {

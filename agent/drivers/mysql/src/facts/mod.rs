@@ -25,7 +25,7 @@ use tenure_agent::driver::history::{PendingRejoin, RejoinResult};
 use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Observation, Observed, Precondition};
-use tenure_core::{Endpoint, Epoch, Position, Unmanaged};
+use tenure_core::{CopyNeed, Endpoint, Epoch, Position, Unmanaged};
 
 use accounts::AccountChange;
 use comparison::Comparison;
@@ -49,7 +49,8 @@ pub(crate) enum Role {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PrimaryRole {
     pub(crate) epoch: Epoch,
-    /// How many replicas must have a commit before it succeeds.
+    /// How many replicas must have a commit before it succeeds. The agent closes a primary that
+    /// waits for fewer. So this rises after the server's setting, and falls before it.
     pub(crate) acks: u32,
     /// Whether it took writes before Tenure came, and no replica has acknowledged under its own
     /// account yet.
@@ -137,8 +138,7 @@ pub(crate) struct RebuildOrder {
 pub(crate) struct Notes {
     /// Identifies the server process that was observed last.
     pub(crate) process: Option<String>,
-    /// Identifies its data in reports to the core. It changes whenever acknowledged commits may be
-    /// gone.
+    /// As [`Observation::run`].
     pub(crate) run: u64,
     pub(crate) role: Option<Role>,
     pub(crate) suspicion: Option<Suspicion>,
@@ -160,14 +160,19 @@ pub(crate) struct Notes {
     /// Whether the agent itself is replacing the binary logs or the data, so that the GTIDs may
     /// shrink.
     pub(crate) is_replacing: bool,
-    /// The latest run that has had every write which the instance had acknowledged.
+    /// The run of the latest report.
     pub(crate) reported_run: u64,
     /// Whether the commits of the process were crash-safe at the latest observation.
     #[serde(default)]
     pub(crate) is_durable: bool,
-    /// The run of a primary whose commits have all survived its restart. None once the agent has
-    /// touched the data.
+    /// The run before this one, if it was a primary's and all its commits have survived the restart.
     pub(crate) continues: Option<u64>,
+    /// Whether the server has restarted since it was last attached or promoted. It may have come
+    /// back with other tables.
+    pub(crate) has_restarted: bool,
+    /// Whether the agent has asked the leader for a copy of all data. It lasts until the instance
+    /// reaches a role.
+    pub(crate) needs_copy: Option<CopyNeed>,
     /// It lasts until the instance reaches a role.
     pub(crate) rebuild: Option<RebuildOrder>,
 
@@ -190,7 +195,7 @@ impl Notes {
         self.primary_role().is_some() && self.suspicion == Some(Suspicion::LogClosed)
     }
 
-    /// Makes the instance count as a new store.
+    /// Begins a new run, which gives the data a new identity.
     pub(crate) fn next_run(&mut self) {
         self.run = self.run.wrapping_add(1).max(1);
         self.continues = None;
@@ -224,7 +229,7 @@ impl Notes {
     /// Notes that the instance is primary.
     pub(crate) fn become_primary(&mut self, primary_role: PrimaryRole) {
         self.role = Some(Role::Primary(primary_role));
-        self.continues = None;
+        self.has_restarted = false;
         self.rejoin = PendingRejoin::default();
         // Its data are the reference from now on.
         self.tables = TableCheck::Passed;
@@ -234,18 +239,19 @@ impl Notes {
     }
 
     /// Notes that the instance is a replica. If it is about to discard what it has acknowledged, it
-    /// counts as a new store.
+    /// begins a new run.
     pub(crate) fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
         self.role = Some(Role::Replica);
-        self.continues = None;
         if discards_relay_log && own.replication.unapplied().is_some() {
             self.next_run();
         }
     }
 
-    /// Notes that the data may be others than those whose tables were compared.
-    pub(crate) fn reset_table_check(&mut self) {
-        if self.tables == TableCheck::Passed {
+    /// Notes that the instance attaches. Its tables must be compared again if its data may be others
+    /// than those that have passed.
+    pub(crate) fn note_attach(&mut self, own: &Status) {
+        let may_differ = std::mem::take(&mut self.has_restarted) || own.lineage.epoch().is_none();
+        if may_differ && self.tables == TableCheck::Passed {
             self.tables = TableCheck::Pending;
         }
     }
@@ -253,6 +259,7 @@ impl Notes {
     /// Notes that the facts have proven a role, and that the core has heard of the rejoin.
     pub(crate) fn role_reached(&mut self) {
         self.rebuild = None;
+        self.needs_copy = None;
         self.rejoin = PendingRejoin::default();
         self.is_replacing = false;
     }
@@ -263,6 +270,8 @@ impl Notes {
             epoch,
             is_copied: false,
         });
+        // The leader has given the order only because the primary can do without this replica.
+        self.needs_copy = Some(CopyNeed::ToFollow);
     }
 
     /// Forgets an order of an earlier epoch. The operator has accepted no loss against this
@@ -279,6 +288,7 @@ impl Notes {
         }
         self.role = Some(Role::Replica);
         self.unverified_copy = Some(copy);
+        self.needs_copy = Some(CopyNeed::ToFollow);
         self.is_replacing = true;
         self.next_run();
     }
@@ -391,6 +401,9 @@ pub(crate) struct PlanSettings {
     /// Whether the process was restarted or reset, and is not fenced yet.
     pub(crate) is_fence_due: bool,
     pub(crate) has_wrong_heartbeat: bool,
+    /// Whether the leader can make the instance a reader. It cannot if the configuration file makes
+    /// the server acknowledge after each restart.
+    pub(crate) can_be_reader: bool,
     /// Whether the applier stops again and again at one transaction.
     pub(crate) is_stuck: bool,
 }
@@ -654,16 +667,14 @@ impl Facts {
         }
     }
 
-    /// The value of [`Observation::continues`].
-    pub(crate) fn continues(&self) -> Option<u64> {
-        self.notes
-            .continues
-            .filter(|_| self.role() == Observed::Fenced && self.position().history().is_some())
-    }
-
     /// Whether the instance is to follow without acknowledging.
     pub(crate) fn is_reader(&self) -> bool {
         self.settings.account == accounts::READER
+    }
+
+    /// Whether the instance receives from this primary as a member, and so acknowledges its commits.
+    pub(crate) fn acknowledges_to(&self, primary: &Endpoint) -> bool {
+        !self.is_reader() && self.attached_to(primary).is_some_and(Replica::receives)
     }
 
     /// Whether only attaching again repairs how the replica follows. One that does not acknowledge

@@ -181,6 +181,16 @@ impl SemiSync {
         (self.plugins.source.is_some() && !are_tenures).then_some(former)
     }
 
+    /// For how many replicas the commits of an instance wait before its adoption.
+    ///
+    /// A wait that would end in a timeout counts only while enough replicas acknowledge. Otherwise
+    /// the adoption would turn it into one that stops all writes.
+    pub(crate) fn waits_for(&self) -> u32 {
+        let count = u32::try_from(self.count).unwrap_or(u32::MAX);
+        let is_served = self.enabled && self.waits && self.clients >= self.count;
+        if is_served || self.gap(count).is_none() { count } else { 0 }
+    }
+
     /// Why a commit could succeed with fewer than `acks` replicas. None if it cannot.
     pub(crate) fn gap(&self, acks: u32) -> Option<String> {
         if acks == 0 {
@@ -298,5 +308,28 @@ mod tests {
         };
         assert_eq!(firm.gap(1), None);
         assert!(firm.gap(2).unwrap().contains("1 of 2"));
+    }
+
+    #[test]
+    fn an_adoption_keeps_a_wait_unless_that_would_stop_writes() {
+        let waits_for = |change: fn(&mut SemiSync)| {
+            let mut semi = SemiSync {
+                enabled: true,
+                waits: true,
+                clients: 2,
+                timeout: 10_000,
+                alone: true,
+                point: "AFTER_SYNC".to_owned(),
+                count: 2,
+                ..SemiSync::default()
+            };
+            change(&mut semi);
+            semi.waits_for()
+        };
+        assert_eq!(waits_for(|_| ()), 2);
+        assert_eq!(waits_for(|semi| semi.enabled = false), 0);
+        assert_eq!(waits_for(|semi| semi.waits = false), 0);
+        assert_eq!(waits_for(|semi| semi.clients = 1), 0);
+        assert_eq!(waits_for(|semi| (semi.clients, semi.timeout) = (0, SEMI_TIMEOUT)), 2);
     }
 }

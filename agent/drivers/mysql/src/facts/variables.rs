@@ -62,7 +62,7 @@ const OTHERS: [(&str, Treatment, &str); 14] = [
     ("version", Honoured, "Among equal replicas the oldest release is promoted, so that the others can follow it."),
     ("binlog_transaction_compression", Honoured, "The agent reads compressed transactions."),
     ("replica_preserve_commit_order", Honoured, "A replica with a gap in its GTID set reports no position."),
-    ("relay_log_recovery", Honoured, "A restarted replica counts only after it has caught up."),
+    ("relay_log_recovery", Honoured, "The data of a restarted replica get a new identity, so it counts only after it has caught up."),
     ("server_id", Named, "A replica with the id of its primary or of another replica stays detached."),
     ("replicate_do_db", Named, "A replica with any filter is never promoted. Once the filter is removed, the agent rebuilds the replica from the primary."),
     ("binlog_do_db", Named, "An instance that filters its binary log is never promoted. The same applies to `binlog_ignore_db`."),

@@ -13,8 +13,8 @@
 //!
 //! # What the model leaves out
 //!
-//! * A restarted primary is never the same store. It continues its earlier run only if the world
-//!   has saved its writes.
+//! * A restarted primary continues its earlier run only if the world has saved its writes.
+//! * An instance is a reader only for the sake of a copy, and gets no link as one.
 //! * Nobody works on a server by hand. There is no adoption, filter, named channel, event, reset,
 //!   import or failing applier.
 //! * All data are in the logs. So no table is ever missing, and comparing the tables takes no time.

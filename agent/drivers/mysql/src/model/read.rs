@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal, Observation, Observed, RequestError, StoreRequest};
-use tenure_core::{Endpoint, Epoch, Health, Millis, Moment, Position};
+use tenure_core::{AckControl, Endpoint, Epoch, Health, Millis, Moment, Position, ReplicaKind};
 use tenure_world::store::Process;
 use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};
@@ -134,6 +134,7 @@ impl Driver {
         self.notes.next_run();
         let is_next = known.is_some_and(|known| known + 1 == restarts);
         let was_primary = self.notes.primary_role().is_some() && !self.notes.is_replacing;
+        self.notes.has_restarted = known.is_some();
         self.notes.continues = (is_next && was_primary).then_some(earlier);
         let memory = &mut self.memory;
         memory.members = None;
@@ -211,7 +212,7 @@ impl Sql {
         Replica {
             host: format!("n{}", channel.primary),
             port: u16::try_from(self.service + 1).unwrap(),
-            user: instance.account.clone(),
+            user: channel.user.clone(),
             receiving: receiving.to_owned(),
             applies: channel.applies,
             receive_error: receive_error.to_owned(),
@@ -253,6 +254,7 @@ impl Sql {
                 is_managed: memory.is_managed,
                 is_fence_due: memory.is_fence_due,
                 has_wrong_heartbeat: false,
+                can_be_reader: true,
                 is_stuck: false,
             },
             source: memory.earlier.source.clone(),
@@ -334,7 +336,10 @@ impl Sql {
                 facts.non_members = self.non_members(world, node);
             }
             (Goal::Primary(_), Aspect::Pause) => {}
-            (Goal::Replica { epoch, primary, .. }, _) => {
+            (Goal::Replica { epoch, primary, kind }, _) => {
+ if *kind == ReplicaKind::Reader {
+ facts.settings.account = accounts::READER.to_owned();
+ }
                 self.read_as_replica(world, node, &mut facts, *epoch, primary);
             }
         }
@@ -350,7 +355,7 @@ impl Sql {
         epoch: Epoch,
         primary: &Endpoint,
     ) {
-        let theirs = self.read_primary(world, node, primary);
+        let theirs = self.read_primary(world, node, primary, &facts.settings.account);
         let log = &self.store(world, node).log;
         facts.copy.copied_up_to = self.server(node).copied_up_to(&self.transactions, log);
         if theirs.is_ok() && facts.needs_baseline(primary) {
@@ -407,12 +412,12 @@ impl Sql {
         world: &World,
         node: u64,
         primary: &Endpoint,
+ account: &str,
     ) -> Result<Primary, StoreError> {
         let other = node_of(primary).0;
         if !self.can_log_in(world, node, other) {
             return Err(StoreError::timed_out("the agent's request", Duration::ZERO));
         }
-        let account = &self.instances[&node].account;
         Ok(Primary {
             status: self.status(world, other),
             has_account: self.server(other).tables.account(account).is_some(),
@@ -511,7 +516,7 @@ impl Sql {
         if is_due && !facts.settings.is_fence_due && !facts.is_busy() {
             self.driver(node).memory.next_upkeep = now.after(UPKEEP_EVERY);
             if let Some(primary) = facts.unread_source()
-                && let Ok(theirs) = self.read_primary(world, node, &primary)
+                && let Ok(theirs) = self.read_primary(world, node, &primary, &facts.settings.account)
                 && !theirs.status.read_only
                 && is_shared(&facts.own, &theirs.status)
             {
@@ -530,6 +535,8 @@ impl Sql {
         let store = world.store_at(self.at(node));
         let mut seen = store.observe(now);
         let driver = self.driver(node);
+        seen.facts.needs_copy = driver.notes.needs_copy;
+        seen.facts.ack_control = Some(AckControl::PerReplica);
         let last_position = &driver.memory.shown_position;
         if store.process != Process::Running {
             seen.position = last_position.clone();
@@ -545,7 +552,7 @@ impl Sql {
         self.hide_position(world, node, &mut facts);
         seen.run = facts.notes.run;
         // Only the world knows whether the commits were on disk.
-        seen.continues = seen.continues.and(facts.continues());
+        seen.continues = seen.continues.and(facts.notes.continues);
         seen.position = facts.position();
         seen.facts.never_primary |= facts.notes.unverified_copy.is_some();
         // The world drops the requests of a dead agent for a run that was not reported.

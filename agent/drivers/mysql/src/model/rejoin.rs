@@ -261,7 +261,6 @@ impl Sql {
         instance.driver.memory.tail = None;
         instance.driver.memory.earlier = Default::default();
         instance.driver.notes.is_replacing = true;
-        instance.driver.notes.continues = None;
     }
 
     /// Ends all replication from and to a server whose logs are deleted.

@@ -30,6 +30,8 @@ pub(super) enum Receiver {
 #[derive(Debug, Clone)]
 pub(super) struct Channel {
     pub(super) primary: u64,
+    /// The account with which it logs in there.
+    pub(super) user: String,
     pub(super) receiver: Receiver,
     pub(super) applies: bool,
     /// The GTIDs before the relay log. None after a restart, when the server shows none as

@@ -13,6 +13,7 @@ const MYSQL: RealPlan = RealPlan {
     // `CommitEmpty`, `DeleteEpoch`, `Depose` and `Rewind` need hundreds of seeds, so only longer
     // runs are sure to take them.
     steps: &[
+        "AskForCopy",
         "Attach",
         "AwaitApplied",
         "Copy",
@@ -30,6 +31,7 @@ const MYSQL: RealPlan = RealPlan {
         "StopApplier",
         "StopReceiver",
         "SwapData",
+        "WaitForReplicas",
     ],
 };
 

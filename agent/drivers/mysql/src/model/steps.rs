@@ -9,6 +9,7 @@ use tenure_world::world::{World, node_of};
 
 use super::Sql;
 use super::server::{Channel, Receiver};
+use crate::facts::accounts::READER;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
 use crate::facts::status::Replica;
@@ -70,17 +71,17 @@ impl Sql {
             Step::Depose(former) => self.begin_deposing(world, node, former.clone()),
             Step::Assume(role) => self.assume(now, node, *role),
             Step::Open(role) | Step::WriteEpoch(role) => self.promote(world, node, *role, facts),
-            Step::WaitForReplicas(role) => {
+            Step::WaitForReplicas(acks) => {
                 server.variables.acknowledges = false;
-                server.variables.waits_for = role.acks.into();
-                world.store_at(at).acks_needed = role.acks as usize;
-                self.assume(now, node, *role);
+                server.variables.waits_for = (*acks).into();
+                world.store_at(at).acks_needed = *acks as usize;
             }
             Step::ForgetPrimary => server.channel = None,
             Step::Pause(lasting) => world.store_at(at).pause(now, Some(Millis::from(*lasting))),
             Step::Resume => world.store_at(at).pause(now, None),
             Step::StopReceiver => self.stop_receiver(world, node),
             Step::StopApplier => self.stop_replication(world, node),
+            Step::HoldApplier => server.channel.iter_mut().for_each(|channel| channel.applies = false),
             Step::StartApplier(_) => {
                 let replica = facts.own.replica();
                 if replica.is_some_and(|replica| replica.discards_at_start(facts.own.dialect)) {
@@ -103,15 +104,13 @@ impl Sql {
                 compared,
             } => return self.attach(world, node, facts, *epoch, primary, compared),
             Step::SaveTail(_, found) => self.save_tail(world, node, facts, found.as_ref()),
-            Step::DeleteEpoch(epoch) => {
-                server.tables.delete_epoch(*epoch);
-                self.driver(node).notes.continues = None;
-            }
+            Step::DeleteEpoch(epoch) => server.tables.delete_epoch(*epoch),
             Step::CommitEmpty(primary, gtids) => {
                 return self.commit_empty(world, node, primary, gtids);
             }
             Step::Rewind(fork, result) => self.rewind(world, node, facts, fork, result),
             Step::SetPosition(gtids) => self.set_gtids(world, node, facts, &gtids.to_string()),
+            Step::AskForCopy(need) => self.driver(node).notes.needs_copy = Some(*need),
             Step::SwapData => self.swap_data(world, node),
             Step::Copy(primary, result) => {
                 return self.begin_copy(world, node, facts, primary, result.clone());
@@ -127,7 +126,6 @@ impl Sql {
             | Step::EndOldClients
             | Step::StopAdministrators
             | Step::LetClientsIn
-            | Step::PauseAndWait(..)
             | Step::CommitOnceMore(_)
             | Step::RecreateTables(..)
             | Step::ListEvents(_)
@@ -308,7 +306,9 @@ impl Sql {
         if let Some(channel) = &mut server.channel {
             channel.receiver = Receiver::Running;
             channel.relay_start.get_or_insert(server.executed.clone());
-            world.store_at(at).follow(NodeId(channel.primary));
+            if channel.user != READER {
+world.store_at(at).follow(NodeId(channel.primary));
+}
         }
     }
 
@@ -334,9 +334,7 @@ impl Sql {
             .notes
             .rejoin
             .note(compared.clone(), facts.was_primary());
-        if facts.own.lineage.epoch().is_none() {
-            driver.notes.reset_table_check();
-        }
+        driver.notes.note_attach(&facts.own);
         driver.forget_other_source(epoch, primary);
         let channel = self.server(node).channel.as_ref();
         let is_receiving = channel.is_some_and(|channel| channel.receiver == Receiver::Running);
@@ -356,12 +354,13 @@ impl Sql {
             .and_then(|channel| channel.relay_start);
         server.channel = Some(Channel {
             primary: node_of(primary).0,
+ user: facts.settings.account.clone(),
             receiver: Receiver::Stopped,
             applies,
             relay_start,
         });
         server.variables.waits_for = 0;
-        server.variables.acknowledges = true;
+        server.variables.acknowledges = !facts.is_reader();
         server.variables.has_net_timeout = true;
         self.start_replication(world, node, facts);
         if let Some(Ok(theirs)) = &facts.primary {

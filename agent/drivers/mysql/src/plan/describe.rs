@@ -34,9 +34,8 @@ impl Display for Step {
             Self::Assume(_) => f.write_str("recording the role of primary"),
             Self::Open(_) => f.write_str("promoting the instance"),
             Self::WriteEpoch(_) => f.write_str("recording the new epoch in tenure.epochs"),
-            Self::WaitForReplicas(_) | Self::PauseAndWait(..) => {
-                f.write_str("turning on semi-synchronous replication")
-            }
+            Self::WaitForReplicas(0) => f.write_str("turning off semi-synchronous replication"),
+            Self::WaitForReplicas(_) => f.write_str("turning on semi-synchronous replication"),
             Self::CommitOnceMore(_) => f.write_str("committing a write to release waiting commits"),
             Self::ListEvents(_) => f.write_str("recording which scheduled events are enabled"),
             Self::EnableEvents(_) => f.write_str("enabling scheduled events"),
@@ -48,6 +47,7 @@ impl Display for Step {
             Self::StopReceiver => f.write_str("stopping the replication I/O thread"),
             Self::KeepRelayLog(..) => f.write_str("protecting the relay log"),
             Self::StopApplier => f.write_str("stopping replication"),
+            Self::HoldApplier => f.write_str("stopping the replication SQL thread"),
             Self::StartApplier(_) => f.write_str("starting the replication SQL thread"),
             Self::RestartReceiver => f.write_str("restarting the replication I/O thread"),
             Self::AwaitApplied(..) => f.write_str("waiting for the relay log to be applied"),
@@ -64,6 +64,7 @@ impl Display for Step {
             Self::SetPosition(_) => f.write_str("setting the GTID position"),
             Self::Reset => f.write_str("resetting the binary log of an empty instance"),
             Self::SwapData => f.write_str("replacing the data directory with its copy"),
+            Self::AskForCopy(_) => f.write_str(super::COPY),
             Self::Copy(primary, _) => write!(f, "copying all data from {primary}"),
         }
     }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::history::RejoinResult;
 use tenure_core::store::{Aspect, Attempt, Goal, Intent, Next, Planned, Proof, StepKind};
-use tenure_core::{Endpoint, Epoch, Position};
+use tenure_core::{CopyNeed, Endpoint, Epoch, Position};
 
 use crate::facts::comparison::Comparison;
 use crate::facts::events::{Event, EventName};
@@ -87,10 +87,8 @@ pub(crate) enum Step {
     Open(PrimaryRole),
     /// On an instance that takes writes.
     WriteEpoch(PrimaryRole),
-    WaitForReplicas(PrimaryRole),
-    /// The same during a pause. If the pause fails, a commit may get stuck. That is better than
-    /// commits that never wait.
-    PauseAndWait(Duration, PrimaryRole),
+    /// Makes commits wait for this many replicas. With 0, those that wait now succeed.
+    WaitForReplicas(u32),
     /// Its acknowledgement covers all earlier commits.
     CommitOnceMore(Epoch),
     /// Sets how many replicas MySQL waits for.
@@ -108,7 +106,10 @@ pub(crate) enum Step {
     Resume,
 
     StopReceiver,
+    /// Stops both threads.
     StopApplier,
+    /// Stops only the applier, so that the replica goes on acknowledging.
+    HoldApplier,
     /// Keeps MariaDB from discarding its relay log at the next start. The applier goes on at this
     /// file and offset.
     KeepRelayLog(String, u64),
@@ -140,6 +141,8 @@ pub(crate) enum Step {
     SetPosition(Gtids),
     /// Deletes the log of a server without data.
     Reset,
+    /// Only notes the need, which the leader answers by making the instance a reader.
+    AskForCopy(CopyNeed),
     /// Copies all data from the primary. The result is what the leader hears afterwards.
     Copy(Endpoint, Option<RejoinResult>),
     /// Stops MariaDB, and replaces its data directory with the backup that [`Self::Copy`] has
@@ -229,6 +232,10 @@ fn idle(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
         return take(Step::StopReceiver);
     }
     if facts.position() == Position::Unknown && own.replication.unapplied().is_some() {
+        // A restarted MySQL keeps its relay log, but only applying it shows to which epoch it belongs.
+        if own.replica().is_some_and(|replica| replica.can_resume(own.dialect)) {
+            return Next::step(StepKind::Routine, Step::StartApplier(None));
+        }
         let applying = await_applied(facts, attempt, SURVEY_TIMEOUT);
         return applying.map_or_else(|| still_applying(facts), take);
     }

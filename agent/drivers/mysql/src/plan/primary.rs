@@ -1,20 +1,28 @@
 //! The steps towards a primary, and towards its list of members.
 //!
+//! The leader raises and lowers the number of acknowledgements while the primary serves. It asks
+//! for more only once enough members follow, and for fewer only once its log has recorded that. So
+//! commits that wait may succeed when the number falls.
+//!
 //! An *adopted* primary already serves, with replicas that an operator has attached by another
-//! account. Suppose that its commits waited for replicas at once. A waiting commit could still
-//! reach such a replica. When the replica attaches again, it already has the commit, and never
-//! acknowledges it. So this commit would wait forever, and all commits behind it too. Therefore
-//! commits begin to wait while the agent holds writes back. The agent lets writes in when the first
-//! replica acknowledges.
+//! account. The agent detaches those. If commits wait for replicas, one of them could still reach
+//! such a replica. When the replica attaches again, it already has the commit, and never
+//! acknowledges it. So this commit would wait forever, and all commits behind it too. Therefore the
+//! agent holds writes back until the first member acknowledges.
+
+use std::time::Duration;
 
 use tenure_core::store::{Attempt, Next, Proof};
 use tenure_core::{Epoch, Position};
 
-use super::repairs::{ADOPTION_PAUSE, ending_non_members};
+use super::repairs::ending_non_members;
 use super::{Step, await_applied, fence, reset, still_applying, take};
 use crate::facts::dialect::Dialect;
 use crate::facts::{Facts, PrimaryRole, Suspicion};
 
+/// How long the agent holds writes back until a replica acknowledges. Commits would wait for that
+/// replica anyway.
+const ADOPTION_PAUSE: Duration = Duration::from_secs(5);
 /// How often one request ends the connections of replicas that keep reconnecting.
 const DETACHES_MAX: usize = 8;
 
@@ -26,15 +34,11 @@ pub(super) fn as_primary(
 ) -> Next<Step> {
     let own = &facts.own;
     if own.dialect == Dialect::MariaDb && acks > 1 {
-        // The leader would count on more acknowledgements than commits wait for. So take no writes.
-        return if facts.was_primary() && !own.read_only {
-            fence(Step::Close { gently: true })
-        } else {
-            Next::Blocked(format!(
-                "write_acks is {acks}, but MariaDB's semi-synchronous replication can wait for only one replica. Set \
-                 write_acks to 1"
-            ))
-        };
+        // The log counts the number only once it is proven, so the primary may go on as it is.
+        return Next::Blocked(format!(
+            "the mode asks for {acks} replicas, but MariaDB's semi-synchronous replication can wait for only one. Set \
+             the mode to `strict` or `synchronous`, without a number"
+        ));
     }
     if let Some(next) = blocked_by_suspicion(facts) {
         return next;
@@ -60,38 +64,47 @@ pub(super) fn as_primary(
             .notes
             .primary_role()
             .is_some_and(|role| role.is_adopting);
-    let primary_role = PrimaryRole {
+    let role = PrimaryRole {
         epoch,
         acks,
-        is_adopting: is_new && acks > 0 && !own.read_only,
+        is_adopting: is_new && !own.read_only,
     };
-    let is_unsafe = match acks {
-        0 => own.semi.enabled,
-        _ => !primary_role.is_adopting && own.semi.gap(acks).is_some(),
-    };
-    // An instance that takes writes stays open. Closing it would fail clients' writes. Switching
-    // the wait off would report success for commits that still wait for a replica.
     if own.read_only {
-        return take(Step::Open(primary_role));
+        return take(Step::Open(role));
     }
-    if !own.lineage.has(epoch.0) {
+    while_serving(facts, role, attempt)
+}
+
+/// The steps at an instance that takes writes. It stays open, because closing it would fail them.
+fn while_serving(facts: &Facts, role: PrimaryRole, attempt: &Attempt<Step>) -> Next<Step> {
+    let own = &facts.own;
+    let noted = facts.notes.primary_role();
+    let meanwhile = PrimaryRole {
+        acks: noted.map_or(0, |noted| noted.acks.min(role.acks)),
+        ..role
+    };
+    if !own.lineage.has(role.epoch.0) {
         // The epoch's commit would wait for replicas, and they attach only after the promotion.
         if own.semi.waits && own.semi.clients < own.semi.count {
             return fence(Step::Close { gently: false });
         }
-        return take(Step::WriteEpoch(primary_role));
+        return take(Step::WriteEpoch(meanwhile));
     }
+    let waits_otherwise = match role.acks {
+        0 => own.semi.enabled,
+        _ => own.semi.gap(role.acks).is_some(),
+    };
+    let setting = Step::WaitForReplicas(role.acks);
     // A wait that has fallen back to asynchronous starts again only with writes kept out.
-    if own.offline || (is_unsafe && attempt.taken.contains(&Step::WaitForReplicas(primary_role))) {
+    if own.offline || (waits_otherwise && attempt.taken.contains(&setting)) {
         return fence(Step::Close { gently: true });
     }
-    if is_unsafe {
-        return take(Step::WaitForReplicas(primary_role));
+    match waits_otherwise {
+        true if noted != Some(meanwhile) => take(Step::Assume(meanwhile)),
+        true => take(setting),
+        false if noted != Some(role) => take(Step::Assume(role)),
+        false => Next::Reached(Proof::at(Position::Unknown)),
     }
-    if facts.notes.primary_role() != Some(primary_role) {
-        return take(Step::Assume(primary_role));
-    }
-    Next::Reached(Proof::at(Position::Unknown))
 }
 
 /// Refuses the role if the replicas could not get all of this instance's data.
@@ -122,6 +135,17 @@ fn applying_all(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
     if replica.can_resume(own.dialect) {
         return Some(take(Step::StartApplier(None)));
     }
+    // Waiting would not help, so the leader must choose another instance.
+    if !replica.applies {
+        let why = match replica.apply_error.as_str() {
+            "" => "starting it would discard or repeat transactions",
+            error => error,
+        };
+        return Some(Next::Blocked(format!(
+            "this instance cannot take over, because it has not applied its relay log and replication has stopped \
+             ({why})"
+        )));
+    }
     // Without any progress in two waits, a client probably holds a lock.
     let done = own.replication.done.count();
     let idle_waits =
@@ -142,17 +166,12 @@ pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next
     if !facts.setup.is_empty() {
         return take(Step::SetUp(facts.setup.clone()));
     }
-    if let Some(primary_role) = facts.notes.primary_role().filter(|role| role.is_adopting) {
-        let has_gap = own.semi.gap(primary_role.acks).is_some();
-        if own.pause().is_none() && (has_gap || !facts.non_members.is_empty()) {
-            return take(Step::Pause(ADOPTION_PAUSE));
-        }
-        if has_gap {
-            return take(Step::WaitForReplicas(primary_role));
-        }
-    }
     if facts.non_members.is_empty() {
         return Next::Reached(Proof::at(facts.position()));
+    }
+    let role = facts.notes.primary_role();
+    if role.is_some_and(|role| role.is_adopting && role.acks > 0) && own.pause().is_none() {
+        return take(Step::Pause(ADOPTION_PAUSE));
     }
     if attempt.count(|step| matches!(step, Step::EndConnections(_))) < DETACHES_MAX {
         return Next::Take(ending_non_members(facts));

@@ -19,12 +19,15 @@
 //!    its logs no longer have all those transactions and a copy would not keep the old data.
 //!    Promise 11: nothing is destroyed on a guess.
 //!
+//! A copy begins only at a reader. A member asks the leader first ([`Step::AskForCopy`]), and goes on
+//! acknowledging if it can, until the primary can do without it.
+//!
 //! The agent also copies all data to an instance whose GTIDs do not describe its data
 //! ([`Suspicion`]), that is empty, or that needs logs which the primary has purged. The rewind and
 //! the copy are destructive steps, so the journal records each of them first.
 
 use tenure_core::store::{Next, Planned, Precondition, StepKind, StoreVersion};
-use tenure_core::{Endpoint, Rejoin, wording};
+use tenure_core::{CopyNeed, Endpoint, Rejoin, wording};
 
 use super::replica::Choice;
 use super::{COPY, RESEED, REWIND, Step, destroy, reset, take};
@@ -238,6 +241,9 @@ impl Choice<'_> {
             needs.extend(facts.room.for_logs.clone());
         }
         needs.extend(facts.room.for_copy.clone());
+        if facts.settings.can_be_reader && !facts.is_reader() {
+            return self.asking_for_copy(why, needs);
+        }
         let datadir = facts.own.values.text("datadir");
         let step = Step::Copy(self.primary.clone(), result);
         // An interruption may change the reason, but the retry is still the same act.
@@ -251,6 +257,22 @@ impl Choice<'_> {
             None => destroy(COPY, why, self.epoch, datadir, step),
         };
         Next::Take(planned.needing(needs))
+    }
+
+    /// A copy that could not begin is not asked for, because the replica would leave for nothing.
+    fn asking_for_copy(&self, why: &str, needs: Vec<Precondition>) -> Next<Step> {
+        let need = match self.facts.acknowledges_to(self.primary) {
+            true => CopyNeed::Soon,
+            false => CopyNeed::ToFollow,
+        };
+        let noted = self.facts.notes.needs_copy;
+        if noted == Some(need) || noted == Some(CopyNeed::ToFollow) {
+            return Next::NotYet(format!(
+                "this instance needs a copy of all data, because {why}. The copy begins once the primary can do \
+                 without its acknowledgements"
+            ));
+        }
+        Next::Take(Planned::new(StepKind::Routine, Step::AskForCopy(need)).needing(needs))
     }
 
     pub(super) fn with_purged_logs(&self) -> Next<Step> {

@@ -11,12 +11,6 @@ use super::{COPY, Step, has_copy_ended};
 use crate::facts::dialect::Dialect;
 use crate::facts::{Deadlock, Facts, PrimaryRole, Reading, Stopped, accounts, variables};
 
-/// How long the agent holds writes back until a replica acknowledges. Commits would wait for that
-/// replica anyway.
-pub(super) const ADOPTION_PAUSE: Duration = Duration::from_secs(5);
-/// How long commits of an adopted primary succeed without replicas, if the leader does not name the
-/// replicas.
-const ALONE_FOR: Duration = Duration::from_secs(10);
 /// Upkeep would delay clients while a new primary waits for its first replica. So it waits for this
 /// long.
 const SETTLES_WITHIN: Duration = Duration::from_secs(1);
@@ -190,38 +184,28 @@ fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
     const ERROR: &str = "commits could succeed without a replica's acknowledgement";
     let own = &facts.own;
     let upkeep = &facts.upkeep;
+    if let Some(gap) = own.semi.gap(primary_role.acks) {
+        let notice = format!("the agent made the primary read-only, because {gap}");
+        return vec![closing(ERROR, true, notice)];
+    }
+    let count = upkeep.count.filter(|count| *count != own.semi.count);
+    let mut steps = Vec::from_iter(count.map(Step::SetAckCount));
     // The operator's replicas may reconnect and acknowledge, but they are about to be detached
     // again. The count is older than the list, so it may include one that is gone.
     let does_member_acknowledge =
         upkeep.has_attached_member && own.semi.clients > facts.non_members.len() as u64;
-    let steps = match (own.semi.gap(primary_role.acks), primary_role.is_adopting) {
-        (Some(_), true) if upkeep.as_primary < ALONE_FOR => Vec::new(),
-        (Some(_), true) => vec![Step::PauseAndWait(ADOPTION_PAUSE, primary_role)],
-        (None, true) if own.pause().is_some() && !does_member_acknowledge => Vec::new(),
-        (None, true) => vec![
-            Step::Resume,
-            Step::Assume(PrimaryRole {
-                is_adopting: false,
-                ..primary_role
-            }),
-        ],
-        (Some(gap), false) => {
-            let notice = format!("the agent made the primary read-only, because {gap}");
-            return vec![closing(ERROR, true, notice)];
-        }
-        (None, false) => {
-            let count = upkeep.count.filter(|count| *count != own.semi.count);
-            let count = count.map(|count| of_fence(REPAIR_FAILED, Step::SetAckCount(count)));
-            let ending = upkeep
-                .deadlock
-                .map(|deadlock| of_deadlock(deadlock, own.dialect, primary_role));
-            return count.into_iter().chain(ending).collect();
-        }
-    };
-    steps
-        .into_iter()
-        .map(|step| of_fence(ERROR, step))
-        .collect()
+    if primary_role.is_adopting && does_member_acknowledge {
+        steps.extend(own.pause().map(|_| Step::Resume));
+        steps.push(Step::Assume(PrimaryRole {
+            is_adopting: false,
+            ..primary_role
+        }));
+    }
+    let ending = upkeep
+        .deadlock
+        .map(|deadlock| of_deadlock(deadlock, own.dialect, primary_role));
+    let repairs = steps.into_iter().map(|step| of_fence(REPAIR_FAILED, step));
+    repairs.chain(ending).collect()
 }
 
 fn of_deadlock(deadlock: Deadlock, dialect: Dialect, primary_role: PrimaryRole) -> Repair<Step> {

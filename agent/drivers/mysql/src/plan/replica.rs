@@ -210,6 +210,12 @@ impl Choice<'_> {
             (Some(replica), Some(_)) if is_shared => linking(facts, replica, self.attempt),
             // MySQL names each transaction, so the replica can go on while the agent examines them.
             (Some(_), found) if is_mysql => self.with_own_transactions(found),
+            // Writes may depend on this replica, so it goes on receiving. Its relay log is from this
+            // primary.
+            (Some(replica), found) if facts.acknowledges_to(primary) => match replica.applies {
+                true => take(Step::HoldApplier),
+                false => self.at_rest(found),
+            },
             (_, found) => self.standing_still().unwrap_or_else(|| self.at_rest(found)),
         }
     }
@@ -312,11 +318,11 @@ impl Choice<'_> {
 
     fn attach(&self, rejoin: Rejoin) -> Next<Step> {
         // The receiver has stopped again at once. The next observation shows why.
-        if self
-            .attempt
-            .count(|step| matches!(step, Step::Attach { .. }))
-            > 0
-        {
+        let has_tried = self.attempt.count(|step| matches!(step, Step::Attach { .. })) > 0;
+        // It is a reader only for the sake of a copy, and is about to become a member. If it
+        // received a waiting commit now, it would never acknowledge that.
+        let is_returning = self.facts.is_reader() && self.facts.notes.needs_copy.is_some();
+        if has_tried || is_returning {
             return Next::Reached(self.facts.notes.rejoin.proof());
         }
         let epoch = self.epoch;

@@ -145,6 +145,7 @@ impl Mysql {
                 is_managed: self.supervisor.managed,
                 is_fence_due: self.supervisor.fence_due,
                 has_wrong_heartbeat: self.checks.has_wrong_heartbeat,
+                can_be_reader: !self.checks.started_as_semi_sync_replica,
                 is_stuck: self.earlier.stuck.is_some(),
             },
             source: self.earlier.source.clone(),

@@ -1,6 +1,6 @@
 //! Notices that a replica has discarded transactions which it had received but not applied.
 //!
-//! The replica has acknowledged these transactions. If it still counted as the same store, its
+//! The replica has acknowledged these transactions. If its data kept their identity, its
 //! position could prove a failover complete that loses them. MariaDB discards its relay log
 //! whenever somebody starts replication while both threads are stopped. An operator's
 //! `STOP SLAVE; START SLAVE` is enough. So the agent compares each reading with the previous one.

@@ -234,9 +234,7 @@ impl Mysql {
         }
     }
 
-    /// Records which run of the server answers. A restarted primary that keeps its commits is the
-    /// same store. A restarted replica may have lost transactions that it had received but not
-    /// applied.
+    /// Records which process of the server answers. Each one is a new run.
     fn note_process(&mut self, own: &Status) {
         let Some(conn) = &self.connections.watching else {
             return;
@@ -252,23 +250,14 @@ impl Mysql {
         if !is_another {
             return;
         }
-        // While an operator had `sync_binlog` at 0, a crash could lose commits. The configuration
-        // file does not show that.
-        let is_durable = variables::is_durable(own) && self.journal.notes().is_durable;
         // Somebody may have restored a backup.
         let has_shrunk = self.has_shrunk(own);
-        let is_durable = is_durable && !has_shrunk;
+        let mut digest = tenure_core::Digest::new();
+        digest.update(process.as_bytes());
         self.journal.note(|notes| {
             notes.continues = (!has_shrunk && notes.is_continued_by(own)).then_some(notes.run);
-            if notes.primary_role().is_none()
-                || !is_durable
-                || own.semi.acknowledges
-                || notes.run == 0
-            {
-                let mut digest = tenure_core::Digest::new();
-                digest.update(process.as_bytes());
-                notes.run = digest.value().max(1);
-            }
+            notes.run = digest.value().max(1);
+            notes.has_restarted = !is_first;
             notes.process = Some(process.clone());
             notes.had = String::new();
         });
@@ -288,7 +277,7 @@ impl Mysql {
         match facts
             .notes
             .primary_role()
-            .filter(|role| !own.read_only && role.acks > 0 && !role.is_adopting)
+            .filter(|role| !own.read_only && role.acks > 0)
         {
             None => self.waits = Default::default(),
             Some(primary_role) => {
@@ -376,10 +365,7 @@ impl Mysql {
     /// follows it.
     async fn read_for_report(&mut self, facts: &mut Facts) {
         let own = &facts.own;
-        let primary_role = facts
-            .notes
-            .primary_role()
-            .filter(|role| !own.read_only && !role.is_adopting);
+        let primary_role = facts.notes.primary_role().filter(|_| !own.read_only);
         let has_gap = primary_role.is_some_and(|role| own.semi.gap(role.acks).is_some());
         if facts.settings.is_fence_due || has_gap {
             return;
@@ -412,9 +398,19 @@ impl Mysql {
                     .unanswered(run, Presence::Unknown, &progress)
             }
         };
-        seen.facts.wrote_alone = self.journal.notes().wrote_alone();
+        self.add_lasting_facts(&mut seen.facts);
         self.supervisor.saw(&seen, None);
         seen
+    }
+
+    /// Adds what stays true while the server is stopped or silent, as it is during a copy.
+    fn add_lasting_facts(&self, facts: &mut InstanceFacts) {
+        let notes = self.journal.notes();
+        facts.wrote_alone = notes.wrote_alone();
+        facts.needs_copy = notes.needs_copy;
+        // After its next restart, such a server would acknowledge again without being a member.
+        let may_stay_silent = !self.checks.started_as_semi_sync_replica;
+        facts.ack_control = may_stay_silent.then_some(AckControl::PerReplica);
     }
 
     fn of_running(&mut self, facts: Facts) -> Observation {
@@ -423,9 +419,7 @@ impl Mysql {
             .keep_probing(primary_role.map(|role| role.epoch));
         self.supervisor.position = facts.position();
         let mut seen = self.health(&facts);
-        // After its next restart, such a server would acknowledge again without being a member.
-        let may_stay_silent = !self.checks.started_as_semi_sync_replica;
-        seen.facts.ack_control = may_stay_silent.then_some(AckControl::PerReplica);
+        self.add_lasting_facts(&mut seen.facts);
         seen.facts.test_write = self.checks.test_write;
         let run = facts.notes.run;
         self.journal.note(|notes| notes.reported_run = run);
@@ -473,6 +467,7 @@ impl Mysql {
             }),
             follows: primary.is_some(),
             recorded_epoch: own.lineage.epoch().map(Epoch),
+            waits_for: own.semi.waits_for(),
         };
         let mut theirs = None;
         if let Some(primary) = primary {
@@ -529,7 +524,7 @@ impl Mysql {
         let of_replica = facts.replica().and_then(|replica| {
             let stuck = self.earlier.stuck.as_ref().map(|stuck| stuck.describe());
             stuck
-                // A failing replica gets no primary to follow, and so none to copy.
+                // A failing replica gets no primary to follow, and so would not ask for a copy.
                 .filter(|_| facts.notes.suspicion != Some(Suspicion::NoPositionTable))
                 .or_else(|| replica.filter.as_deref().map(filtered))
                 .or(self.checks.log_filter.clone().flatten())
@@ -619,7 +614,7 @@ impl Mysql {
         Observation {
             presence: Presence::Running,
             run: facts.notes.run,
-            continues: facts.continues(),
+            continues: facts.notes.continues,
             health,
             role,
             position: facts.position(),
@@ -702,7 +697,7 @@ pub(crate) fn difference(facts: &Facts, before: Option<Gtids>) -> Option<String>
 fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
     let own = &facts.own;
     let replica = facts.replica();
-    let needs_copy = facts.notes.unverified_copy.is_some()
+    let is_unusable = facts.notes.unverified_copy.is_some()
         || matches!(
             facts.notes.suspicion,
             Some(Suspicion::BadCopy(_) | Suspicion::LogClosed | Suspicion::NoPositionTable)
@@ -717,8 +712,7 @@ fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
         apply_lag: replica
             .and_then(|replica| replica.behind_s)
             .map(|seconds| Millis(seconds.saturating_mul(1_000))),
-        wrote_alone: facts.notes.wrote_alone(),
-        never_primary: needs_copy || delay.is_some(),
+        never_primary: is_unusable || delay.is_some(),
         opt_out: delay.map(OptOut::Delayed),
         warning: (!warnings.is_empty()).then(|| Note::truncated(&warnings.join("; "))),
         ..InstanceFacts::default()

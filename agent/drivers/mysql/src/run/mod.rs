@@ -172,7 +172,6 @@ impl Mysql {
                     .await;
             }
             Step::DeleteEpoch(epoch) => {
-                self.journal.note(|notes| notes.continues = None);
                 return self
                     .run_unlogged(
                         own,
@@ -203,8 +202,9 @@ impl Mysql {
                 "the promotion",
                 self.promote(*primary_role, own, access).await,
             ),
-            Step::WaitForReplicas(primary_role) => {
-                return self.wait_for_replicas(*primary_role, own, access).await;
+            Step::WaitForReplicas(acks) => {
+                let change = sql::wait_for_replicas(dialect, own.semi.plugins, *acks);
+                return self.change(step, &change, access).await;
             }
             Step::CommitOnceMore(epoch) => (
                 "a commit to release waiting commits",
@@ -230,17 +230,16 @@ impl Mysql {
                 "FLUSH TABLES WITH READ LOCK",
                 self.begin_pause(*lasting, access).await,
             ),
-            Step::PauseAndWait(lasting, primary_role) => {
-                let _without_a_pause = self.begin_pause(*lasting, access).await;
-                return self.wait_for_replicas(*primary_role, own, access).await;
-            }
             Step::Resume => return self.resume(own, access).await,
             Step::StopReceiver => (
                 "stopping the replication I/O thread",
                 self.connections.stop_receiver(dialect, access).await,
             ),
-            Step::StopApplier => {
-                let stop = sql::stop_replication(dialect);
+            Step::StopApplier | Step::HoldApplier => {
+                let stop = match step {
+ Step::HoldApplier => sql::stop_applier(dialect),
+ _ => sql::stop_replication(dialect),
+};
                 let stopping = self.connections.send_despite_locks(
                     &stop,
                     REPLICA_HELD_UP_AFTER,
@@ -353,6 +352,10 @@ impl Mysql {
                     .set_gtids(what, own, "", &Gtids::none(dialect), access)
                     .await;
             }
+            Step::AskForCopy(need) => {
+ self.journal.note(|notes| notes.needs_copy = Some(*need));
+ return Ok(());
+ }
             Step::SwapData => return self.begin_swap(facts, access).await,
             Step::Copy(primary, result) => {
                 return self

@@ -109,18 +109,6 @@ impl Mysql {
         }
     }
 
-    pub(super) async fn wait_for_replicas(
-        &mut self,
-        primary_role: PrimaryRole,
-        own: &Status,
-        access: &WriteAccess,
-    ) -> Result<(), StoreError> {
-        self.assume(primary_role);
-        let change = sql::wait_for_replicas(own.dialect, own.semi.plugins, primary_role.acks);
-        self.change("turning on semi-synchronous replication", &change, access)
-            .await
-    }
-
     /// On the connection for steps, a commit that waits would hold up a fence.
     pub(super) async fn commit_once_more(
         &self,

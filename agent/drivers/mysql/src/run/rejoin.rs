@@ -165,7 +165,6 @@ impl Mysql {
         // A restarted agent must not take this reset for somebody else's.
         self.journal.note(|notes| {
             notes.had.clear();
-            notes.continues = None;
             notes.is_replacing = true;
         });
         self.journal.flush().await?;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::Mysql;
 use crate::facts::events::Event;
 use crate::facts::status::Status;
-use crate::facts::{Facts, Notes};
+use crate::facts::Facts;
 use crate::sql::{self};
 
 /// A statement at a replica counts as blocked after this time. Clients of a replica have no writes
@@ -43,10 +43,7 @@ impl Mysql {
         self.journal
             .note(|notes| notes.rejoin.note(compared.clone(), facts.was_primary()));
         self.become_replica(own, !applies);
-        // A server that was restarted may have come back with other data.
-        if own.lineage.epoch().is_none() {
-            self.journal.note(Notes::reset_table_check);
-        }
+        self.journal.note(|notes| notes.note_attach(own));
         self.earlier.tables = Default::default();
         self.forget_other_source(epoch, primary);
         self.pause = None;
