@@ -188,7 +188,11 @@ impl SemiSync {
     pub(crate) fn waits_for(&self) -> u32 {
         let count = u32::try_from(self.count).unwrap_or(u32::MAX);
         let is_served = self.enabled && self.waits && self.clients >= self.count;
-        if is_served || self.gap(count).is_none() { count } else { 0 }
+        if is_served || self.gap(count).is_none() {
+            count
+        } else {
+            0
+        }
     }
 
     /// Why a commit could succeed with fewer than `acks` replicas. None if it cannot.
@@ -330,6 +334,9 @@ mod tests {
         assert_eq!(waits_for(|semi| semi.enabled = false), 0);
         assert_eq!(waits_for(|semi| semi.waits = false), 0);
         assert_eq!(waits_for(|semi| semi.clients = 1), 0);
-        assert_eq!(waits_for(|semi| (semi.clients, semi.timeout) = (0, SEMI_TIMEOUT)), 2);
+        assert_eq!(
+            waits_for(|semi| (semi.clients, semi.timeout) = (0, SEMI_TIMEOUT)),
+            2
+        );
     }
 }

@@ -336,10 +336,17 @@ impl Sql {
                 facts.non_members = self.non_members(world, node);
             }
             (Goal::Primary(_), Aspect::Pause) => {}
-            (Goal::Replica { epoch, primary, kind }, _) => {
- if *kind == ReplicaKind::Reader {
- facts.settings.account = accounts::READER.to_owned();
- }
+            (
+                Goal::Replica {
+                    epoch,
+                    primary,
+                    kind,
+                },
+                _,
+            ) => {
+                if *kind == ReplicaKind::Reader {
+                    facts.settings.account = accounts::READER.to_owned();
+                }
                 self.read_as_replica(world, node, &mut facts, *epoch, primary);
             }
         }
@@ -412,7 +419,7 @@ impl Sql {
         world: &World,
         node: u64,
         primary: &Endpoint,
- account: &str,
+        account: &str,
     ) -> Result<Primary, StoreError> {
         let other = node_of(primary).0;
         if !self.can_log_in(world, node, other) {
@@ -516,7 +523,8 @@ impl Sql {
         if is_due && !facts.settings.is_fence_due && !facts.is_busy() {
             self.driver(node).memory.next_upkeep = now.after(UPKEEP_EVERY);
             if let Some(primary) = facts.unread_source()
-                && let Ok(theirs) = self.read_primary(world, node, &primary, &facts.settings.account)
+                && let Ok(theirs) =
+                    self.read_primary(world, node, &primary, &facts.settings.account)
                 && !theirs.status.read_only
                 && is_shared(&facts.own, &theirs.status)
             {

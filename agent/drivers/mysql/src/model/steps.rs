@@ -81,7 +81,10 @@ impl Sql {
             Step::Resume => world.store_at(at).pause(now, None),
             Step::StopReceiver => self.stop_receiver(world, node),
             Step::StopApplier => self.stop_replication(world, node),
-            Step::HoldApplier => server.channel.iter_mut().for_each(|channel| channel.applies = false),
+            Step::HoldApplier => server
+                .channel
+                .iter_mut()
+                .for_each(|channel| channel.applies = false),
             Step::StartApplier(_) => {
                 let replica = facts.own.replica();
                 if replica.is_some_and(|replica| replica.discards_at_start(facts.own.dialect)) {
@@ -307,8 +310,8 @@ impl Sql {
             channel.receiver = Receiver::Running;
             channel.relay_start.get_or_insert(server.executed.clone());
             if channel.user != READER {
-world.store_at(at).follow(NodeId(channel.primary));
-}
+                world.store_at(at).follow(NodeId(channel.primary));
+            }
         }
     }
 
@@ -354,7 +357,7 @@ world.store_at(at).follow(NodeId(channel.primary));
             .and_then(|channel| channel.relay_start);
         server.channel = Some(Channel {
             primary: node_of(primary).0,
- user: facts.settings.account.clone(),
+            user: facts.settings.account.clone(),
             receiver: Receiver::Stopped,
             applies,
             relay_start,

@@ -233,7 +233,10 @@ fn idle(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
     }
     if facts.position() == Position::Unknown && own.replication.unapplied().is_some() {
         // A restarted MySQL keeps its relay log, but only applying it shows to which epoch it belongs.
-        if own.replica().is_some_and(|replica| replica.can_resume(own.dialect)) {
+        if own
+            .replica()
+            .is_some_and(|replica| replica.can_resume(own.dialect))
+        {
             return Next::step(StepKind::Routine, Step::StartApplier(None));
         }
         let applying = await_applied(facts, attempt, SURVEY_TIMEOUT);

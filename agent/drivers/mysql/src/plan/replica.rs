@@ -318,7 +318,10 @@ impl Choice<'_> {
 
     fn attach(&self, rejoin: Rejoin) -> Next<Step> {
         // The receiver has stopped again at once. The next observation shows why.
-        let has_tried = self.attempt.count(|step| matches!(step, Step::Attach { .. })) > 0;
+        let has_tried = self
+            .attempt
+            .count(|step| matches!(step, Step::Attach { .. }))
+            > 0;
         // It is a reader only for the sake of a copy, and is about to become a member. If it
         // received a waiting commit now, it would never acknowledge that.
         let is_returning = self.facts.is_reader() && self.facts.notes.needs_copy.is_some();

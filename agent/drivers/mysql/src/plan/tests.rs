@@ -115,6 +115,7 @@ fn replica() -> Facts {
             is_managed: true,
             is_fence_due: false,
             has_wrong_heartbeat: false,
+            can_be_reader: true,
             is_stuck: false,
         },
         source: Some(Source {

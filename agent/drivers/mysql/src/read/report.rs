@@ -455,7 +455,6 @@ impl Mysql {
             .filter(|replica| replica.receives())
             .and_then(Replica::primary);
         let unmanaged = Unmanaged {
-            waits_for: 0,
             has_data: !schemas.is_ok_and(|answers| {
                 answers
                     .concat()

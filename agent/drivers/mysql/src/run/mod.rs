@@ -237,9 +237,9 @@ impl Mysql {
             ),
             Step::StopApplier | Step::HoldApplier => {
                 let stop = match step {
- Step::HoldApplier => sql::stop_applier(dialect),
- _ => sql::stop_replication(dialect),
-};
+                    Step::HoldApplier => sql::stop_applier(dialect),
+                    _ => sql::stop_replication(dialect),
+                };
                 let stopping = self.connections.send_despite_locks(
                     &stop,
                     REPLICA_HELD_UP_AFTER,
@@ -353,9 +353,9 @@ impl Mysql {
                     .await;
             }
             Step::AskForCopy(need) => {
- self.journal.note(|notes| notes.needs_copy = Some(*need));
- return Ok(());
- }
+                self.journal.note(|notes| notes.needs_copy = Some(*need));
+                return Ok(());
+            }
             Step::SwapData => return self.begin_swap(facts, access).await,
             Step::Copy(primary, result) => {
                 return self

@@ -9,9 +9,9 @@ use tenure_core::{Endpoint, Epoch};
 use tokio::time::Instant;
 
 use crate::Mysql;
+use crate::facts::Facts;
 use crate::facts::events::Event;
 use crate::facts::status::Status;
-use crate::facts::Facts;
 use crate::sql::{self};
 
 /// A statement at a replica counts as blocked after this time. Clients of a replica have no writes
