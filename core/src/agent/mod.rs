@@ -222,7 +222,10 @@ impl Agent {
                 from,
                 pledged,
             } => {
-                for instance in self.instances.values_mut() {
+                // Promise 1: once the right to write has ended, a survey may have found no pledge,
+                // and a member that has rebooted since then has forgotten that it must refuse.
+                let instances = self.instances.values_mut();
+                for instance in instances.filter(|instance| now < instance.may_write_until()) {
                     instance.lease.pledges.answered(request, from, pledged);
                 }
             }

@@ -8,11 +8,15 @@
 //!
 //! Three rules keep pledges from causing a split brain:
 //!
-//! - An instance that has answered the survey of a failover gives no more pledges in that epoch.
+//! - A pledge is void if it arrives after the primary's right to write has ended. So once the
+//!   lease is over and one member has no pledge running, only a grant can bring that right back.
 //! - A node that has just booted may have forgotten a pledge, so it refuses promotion for as long
 //!   as a pledge can last. That is the longest lease of any of its services.
 //! - A new member was not asked for the earlier pledges. So it does not count as in sync until a
 //!   granted lease lasts at least as long as they do (`has_uncovered_pledges`).
+//!
+//! An instance that has answered the survey of a failover gives no more pledges in that epoch, so
+//! pledges cannot delay a failover for ever.
 
 use crate::{Millis, Moment, NodeId, lease};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -56,13 +60,7 @@ impl Pledges {
 
     /// Begins another round. If there is no node to ask, the round counts at once: no other node
     /// could be promoted.
-    pub fn ask(
-        &mut self,
-        request: u64,
-        now: Moment,
-        lasting: Millis,
-        pledgers: BTreeSet<NodeId>,
-    ) {
+    pub fn ask(&mut self, request: u64, now: Moment, lasting: Millis, pledgers: BTreeSet<NodeId>) {
         self.asked_at = Some(now);
         self.rounds.retain(|round| round.until > now);
         if self.rounds.len() >= ROUNDS_MAX {

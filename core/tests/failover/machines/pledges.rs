@@ -88,6 +88,21 @@ fn pledges_count_from_when_they_were_asked_for() {
     assert_eq!(bench.believes(), None);
 }
 
+/// The model of leases has found this history. Once the lease had ended, a member told a survey
+/// that it had pledged nothing, and an instance that the primary does not ask was chosen. The
+/// member then rebooted, forgot the survey, and answered a delayed request.
+#[test]
+fn pledges_that_arrive_after_the_lease_has_ended_are_void() {
+    for (delay, believes) in [(489, Some(1)), (490, None)] {
+        let (mut bench, request) = asking();
+        answers(&mut bench, request, 2, true);
+        bench.pass(delay);
+        answers(&mut bench, request, 3, true);
+        bench.pass(100);
+        assert_eq!(bench.believes(), believes, "{delay}");
+    }
+}
+
 /// A round trip longer than a heartbeat interval must not stop the primary.
 #[test]
 fn answers_to_an_earlier_request_count_from_when_it_was_sent() {
