@@ -99,6 +99,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("tests/recorder", &[]),
     ("tests/system", EVERYTHING),
     (WORLD, &["core", DICE]),
+    ("tests/models", &["core"]),
     (DICE, &[]),
     (VIRTUAL_TIME, &["proto", "storage"]),
     (GARBLE, &[]),
@@ -171,6 +172,7 @@ const OWNED: &[(&str, &[&str])] = &[
     ("mysql_async", &["agent/drivers/mysql", "tests", "benches"]),
     ("bincode", &["storage"]),
     ("rand_xoshiro", &[DICE]),
+    ("stateright", &["tests/models"]),
     (
         "tonic",
         &[

@@ -1,0 +1,103 @@
+//! Two models of the failover protocol, under the names of `docs/concepts/protocol.md`. Stateright
+//! visits every state that they can reach within small bounds.
+//!
+//! [`members`] checks P2 to P5 without clocks, and [`leases`] checks P1. Both call the product for
+//! its decisions, and have their own steps for the stores, the messages and the leader's memory.
+//!
+//! ```text
+//! cargo test --test models small -- --nocapture        # the small bounds
+//! cargo test --test models without -- --nocapture      # a history for each rule left out
+//! cargo test --test models -- --ignored --nocapture    # the large bounds, for some minutes
+//! ```
+
+mod leases;
+mod log;
+mod members;
+mod rules;
+mod search;
+mod set;
+
+use rules::Rules;
+use tenure_core::Mode;
+
+const STRICT_2: Mode = Mode::Strict { acks: 2 };
+
+/// The bounds are nodes, writes, restarts and promotions.
+fn check_members(mode: Mode, bounds: [u8; 4]) {
+    let [nodes, writes, restarts, promotions] = bounds;
+    let bounds = members::Bounds {
+        mode,
+        nodes,
+        writes,
+        restarts,
+        promotions,
+    };
+    let states = search::check(members::Members::new(bounds, Rules::ALL));
+    println!("{states:>10} states within {bounds:?}");
+}
+
+/// The bounds are nodes, ticks, changes and events.
+fn check_leases(bounds: [u8; 4]) {
+    let [nodes, ticks, changes, events] = bounds;
+    let bounds = leases::Bounds {
+        nodes,
+        ticks,
+        changes,
+        events,
+    };
+    let states = search::check(leases::Leases::new(bounds, Rules::ALL));
+    println!("{states:>10} states within {bounds:?}");
+}
+
+#[test]
+fn every_receipt_is_true_within_small_bounds() {
+    for mode in [Mode::STRICT, STRICT_2, Mode::SYNCHRONOUS] {
+        check_members(mode, [3, 1, 1, 1]);
+    }
+    check_members(Mode::SYNCHRONOUS, [2, 2, 2, 1]);
+    check_members(Mode::SYNCHRONOUS, [2, 1, 1, 2]);
+    check_members(Mode::ASYNCHRONOUS, [2, 2, 1, 1]);
+}
+
+#[test]
+fn one_primary_serves_within_small_bounds() {
+    check_leases([2, 3, 1, 1]);
+    check_leases([3, 3, 0, 1]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn every_receipt_is_true_within_large_bounds() {
+    for mode in [Mode::STRICT, STRICT_2, Mode::SYNCHRONOUS] {
+        check_members(mode, [3, 2, 2, 1]);
+    }
+    for mode in [STRICT_2, Mode::SYNCHRONOUS, Mode::ASYNCHRONOUS] {
+        check_members(mode, [3, 1, 1, 2]);
+    }
+    check_members(Mode::STRICT, [3, 2, 1, 2]);
+    check_members(Mode::STRICT, [3, 1, 2, 2]);
+    check_members(Mode::SYNCHRONOUS, [2, 2, 2, 2]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn one_primary_serves_within_large_bounds() {
+    check_leases([2, 4, 2, 2]);
+    check_leases([3, 3, 2, 1]);
+    check_leases([3, 4, 1, 1]);
+}
+
+#[test]
+fn without_any_one_rule_a_promise_breaks() {
+    let mut needless = Vec::new();
+    for case in rules::cases() {
+        let Some(history) = case.history() else {
+            needless.push(case.rule);
+            continue;
+        };
+        let (steps, lines) = (history.steps, history.lines);
+        println!("Without {:?} ({})", case.rule, case.says);
+        println!("{steps} steps break \"{}\".\n{lines}", case.breaks);
+    }
+    assert_eq!(needless, [], "no history needs these rules");
+}

@@ -1,0 +1,133 @@
+//! The rules that a model can leave out, to show that each is needed and that the model would
+//! notice its absence.
+//!
+//! The product has no such switches. A model omits the rule from its own steps, or gives the
+//! product's function the input with which the rule has no effect.
+
+use crate::search::{History, shortest};
+use crate::{leases, members};
+use tenure_core::Mode;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rule {
+    NameTheRevision,
+    NewLeaderKnowsTheLog,
+    HoldSurvey,
+    HoldOrders,
+    AdmitBeforeAttaching,
+    LowerInLogFirst,
+    BarrierAfterOrders,
+    BarrierAfterIdentities,
+    ConfirmAtBarrier,
+    ReplaceAtBarrier,
+    RemoveAtBarrier,
+    NewIdentityAfterRestart,
+    NewIdentityAfterRollback,
+    DetachToAnswer,
+    CountAcksInForce,
+    NewIdentityIsMissing,
+    AwaitEveryMember,
+    PromoteNamedData,
+
+    AddDrift,
+    CountFromHeartbeat,
+    VoidEarlierGrants,
+    InheritLease,
+    AwaitLeaseLimit,
+    AskEveryMember,
+    WitnessInSync,
+    LatePledgeIsVoid,
+    AssumePledgeAtBoot,
+    ConfirmOnceCovered,
+}
+
+/// The rules of the protocol, without one at most.
+#[derive(Debug, Clone, Copy)]
+pub struct Rules(Option<Rule>);
+
+impl Rules {
+    pub const ALL: Self = Self(None);
+
+    pub fn have(self, rule: Rule) -> bool {
+        self.0 != Some(rule)
+    }
+
+    pub fn lack(self, rule: Rule) -> bool {
+        !self.have(rule)
+    }
+}
+
+/// A rule, and where to look for the harm that it prevents.
+pub struct Case {
+    pub rule: Rule,
+    pub says: &'static str,
+    /// The promise that breaks without the rule. P2 to P4 would break sooner, but would not show
+    /// that a client is harmed.
+    pub breaks: &'static str,
+    within: Within,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Within {
+    Members(members::Bounds),
+    Leases(leases::Bounds),
+}
+
+impl Case {
+    /// The shortest history that breaks the promise without the rule.
+    pub fn history(&self) -> Option<History> {
+        let rules = Rules(Some(self.rule));
+        match self.within {
+            Within::Members(bounds) => shortest(&members::Members::new(bounds, rules), self.breaks),
+            Within::Leases(bounds) => shortest(&leases::Leases::new(bounds, rules), self.breaks),
+        }
+    }
+}
+
+/// Each search has the least bounds that it needs, so that all of them fit into `cargo test`.
+#[rustfmt::skip]
+pub fn cases() -> Vec<Case> {
+    use Rule::*;
+    let data = |rule, (mode, nodes, restarts), says| {
+        let bounds = members::Bounds { mode, nodes, writes: 1, restarts, promotions: 1 };
+        let breaks = if rule == AwaitEveryMember { members::TRUE_RECEIPT } else { members::P5 };
+        Case { rule, says, breaks, within: Within::Members(bounds) }
+    };
+    let time = |rule, (nodes, ticks, changes, events), says| {
+        let bounds = leases::Bounds { nodes, ticks, changes, events };
+        Case { rule, says, breaks: leases::P1, within: Within::Leases(bounds) }
+    };
+    let (strict, synchronous) = (Mode::STRICT, Mode::SYNCHRONOUS);
+    vec![
+        // (mode, nodes, restarts)
+        data(NameTheRevision, (strict, 2, 0), "A proposal is rejected at any other revision."),
+        data(NewLeaderKnowsTheLog, (strict, 2, 0), "No proposal commits once a later leader has acted."),
+        data(HoldSurvey, (strict, 3, 0), "The survey holds while `Promote` is open."),
+        data(HoldOrders, (strict, 2, 0), "The primary's orders hold while `SetMembers` is open."),
+        data(AdmitBeforeAttaching, (strict, 3, 0), "Only members acknowledge."),
+        data(LowerInLogFirst, (synchronous, 2, 0), "`acks` falls in the log first."),
+        data(BarrierAfterOrders, (strict, 2, 0), "A barrier is read after the orders are in force."),
+        data(BarrierAfterIdentities, (strict, 2, 1), "A new identity needs a new barrier."),
+        data(ConfirmAtBarrier, (strict, 2, 0), "`confirm` waits for the barrier."),
+        data(ReplaceAtBarrier, (strict, 3, 1), "`replace` waits for the barrier."),
+        data(RemoveAtBarrier, (strict, 3, 0), "`remove` waits for the barrier."),
+        data(NewIdentityAfterRestart, (strict, 2, 1), "Only a store that syncs keeps its identity."),
+        data(NewIdentityAfterRollback, (strict, 2, 1), "An identity from an older incarnation is void."),
+        data(DetachToAnswer, (strict, 3, 0), "An instance detaches before it answers."),
+        data(CountAcksInForce, (synchronous, 2, 0), "A proof counts `acks`, and not the mode's number."),
+        data(NewIdentityIsMissing, (strict, 3, 1), "An answer under a new identity counts as missing."),
+        data(AwaitEveryMember, (strict, 2, 1), "A best survivor needs every member's answer."),
+        data(PromoteNamedData, (strict, 2, 1), "The agent promotes only the data that the log names."),
+        // (nodes, ticks, changes, events)
+        time(AddDrift, (2, 2, 0, 0), "Whoever waits for a lease adds the drift."),
+        time(CountFromHeartbeat, (2, 3, 0, 0), "A lease counts from the heartbeat, not from the grant."),
+        time(VoidEarlierGrants, (2, 0, 0, 0), "A confirmed fence voids the grants on their way."),
+        time(InheritLease, (2, 0, 0, 1), "A new leader assumes that a lease runs."),
+        time(AwaitLeaseLimit, (2, 2, 0, 2), "That lease is `lease_limit`, and not the policy's."),
+        time(AskEveryMember, (3, 3, 0, 0), "The primary needs every member's pledge."),
+        time(WitnessInSync, (2, 3, 0, 0), "A fence by expiry needs the word of a member in sync."),
+        time(LatePledgeIsVoid, (3, 3, 0, 1), "A pledge is void once the right to write has ended."),
+        time(AssumePledgeAtBoot, (2, 3, 0, 1), "A node that has booted assumes that it had pledged."),
+        time(ConfirmOnceCovered, (2, 3, 2, 0), "`confirm` waits until a lease covers earlier pledges."),
+    ]
+}
