@@ -419,11 +419,7 @@ impl ServiceState {
     /// Hands out a member's directive for a grant. Records a primary's lease before the grant is
     /// sent.
     pub fn issue(&mut self, view: &View<'_>, member: Member) -> Option<Directive> {
-        let is_silent = matches!(self.stage, Stage::RollCall(_))
-            || roll_call::is_due(view)
-            || (view.awaits_identity()
-                && view.assignment.primary == Some(member)
-                && !self.is_changing());
+        let is_silent = matches!(self.stage, Stage::RollCall(_)) || roll_call::is_due(view);
         let directive = self.directives.get(&member.node).filter(|_| !is_silent)?;
         if matches!(directive.wanted, DesiredRole::Primary { .. }) && view.may_grant() {
             // The member counts from the heartbeat that the grant answers. If the leader counted
@@ -442,7 +438,12 @@ impl ServiceState {
             );
             self.observed.leases.granted(member, until);
         }
-        Some(directive.clone())
+        // Such a primary may take writes already. Its lease is recorded all the same, because a
+        // failover would otherwise take its report from before any order for a fence proof.
+        let is_unidentified = view.awaits_identity()
+            && view.assignment.primary == Some(member)
+            && !self.is_changing();
+        (!is_unidentified).then(|| directive.clone())
     }
 
     fn change(&self) -> Option<&Change> {
