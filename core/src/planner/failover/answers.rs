@@ -99,7 +99,7 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
     };
     let answer = |own: &(&'a Candidate, Position)| {
         let (candidate, position) = own;
-        let covered = answered.iter().filter(|(_, other)| position.covers(other));
+        let covered = covered_by(position, &answered).into_iter();
         Answer {
             candidate,
             position: position.clone(),
@@ -107,7 +107,7 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
             is_unreached: is_unreached(input, candidate),
             data: Data {
                 evidence: covered.clone().map(evidence).fold(evidence(own), Ord::max),
-                covered: covered.count(),
+                covered: covered.len(),
             },
         }
     };
@@ -127,6 +127,20 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
         (Reverse(answer.data), preference)
     });
     answers
+}
+
+/// The answers whose writes `position` has. A store may name only its latest ancestors, so this
+/// includes those that it covers by way of another answer.
+fn covered_by<'a, T>(position: &Position, answered: &'a [(T, Position)]) -> Vec<&'a (T, Position)> {
+    let (mut covered, mut rest) = (Vec::new(), Vec::from_iter(answered));
+    let mut open = vec![position];
+    while let Some(through) = open.pop() {
+        for answer in rest.extract_if(.., |(_, other)| through.covers(other)) {
+            open.push(&answer.1);
+            covered.push(answer);
+        }
+    }
+    covered
 }
 
 fn unusable(
