@@ -310,7 +310,7 @@ fn the_first_primary_is_alone_in_sync() {
     assert_eq!((idle.epoch, idle.loss), (Epoch(1), Loss(0)));
 }
 
-/// Promise 3: under `never`, for any caller, even one that accepts the loss.
+/// Promise 3: in the strict mode, for any caller, even one that accepts the loss.
 #[test]
 fn under_never_only_the_in_sync_set_takes_over() {
     let mut world = World::empty();

@@ -349,10 +349,10 @@ fn below_level_1_all_of_these_are_rejected() {
 #[test]
 fn the_history_says_what_was_decided() {
     let mut world = paused();
-    world.must(crate::promotions::resting_on(
-        tenure_core::FenceProof::Confirmed,
-        tenure_core::Completeness::Equal,
-    ));
+    world.must(crate::promotions::with(|said| {
+        said.account.fence = tenure_core::FenceProof::Confirmed;
+        (said.account.completeness, said.acks) = (tenure_core::Completeness::Equal, 0);
+    }));
     world.must(Command::SetPause {
         scope: on_node(3),
         expected: None,

@@ -216,5 +216,5 @@ fn every_invariant_was_shown_to_fail() {
         .flatten();
     let mut shown: BTreeSet<u32> = tables.flat_map(|(numbers, ..)| *numbers).copied().collect();
     shown.extend([10, 13]);
-    assert_eq!(shown, (1..=20).collect());
+    assert_eq!(shown, (1..=20).chain([24, 25]).collect());
 }

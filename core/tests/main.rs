@@ -25,6 +25,7 @@ mod failover;
 mod fixture;
 mod instances;
 mod invariants;
+mod leaving;
 mod members;
 mod nodes;
 mod pins;

@@ -244,6 +244,7 @@ pub const BOUNDS: &[Plant] = &[
         change!(state, Service, Key::Service(service("sql")), |service| {
             service.policy = Policy::Primary(PrimaryPolicy {
                 replicas: 0,
+                mode: tenure_core::Mode::Strict { acks: 2 },
                 ..PrimaryPolicy::default()
             });
         });
@@ -294,6 +295,27 @@ pub const DECISIONS: &[Plant] = &[
     (&[17], "an anonymous client is syncing", |state| {
         sql(state, |assignment| assignment.syncing = [NodeId(5)].into());
     }),
+    (
+        &[24],
+        "more acknowledgements than the mode asks for",
+        |state| {
+            sql(state, |assignment| assignment.acks = 1);
+        },
+    ),
+    (&[24], "an identity without a member", |state| {
+        sql(state, |assignment| {
+            assignment.identities = [(NodeId(3), DATA.into())].into()
+        });
+    }),
+    (
+        &[25],
+        "the lease limit is below the policy's lease",
+        |state| {
+            sql(state, |assignment| {
+                assignment.lease_limit = tenure_core::LeaseLimit::of(Millis(100))
+            });
+        },
+    ),
     (&[20], "the longest lease is forgotten", |state| {
         state.put(Record::Automation(Arc::new(Automation {
             fast_lease: Millis(500),

@@ -20,6 +20,7 @@ pub struct Said {
     pub succeeds: u64,
     pub in_sync: Vec<u64>,
     pub syncing: Vec<u64>,
+    /// The acknowledgements in force under the new primary.
     pub acks: u32,
     pub account: Account,
 }

@@ -5,8 +5,8 @@ use crate::{
     promotions::{account, at, considered, heard, now, policy_of, resting_on, strict, with},
 };
 use tenure_core::{
-    Cause, Completeness, Considered, Created, Epoch, FenceProof, HistoryId, Loss, Millis, Mode,
-    NodeId, Position, RejectCode, Subject,
+    Cause, Command, Completeness, Considered, Created, Epoch, FenceProof, HistoryId, Loss, Millis,
+    Mode, NodeId, Policy, Position, PrimaryPolicy, RejectCode, Subject,
 };
 
 use Expect::{Changes, Rejects};
@@ -277,4 +277,92 @@ fn a_claim_that_nothing_is_lost_must_follow_from_the_positions() {
         });
         assert_eq!(strict().must_reject(command).code, RejectCode::NotProven);
     }
+}
+
+/// The old primary a goes on after a restart. `of_b` is the position of its only replica.
+fn goes_on(completeness: Completeness, of_b: Position) -> Command {
+    with(|said| {
+        (said.to, said.in_sync, said.syncing) = (member(1, 1), vec![1], vec![2]);
+        said.account.completeness = completeness;
+        said.account.considered[1].position = of_b;
+    })
+}
+
+fn refusal(world: &World, command: Command) -> Option<RejectCode> {
+    let outcome = world.clone().apply(command).outcome;
+    outcome.into_result().err().map(|reject| reject.code)
+}
+
+#[test]
+fn a_primary_has_kept_all_only_with_its_identity_and_a_replica_that_is_back_with_data() {
+    let (world, unproven) = (strict(), Some(RejectCode::NotProven));
+    let kept = |of_b| goes_on(Completeness::Kept, of_b);
+    assert_eq!(refusal(&world, kept(at(90))), None);
+    assert_eq!(refusal(&world, kept(Position::Empty)), unproven);
+    assert_eq!(refusal(&world, kept(Position::Unknown)), unproven);
+    let mut with_other_data = kept(at(90));
+    if let Command::Promote { members, .. } = &mut with_other_data {
+        members.identities.insert(NodeId(1), OTHER_DATA.into());
+    }
+    assert_eq!(refusal(&world, with_other_data), unproven);
+    let of_a_replica = resting_on(FenceProof::Exited, Completeness::Kept);
+    assert_eq!(refusal(&world, of_a_replica), unproven);
+}
+
+#[test]
+fn a_best_survivor_needs_the_answers_of_all_members_and_claims_no_more_than_they_show() {
+    let foreign = || Position::at(HistoryId::new("x").expect("a short name"), 900);
+    for (has_all_that_survived, of_b, is_accepted) in [
+        (true, at(100), true),
+        (true, Position::Empty, true),
+        (true, foreign(), false),
+        (false, foreign(), true),
+        (false, at(101), false),
+        (false, Position::Unknown, false),
+    ] {
+        let command = goes_on(
+            Completeness::BestSurvivor {
+                has_all_that_survived,
+            },
+            of_b.clone(),
+        );
+        let expected = (!is_accepted).then_some(RejectCode::NotProven);
+        assert_eq!(
+            refusal(&strict(), command),
+            expected,
+            "{has_all_that_survived} {of_b:?}"
+        );
+    }
+}
+
+#[test]
+fn a_best_survivor_counts_as_a_loss_and_the_policy_can_forbid_it() {
+    let has_all_that_survived = true;
+    let command = goes_on(
+        Completeness::BestSurvivor {
+            has_all_that_survived,
+        },
+        at(90),
+    );
+    let mut world = strict();
+    world.must(command.clone());
+    assert_eq!(now(&world, "sql").loss, Loss(1));
+    assert!(
+        !world
+            .state
+            .receipt(&service("sql"), Epoch(2))
+            .unwrap()
+            .acknowledged
+    );
+
+    let mut world = strict();
+    world.must(Command::UpdateService {
+        name: service("sql"),
+        expected: world.at_service("sql"),
+        policy: Policy::Primary(PrimaryPolicy {
+            best_survivor: false,
+            ..PrimaryPolicy::default()
+        }),
+    });
+    assert_eq!(refusal(&world, command), Some(RejectCode::NotProven));
 }

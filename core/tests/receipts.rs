@@ -4,7 +4,8 @@ use crate::fixture::*;
 use crate::promotions::{nodes, now, policy_of, said, strict, with};
 use tenure_core::limits::RECEIPTS_PER_SERVICE_MAX;
 use tenure_core::{
-    Command, Completeness, Epoch, Mode, Note, RejectCode, Rejoin, Returned, Revision,
+    Command, Completeness, Epoch, Millis, Mode, NodeId, Note, Policy, PrimaryPolicy, RejectCode,
+    Rejoin, Returned, Revision,
 };
 
 fn after_a_failover() -> World {
@@ -109,4 +110,31 @@ fn a_change_of_the_assignment_voids_the_proposals_from_before_it() {
     let sql = now(&world, "sql");
 
     assert_eq!(sql.syncing, nodes(&[1, 3]));
+}
+
+/// Promise 1: a primary that hears no leader keeps the lease that it heard last.
+#[test]
+fn the_lease_limit_covers_every_lease_since_the_promotion() {
+    let mut world = strict();
+    let longest = |world: &World| now(world, "sql").lease_limit.longest(Millis(1_000)).0;
+    let set_lease = |world: &mut World, lease| {
+        let lease_ms = Millis(lease);
+        world.must(Command::UpdateService {
+            name: service("sql"),
+            expected: world.at_service("sql"),
+            policy: Policy::Primary(PrimaryPolicy {
+                lease_ms,
+                ..PrimaryPolicy::default()
+            }),
+        });
+    };
+    for (lease, limit) in [(400, 1_000), (5_000, 5_000), (300, 5_000)] {
+        set_lease(&mut world, lease);
+        assert_eq!(longest(&world), limit, "{lease}");
+    }
+    assert_eq!(world.state.longest_lease_on(NodeId(2)), Millis(5_000));
+    world.must(said().command());
+    assert_eq!(longest(&world), 300);
+    set_lease(&mut world, 0);
+    assert_eq!(longest(&world), 1_000);
 }

@@ -71,6 +71,7 @@ fn changing() {
         world.at_service("git"),
     );
     let patient = Policy::Primary(PrimaryPolicy {
+        mode: tenure_core::Mode::Asynchronous { max_loss: Some(10) },
         anti_flap_ms: Millis(1),
         outage_ms: Millis(0),
         ..PrimaryPolicy::default()

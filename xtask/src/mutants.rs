@@ -19,6 +19,7 @@ use crate::stage::{Cargo, Failure, root, timed};
 /// The files that hold the safety rules, below `core/src`.
 pub const RULES: &[&str] = &[
     "agent/grant.rs",
+    "agent/identity.rs",
     "agent/instance.rs",
     "agent/instance/parts.rs",
     "agent/instance/request.rs",
@@ -53,6 +54,8 @@ pub const RULES: &[&str] = &[
     "controller/service/view.rs",
     "lease.rs",
     "planner/failover.rs",
+    "planner/failover/restarted.rs",
+    "planner/members.rs",
     "store/intents.rs",
     "store/plan.rs",
     "store/proven.rs",

@@ -67,7 +67,7 @@ fn has_joined_in(now: &Assignment, node: NodeId, history: &HistoryId) -> bool {
 }
 
 /// Whether `to` is the old primary with the same data, and enough members are back to confirm that.
-pub(super) fn has_kept_all(
+pub(crate) fn has_kept_all(
     now: &Assignment,
     next: &Membership,
     account: &Account,
@@ -84,7 +84,7 @@ pub(super) fn has_kept_all(
 
 /// Whether every member has answered, and none is ahead of `to` in its own history. With
 /// `has_all`, `to` must have every write of every answer.
-pub(super) fn is_best_survivor(
+pub(crate) fn is_best_survivor(
     now: &Assignment,
     account: &Account,
     to: NodeId,

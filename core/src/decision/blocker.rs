@@ -243,7 +243,8 @@ pub enum ProofGap {
     /// All members are back, but more of those that keep their data on disk are empty than a crash
     /// can explain.
     ReturnedEmpty { nodes: Vec<NodeName> },
-    /// All members are back, but the policy leaves the choice of the best survivor to an operator.
+    /// The best candidate has restarted, and the policy or the absence of the old primary leaves the
+    /// choice to an operator.
     Restarted { best: NodeName },
 }
 

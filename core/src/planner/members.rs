@@ -183,3 +183,6 @@ impl Changes<'_> {
         (next != self.assignment.membership()).then_some(next)
     }
 }
+
+#[cfg(test)]
+mod tests;

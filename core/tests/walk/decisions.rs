@@ -213,6 +213,14 @@ impl Generator<'_> {
         if self.dice.percent(20) {
             return Command::RemovePause { scope, expected };
         }
+        if self.dice.percent(15) {
+            let (service, node) = self.placed_with_primary();
+            let node = node.into();
+            return match self.dice.percent(40) {
+                true => Command::OrderToLeave { service },
+                false => Command::ReleaseInstance { service, node },
+            };
+        }
         let replaces = self.state.pauses().contains_key(&scope) != self.dice.percent(15);
         Command::SetPause {
             scope,

@@ -124,7 +124,26 @@ fn a_first_primary_that_is_named_before_its_agent_starts_gets_the_role() {
             assert_eq!(scene.says(2, untold()).survey, None);
         }
     }
-    let directive = scene.says(4, untold());
+    // The log must name its data first, and the acknowledgements for which its store waits.
+    let mut found = untold();
+    found.report.facts.unmanaged = Some(tenure_core::Unmanaged {
+        has_data: true,
+        attached: 0,
+        follows: false,
+        recorded_epoch: None,
+        waits_for: 1,
+    });
+    assert_eq!(
+        scene
+            .bench
+            .answer(4, beat(7, 1, (5, 1), found.clone()))
+            .directives,
+        []
+    );
+    scene.settle();
+    let assignment = scene.bench.state.assignment();
+    assert!(assignment.names(NodeId(4), found.data) && assignment.acks == 1);
+    let directive = scene.says(4, found);
     assert!(matches!(directive.wanted, DesiredRole::Primary { .. }));
     assert_eq!(directive.epoch, Epoch(1));
 }

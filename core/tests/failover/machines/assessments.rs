@@ -185,11 +185,11 @@ fn linked_replicas_do_not_outweigh_a_report_of_a_restart() {
 
 #[test]
 fn a_restarted_primary_goes_on_in_a_new_epoch_only_if_no_replica_does_better() {
-    for (offset, is_paused, goes_on) in [
-        (99, false, false),
-        (100, false, true),
-        (99, true, false),
-        (100, true, true),
+    for (offset, is_paused, successor) in [
+        (99, false, &[2][..]),
+        (100, false, &[1]),
+        (99, true, &[]),
+        (100, true, &[1]),
     ] {
         let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
         if is_paused {
@@ -199,9 +199,9 @@ fn a_restarted_primary_goes_on_in_a_new_epoch_only_if_no_replica_does_better() {
         restarted.data = Some(crate::fixture::OTHER_DATA);
         restarted.report.position = position(offset);
         scene.says(1, restarted);
-        assert_eq!(scene.bench.promotions() == [1], goes_on, "{offset}");
-        if !is_paused && !goes_on {
-            scene.answer(0);
+        scene.answer(0);
+        assert_eq!(scene.bench.promotions(), successor, "{offset}, {is_paused}");
+        if !successor.is_empty() {
             assert_eq!(scene.account().fence, FenceProof::Exited);
         }
     }
@@ -219,7 +219,12 @@ fn a_restarted_primary_gets_no_further_epoch_for_being_stuck() {
     restarted.stalled = Millis(30_000);
     for _ in 0..3 {
         scene.says(1, restarted.clone());
+        scene.answer(0);
         scene.settle();
+        // The agent hears of the new epoch.
+        restarted.presence = Presence::Running;
+        restarted.primary_state = tenure_core::PrimaryState::Idle(tenure_core::Epoch(2));
+        scene.says(1, restarted.clone());
         scene.run(30_000);
     }
     let service = crate::failover::world::service();

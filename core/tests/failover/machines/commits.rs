@@ -96,15 +96,25 @@ fn the_entry_that_voids_a_promotion_is_repeated_until_the_state_shows_it() {
     assert_eq!(scene.bench.promotions(), [2]);
 }
 
-/// Nothing but the moment of its proposal vouches for the choice of a restarted primary.
+/// Nothing but the moment of its proposal vouches for the choice of a first primary.
 #[test]
 fn a_void_promotion_without_a_survey_is_not_proposed_again() {
-    let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
-    scene.says(1, restarted());
-    assert_eq!(scene.bench.promotions(), [1]);
-    scene.set_members(&[1, 2], &[3]);
+    let mut scene = Scene::elected(&strict().unassigned());
+    scene.says(1, super::controller::unused());
+    scene.ask(tenure_core::controller::OperatorRequest::Failover {
+        service: service(),
+        to: Some(crate::fixture::id(1)),
+        accept_loss: false,
+        fenced: false,
+        reason: tenure_core::Note::default(),
+    });
+    scene.bench.commit(Command::VoidProposals {
+        service: service(),
+        expected: scene.bench.state.assignment().modified,
+    });
     scene.bench.tell(ControllerInput::Applied);
-    assert_eq!(scene.after(0), Err(Blocker::Overtaken));
+    assert_eq!(scene.bench.promotions(), [1]);
+    assert!(scene.after(0).is_err(), "{:?}", scene.after(0));
 }
 
 fn restarted() -> InstanceStatus {
@@ -169,6 +179,7 @@ fn a_restarted_primary_gets_its_new_epoch_soon_although_the_outcome_is_lost() {
     let mut scene = Scene::steady(&Setup::new(1, Mode::ASYNCHRONOUS));
     scene.pause();
     scene.says(1, restarted());
+    scene.answer(0);
     let (_, command) = latest_promotion(&scene);
     scene.bench.commit(command);
     scene.run(500);

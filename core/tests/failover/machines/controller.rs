@@ -73,6 +73,18 @@ impl Bench {
         ));
     }
 
+    /// Names a primary by hand, and records the identity of its data as a leader would.
+    pub fn name_primary(&mut self, node: u64) {
+        let epoch = self.state.assignment().epoch;
+        self.commit(crate::fixture::set_primary(
+            service().as_str(),
+            node,
+            epoch.0,
+        ));
+        let in_sync = Vec::from_iter(self.state.assignment().in_sync.iter().map(|node| node.0));
+        self.set_members(&in_sync, &[]);
+    }
+
     pub fn lead(&mut self) {
         let term = self.term;
         self.granted = 0;

@@ -63,39 +63,35 @@ fn a_replica_follows_its_primary_to_a_new_endpoint() {
     assert_eq!(followed_by(&what), Some(&moved()), "{what:?}");
 }
 
-/// The leader takes the report as proof that a member cannot acknowledge writes.
+/// The leader takes the barrier as proof that the detached member cannot acknowledge writes.
 #[test]
-fn a_detach_is_not_reported_while_an_open_permit_may_undo_it() {
-    let mut bench = Bench::new();
-    bench.promoted(1);
-    let answers = bench.beats();
-    let (id, _) = one(&bench.granted(answers, without_n3()));
-    bench.conclude(id, Ok(proof()));
-    let answers = bench.beats();
-    assert_eq!(bench.status().permits, [NodeId(2)]);
-    let (id, _) = one(&bench.granted(answers, primary(1)));
-    bench.granted(answers, without_n3());
-    bench.beats();
-    assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)], "running");
-    bench.conclude(id, Err(unknown(TIMED_OUT)));
-    bench.beats();
-    assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)], "failed");
-}
+fn a_primary_reads_no_barrier_while_an_open_permit_may_undo_a_detach() {
+    for outcome in [Ok(proof()), Err(unknown(TIMED_OUT))] {
+        let mut bench = Bench::new();
+        bench.promoted(1);
+        let (id, _) = one(&bench.direct(without_n3()));
+        bench.conclude(id, Ok(proof()));
+        let (lets_n3_in, _) = one(&bench.direct(primary(1)));
+        let survey = Some(9);
+        assert_eq!(
+            requests(&bench.direct(Directive {
+                survey,
+                ..without_n3()
+            })),
+            []
+        );
 
-/// The reporter knows of the doubt only once the fence has ended.
-#[test]
-fn a_detach_is_not_reported_while_a_fence_has_replaced_an_open_permit() {
-    let mut bench = Bench::new();
-    bench.promoted(1);
-    let answers = bench.beats();
-    let (id, _) = one(&bench.granted(answers, without_n3()));
-    bench.conclude(id, Ok(proof()));
-    let answers = bench.beats();
-    let _lets_n3_in = one(&bench.granted(answers, primary(1)));
-    bench.granted(answers, without_n3());
-    assert!(one(&bench.pass(1_100)).1.is_fence());
-    bench.beats();
-    assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)]);
+        let mut out = bench.conclude(lets_n3_in, outcome);
+        out.extend(bench.see(running(1, Observed::Writable)));
+        out.extend(bench.pass(200));
+        let (id, detach) = one(&out);
+        assert_eq!(members_of(&detach).map(|members| members.len()), Some(1));
+        let (id, _) = one(&bench.conclude(id, Ok(proof())));
+        assert_eq!(bench.next_status().surveyed, None);
+        bench.conclude(id, Ok(proof()));
+        let answer = bench.next_status().surveyed.as_ref();
+        assert_eq!(answer.map(|answer| answer.survey_id), survey);
+    }
 }
 
 /// The driver forgets the permitted members when a fence begins.

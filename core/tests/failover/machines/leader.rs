@@ -3,8 +3,7 @@
 use super::controller::{Bench, answering, beat, idle, is_primary, message, serving};
 use crate::failover::world::service;
 use tenure_core::{
-    Command, DesiredRole, Epoch, InstanceStatus, Millis, Moment, NodeId, NodeRef, Note, Position,
-    Presence, PrimaryState,
+    DesiredRole, InstanceStatus, Millis, Moment, NodeId, Note, Position, Presence, PrimaryState,
     controller::{ControllerInput, ControllerOutput, OperatorRequest},
 };
 
@@ -42,22 +41,12 @@ fn an_old_quorum_acknowledgement_allows_no_lease() {
     assert_eq!(message(&grant).1, Millis(0));
 }
 
-fn set_primary(bench: &mut Bench, to: u64) {
-    bench.commit(Command::SetPrimary {
-        service: service(),
-        to: NodeRef::Id(NodeId(to)),
-        succeeds: Epoch(1),
-        accept_loss: false,
-        reason: Note::default(),
-    });
-}
-
 /// The old primary has no fence proof, and the new leader does not know the earlier grants.
 #[test]
 fn a_new_leader_waits_for_every_lease_that_it_does_not_know_of() {
     let mut bench = Bench::new();
     bench.tell(ControllerInput::Follow);
-    set_primary(&mut bench, 2);
+    bench.name_primary(2);
     bench.term = 6;
     bench.lead();
     let elected = bench.now;
@@ -86,7 +75,7 @@ fn a_new_leader_waits_for_every_lease_that_it_does_not_know_of() {
 fn a_primary_that_serves_in_the_current_epoch_ends_the_wait() {
     let mut bench = Bench::new();
     bench.tell(ControllerInput::Follow);
-    set_primary(&mut bench, 2);
+    bench.name_primary(2);
     bench.term = 6;
     bench.lead();
     bench.pass(20);
@@ -102,7 +91,7 @@ fn renamed() -> (Bench, Moment) {
     let grant = bench.answer(1, beat(7, 1, (0, 0), serving(1)));
     assert!(is_primary(&grant));
     let granted = bench.now;
-    set_primary(&mut bench, 2);
+    bench.name_primary(2);
     bench.pass(100);
     let grant = bench.answer(2, beat(7, 1, (5, 1), idle()));
     assert_eq!(message(&grant).0.wanted, DesiredRole::Standby, "n1 holds");

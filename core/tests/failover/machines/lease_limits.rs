@@ -17,13 +17,15 @@ fn limited() -> Scene {
     Scene::elected(&Setup::of(1, 3, policy))
 }
 
+/// The grant's own lease is for the other services of the node.
 #[test]
-fn a_recorded_limit_shortens_the_lease_of_the_primary_only() {
+fn the_lease_of_a_service_is_in_the_directive_of_its_primary_only() {
     let Scene { mut bench, .. } = limited();
-    for (node, status, lease) in [(1, serving(1), 400), (2, following(), 1_000)] {
+    for (node, status, own) in [(1, serving(1), Some(Millis(400))), (2, following(), None)] {
+        let grant = bench.answer(node, beat(7, 1, (0, 0), status));
         assert_eq!(
-            bench.answer(node, beat(7, 1, (0, 0), status)).lease,
-            Millis(lease)
+            (grant.lease, grant.directives[0].lease),
+            (Millis(1_000), own)
         );
     }
 }

@@ -6,8 +6,8 @@ use super::scene::{Scene, exited, strict};
 use crate::failover::world::service;
 use std::collections::BTreeSet;
 use tenure_core::{
-    Command, Epoch, Health, HistoryId, InstanceRole, InstanceStatus, NodeId, Outcome, Policy,
-    Position, Presence, PrimaryPolicy, RebuildAnswer,
+    Command, Directive, Epoch, Health, HistoryId, InstanceRole, InstanceStatus, Millis, NodeId,
+    Outcome, Policy, Position, PrimaryPolicy, RebuildAnswer, Surveyed,
     controller::{ControllerInput, OperatorRequest},
 };
 
@@ -19,8 +19,6 @@ fn nodes(of: &[u64]) -> BTreeSet<NodeId> {
 struct Reckoning {
     bench: Bench,
     sequence: u64,
-    /// The latest grant that the agents have received.
-    heard: u64,
 }
 
 impl Reckoning {
@@ -28,29 +26,36 @@ impl Reckoning {
         let mut bench = Bench::new();
         bench.set_members(in_sync, syncing);
         bench.pass(20);
-        Self {
-            bench,
-            sequence: 0,
-            heard: u64::MAX,
-        }
+        Self { bench, sequence: 0 }
     }
 
-    /// Reports the primary's position, and the replicas that it permits to acknowledge.
-    fn primary(&mut self, offset: u64, permits: &[u64]) {
+    /// Reports the primary's position, also as a barrier if the leader asks for one.
+    fn primary(&mut self, offset: u64) {
+        self.primary_at(position(offset));
+    }
+
+    fn primary_at(&mut self, position: Position) {
         let mut status = serving(1);
-        status.report.position = position(offset);
-        status.permits = permits.iter().copied().map(NodeId).collect();
-        self.says(1, status);
+        status.report.position = position.clone();
+        if let Some(survey_id) = self.says(1, status.clone()).survey {
+            let pledged = Millis(0);
+            status.surveyed = Some(Surveyed {
+                survey_id,
+                position,
+                pledged,
+            });
+            self.says(1, status);
+        }
     }
 
     fn replica(&mut self, node: u64, offset: u64) {
         self.says(node, following(offset));
     }
 
-    fn says(&mut self, node: u64, status: InstanceStatus) {
+    fn says(&mut self, node: u64, status: InstanceStatus) -> Directive {
         self.sequence += 1;
-        let heard = (5, self.heard);
-        self.bench.beat(node, beat(7, self.sequence, heard, status));
+        let heartbeat = beat(7, self.sequence, (5, u64::MAX), status);
+        self.bench.answer(node, heartbeat).directives.remove(0)
     }
 
     /// Commits the pending proposals. Returns the new `in_sync` and `syncing`, if any.
@@ -81,7 +86,7 @@ fn following(offset: u64) -> InstanceStatus {
 fn a_replica_is_in_sync_once_it_reaches_an_earlier_position_of_the_primary() {
     let mut of = Reckoning::new(&[1, 2], &[3]);
     for at in [100, 200, 300] {
-        of.primary(at, &[2, 3]);
+        of.primary(at);
         of.replica(2, at);
         of.replica(3, at - 1);
         if let Some(stated) = of.stated() {
@@ -98,7 +103,7 @@ fn a_replica_without_progress_does_not_get_in_sync() {
     for at in [100, 200, 300] {
         of.replica(2, at);
         of.replica(3, 99);
-        of.primary(at, &[2, 3]);
+        of.primary(at);
         assert_eq!(of.stated(), None);
     }
 }
@@ -109,56 +114,27 @@ fn a_replica_without_progress_does_not_get_in_sync() {
 fn a_change_of_the_members_resets_the_target_position() {
     let mut of = Reckoning::new(&[1, 2], &[3]);
     of.replica(3, 50);
-    of.primary(100, &[2, 3]);
+    of.primary(100);
     assert_eq!(of.stated(), None);
     of.bench.set_members(&[1], &[2, 3]);
-    // The second heartbeat confirms the grant that names the new members.
-    of.primary(150, &[2, 3]);
-    of.primary(150, &[2, 3]);
+    of.bench.pass(20);
+    of.primary(150);
     of.replica(3, 120);
     assert_eq!(of.stated(), None, "it has reached 100, not 150");
     of.replica(3, 150);
     assert_eq!(of.stated(), Some((nodes(&[1, 3]), nodes(&[2]))));
 }
 
-/// A position from before the change may lack writes that the earlier members acknowledged.
-#[test]
-fn a_position_from_before_a_change_of_the_members_is_no_target() {
-    let mut of = Reckoning::new(&[1, 2], &[3]);
-    of.heard = 0;
-    for at in [100, 200] {
-        of.primary(at, &[2, 3]);
-        of.replica(3, at);
-    }
-    assert_eq!(of.stated(), None);
-    of.heard = u64::MAX;
-    of.primary(300, &[2, 3]);
-    of.replica(3, 300);
-    assert_eq!(of.stated(), Some((nodes(&[1, 2, 3]), nodes(&[]))));
-}
-
-/// A removed replica that is still attached can acknowledge writes that no other replica has.
-#[test]
-fn a_position_counts_only_while_the_primary_permits_only_members() {
-    let mut of = Reckoning::new(&[1], &[3]);
-    for (at, permits) in [(100, &[2, 3][..]), (200, &[2, 3]), (300, &[])] {
-        of.primary(at, permits);
-        of.replica(3, at);
-        // n2 stays silent here. Otherwise the leader would add it again.
-        assert_eq!(of.stated(), None);
-    }
-    of.primary(400, &[3]);
-    of.replica(3, 400);
-    assert_eq!(of.stated(), Some((nodes(&[1, 3]), nodes(&[]))));
-}
-
-/// Lets six seconds pass in which n3 is silent, while the primary and n2 advance.
+/// Lets six seconds pass in which n3 is silent, while the primary and n2 advance. The primary reads
+/// no barrier yet.
 fn without_n3(of: &mut Reckoning) {
     let mut at = 100;
     for _ in 0..60 {
         of.bench.pass(100);
         of.replica(2, at - 1);
-        of.primary(at, &[2, 3]);
+        let mut unanswering = serving(1);
+        unanswering.report.position = position(at);
+        of.says(1, unanswering);
         at += 10;
     }
 }
@@ -167,11 +143,15 @@ fn without_n3(of: &mut Reckoning) {
 fn a_lost_replica_is_removed_once_the_others_have_all_it_may_have_acknowledged() {
     let mut of = Reckoning::new(&[1, 2, 3], &[]);
     without_n3(&mut of);
-    assert_eq!(of.stated(), None, "the primary still lets it acknowledge");
-    of.primary(1_000, &[2]);
+    assert_eq!(
+        of.stated(),
+        None,
+        "the primary may still let it acknowledge"
+    );
+    of.primary(1_000);
     of.replica(2, 999);
     assert_eq!(of.stated(), None, "n2 may lack what n3 has acknowledged");
-    of.primary(1_100, &[2]);
+    of.primary(1_100);
     of.replica(2, 1_050);
     assert_eq!(
         of.stated(),
@@ -185,38 +165,61 @@ fn a_lost_replica_stays_while_too_few_would_remain() {
     let mut of = Reckoning::new(&[1, 3], &[2]);
     without_n3(&mut of);
     // n2 is not in sync before it has caught up.
+    of.primary(1_000);
     let first = of.stated();
     assert!(first.is_none_or(|(in_sync, _)| in_sync.contains(&NodeId(3))));
     let mut alone = Reckoning::new(&[1, 3], &[]);
     for _ in 0..60 {
         alone.bench.pass(100);
-        alone.primary(100, &[3]);
+        alone.primary(100);
     }
     assert_eq!(alone.stated(), None);
 }
 
-/// A restarted replica must reach a position that the primary reported after the replica linked
-/// again. That position covers all that the replica acknowledged before.
+/// Only a barrier from after the restart covers all that the replica acknowledged before.
 #[test]
 fn a_restarted_replica_must_reach_a_later_position() {
     let mut of = Reckoning::new(&[1, 2], &[3]);
-    // For now, no agent has received a grant.
-    of.heard = 0;
-    let mut anew = following(40);
-    (anew.data, anew.linked) = (Some(crate::fixture::OTHER_DATA), false);
-    of.says(3, anew);
-    of.primary(90, &[2, 3]);
-    // n3 links again, with less than it had acknowledged. The primary's report predates the link.
-    of.replica(3, 95);
-    of.primary(94, &[2, 3]);
-    of.replica(3, 96);
+    let restarted = |offset| InstanceStatus {
+        data: Some(crate::fixture::OTHER_DATA),
+        ..following(offset)
+    };
+    of.replica(2, 80);
+    of.replica(3, 80);
+    of.primary(90);
+    of.says(3, restarted(95));
     assert_eq!(of.stated(), None);
-    of.heard = u64::MAX;
-    of.primary(100, &[2, 3]);
-    of.replica(3, 99);
+    of.primary(100);
+    of.says(3, restarted(99));
     assert_eq!(of.stated(), None);
-    of.replica(3, 100);
+    of.says(3, restarted(100));
     assert_eq!(of.stated(), Some((nodes(&[1, 2, 3]), nodes(&[]))));
+    assert!(
+        of.bench
+            .state
+            .assignment()
+            .names(NodeId(3), restarted(100).data)
+    );
+}
+
+/// Promise 1: a member in sync that has pledged nothing would be taken to prove a fence.
+#[test]
+fn no_member_is_confirmed_while_the_primary_has_pledges_for_which_it_was_not_asked() {
+    let mut scene = Scene::steady(&strict());
+    scene.set_members(&[1, 2], &[3]);
+    for (has_uncovered_pledges, syncing) in [(true, &[3][..]), (false, &[])] {
+        scene.says(
+            1,
+            InstanceStatus {
+                has_uncovered_pledges,
+                ..serving(1)
+            },
+        );
+        scene.run(100);
+        scene.answer(0);
+        scene.settle();
+        assert_eq!(scene.bench.state.assignment().syncing, nodes(syncing));
+    }
 }
 
 /// The replica would never reach a position in a history that it does not name.
@@ -225,15 +228,15 @@ fn a_new_history_of_the_primary_sets_a_new_goal() {
     let mut of = Reckoning::new(&[1, 2], &[3]);
     of.replica(2, 100);
     for _ in 0..2 {
-        of.primary(100, &[2, 3]);
+        of.primary(100);
         of.replica(3, 50);
     }
     assert_eq!(of.stated(), None);
     let later = Position::at(HistoryId::new("h2").unwrap(), 10);
-    for (node, mut status) in [(1, serving(1)), (3, following(0))] {
-        status.report.position = later.clone();
-        of.says(node, status);
-    }
+    of.primary_at(later.clone());
+    let mut status = following(0);
+    status.report.position = later;
+    of.says(3, status);
     assert_eq!(of.stated(), Some((nodes(&[1, 2, 3]), nodes(&[]))));
 }
 
@@ -243,8 +246,7 @@ fn with_unlinked_n3(status: InstanceStatus) -> Scene {
     let mut scene = Scene::steady(&strict());
     scene.says(3, status);
     scene.set_members(&[1, 2], &[3]);
-    let primary = scene.statuses.get_mut(&1).expect("the status of n1");
-    primary.permits = vec![NodeId(2)];
+
     scene
 }
 
@@ -258,6 +260,7 @@ fn seconds_until_change(scene: &mut Scene) -> u64 {
     let (before, began) = (is_member(scene), scene.bench.now);
     for _ in 0..1_000 {
         scene.run(100);
+        scene.answer(0);
         scene.settle();
         if is_member(scene) != before {
             return scene.bench.now.since(began).0 / 1_000;
@@ -327,6 +330,7 @@ fn a_replica_that_crashes_in_three_synchronisations_is_dropped() {
         scene.run(1_000);
         scene.says(3, copying());
         scene.run(20_000);
+        scene.answer(0);
         scene.settle();
         assert!(is_member(&scene));
     }
@@ -346,6 +350,7 @@ fn short_stalls_do_not_end_a_long_synchronisation() {
         for status in [stalled.clone(), copying()] {
             scene.says(3, status);
             scene.run(3_000);
+            scene.answer(0);
             scene.settle();
             assert!(is_member(&scene));
         }
@@ -371,6 +376,7 @@ fn a_replica_that_did_not_link_may_try_again_at_once_after_a_rebuild() {
     let mut scene = with_unlinked_n3(idle());
     for span in [5_200, 100] {
         scene.run(span);
+        scene.answer(0);
         scene.settle();
     }
     assert!(!is_member(&scene));
@@ -390,66 +396,6 @@ fn a_replica_that_did_not_link_may_try_again_at_once_after_a_rebuild() {
     scene.run(20);
     scene.settle();
     assert!(is_member(&scene));
-}
-
-/// The agent repeats an old position then, and the primary may have acknowledged more since.
-#[test]
-fn the_position_of_a_primary_that_cannot_be_read_is_no_target() {
-    for (presence, health) in [
-        (Presence::Unknown, Health::Healthy),
-        (Presence::Running, Health::Failing),
-    ] {
-        let mut of = Reckoning::new(&[1, 2], &[3]);
-        for _ in 0..3 {
-            of.says(1, super::scene::with(serving(1), presence, health));
-            of.replica(2, 100);
-            of.replica(3, 100);
-        }
-        assert_eq!(of.stated(), None, "{presence:?}, {health:?}");
-    }
-}
-
-/// The number of the leader's latest grant, which it has sent to n2.
-fn latest_grant(of: &mut Reckoning) -> u64 {
-    of.sequence += 1;
-    let heartbeat = beat(7, of.sequence, (5, of.heard), following(100));
-    of.bench.answer(2, heartbeat).number
-}
-
-/// The latest grant from before the change names the earlier members.
-#[test]
-fn a_position_is_a_target_only_after_the_first_grant_that_names_the_new_members() {
-    let mut of = Reckoning::new(&[1, 2, 3], &[]);
-    of.primary(100, &[2, 3]);
-    of.replica(2, 100);
-    of.replica(3, 100);
-    of.heard = latest_grant(&mut of);
-    of.bench.set_members(&[1, 2], &[3]);
-    for expected in [None, Some((nodes(&[1, 2, 3]), nodes(&[])))] {
-        of.primary(100, &[2, 3]);
-        of.replica(3, 100);
-        assert_eq!(of.stated(), expected);
-        of.heard += 1;
-    }
-}
-
-/// The latest grant from before the detach may still have let the replica acknowledge.
-#[test]
-fn a_lost_replica_is_removed_only_after_the_first_grant_that_detaches_it() {
-    let mut of = Reckoning::new(&[1, 2, 3], &[]);
-    of.primary(100, &[2, 3]);
-    for _ in 0..49 {
-        of.bench.pass(100);
-        of.replica(2, 100);
-        of.primary(100, &[2, 3]);
-    }
-    of.heard = latest_grant(&mut of);
-    of.bench.pass(100);
-    for expected in [None, Some((nodes(&[1, 2]), nodes(&[])))] {
-        of.primary(100, &[2]);
-        assert_eq!(of.stated(), expected);
-        of.heard += 1;
-    }
 }
 
 /// Should the primary die, only the word of an in-sync standby can prove that it has stopped.

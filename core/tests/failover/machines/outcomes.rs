@@ -193,20 +193,77 @@ fn a_pause_puts_the_other_parts_in_doubt_if_they_differ() {
     }
 }
 
-/// The leader would count a member as in sync, although later writes still wait for no replica.
 #[test]
-fn a_primary_names_no_members_until_it_waits_for_the_replicas_that_it_should() {
+fn a_primary_reads_no_barrier_until_it_waits_for_the_replicas_that_it_should() {
     let mut bench = Bench::new();
     bench.promoted(1);
-    let mut changed = quiesced();
-    bench.ends(changed.clone(), Ok(proof()));
-    assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)]);
-    if let DesiredRole::Primary { acks, .. } = &mut changed.wanted {
+    let mut raised = Directive {
+        survey: Some(9),
+        ..primary(1)
+    };
+    if let DesiredRole::Primary { acks, .. } = &mut raised.wanted {
         *acks = Acks::WaitFor(2);
     }
-    // The new number waits for the end of the pause.
-    assert_eq!(bench.then(changed), None);
-    assert_eq!(bench.status().permits, []);
+    let mut out = bench.direct(raised);
+    for expected in [Aspect::Role, Aspect::Members, Aspect::Position] {
+        let (id, request) = one(&out);
+        assert_eq!(
+            request.of_primary().map(|(_, aspect)| aspect),
+            Some(expected)
+        );
+        assert_eq!(bench.next_status().surveyed, None);
+        out = bench.conclude(id, Ok(proof()));
+        out.extend(bench.see(running(1, Observed::Writable)));
+    }
+    assert!(bench.next_status().surveyed.is_some());
+}
+
+/// The leader replaces a primary that is stalled for too long.
+#[test]
+fn a_promotion_that_keeps_failing_is_a_stall_unless_the_store_is_getting_there() {
+    for (error, is_stalled) in [
+        (unknown("no answer"), true),
+        (RequestError::Refused(Note::default()), true),
+        (RequestError::NotYet(Note::default()), false),
+    ] {
+        let mut bench = Bench::new();
+        bench.ends(primary(1), Err(error.clone()));
+        assert_eq!(
+            bench.next_status().stalled > Millis(0),
+            is_stalled,
+            "{error:?}"
+        );
+    }
+}
+
+/// Promise 3: the instance may have restarted after its answer to the survey.
+#[test]
+fn only_the_data_that_the_log_names_are_promoted() {
+    for is_named in [false, true] {
+        let mut bench = Bench::new();
+        let own = bench.next_status().data.expect("an identity");
+        let named = if is_named {
+            own
+        } else {
+            crate::fixture::OTHER_DATA
+        };
+        let membership_record = Some(tenure_core::MembershipRecord {
+            primary: Some(super::member::member()),
+            epoch: Epoch(2),
+            identities: [(NodeId(1), named)].into(),
+            ..Default::default()
+        });
+        let asked = requests(&bench.direct(Directive {
+            membership_record,
+            ..primary(2)
+        }));
+        assert_eq!(
+            asked
+                .iter()
+                .any(|(_, request)| request.promotion().is_some()),
+            is_named
+        );
+    }
 }
 
 #[test]

@@ -79,16 +79,14 @@ impl Relays {
 fn a_grant_takes_a_second_way_after_half_an_interval_without_a_confirmation() {
     let mut peers = strict().unassigned();
     peers.services[0].1 = Policy::default_for(ServiceKind::Peers);
-    let mut objective = strict();
-    if let Policy::Primary(policy) = &mut objective.services[0].1 {
-        policy.outage_ms = Millis(450);
+    let mut short_lease = strict();
+    if let Policy::Primary(policy) = &mut short_lease.services[0].1 {
+        policy.lease_ms = Millis(400);
     }
-    let mut fitted = Scene::steady(&objective);
-    fitted.run(10_000);
     for (scene, interval) in [
         (Scene::steady(&strict()), 100),
         (Scene::steady(&peers), 1_000),
-        (fitted, 40),
+        (Scene::steady(&short_lease), 40),
     ] {
         let mut relays = Relays::of(scene);
         assert_eq!(relays.interval, Millis(interval));

@@ -1,9 +1,14 @@
 //! Which replicas the leader counts as in sync, and which ones the primary must detach.
 
-use super::controller::{idle, serving};
+use super::controller::{answering, idle, serving};
 use super::scene::{Scene, exited, following, strict, with};
+use crate::failover::world::Setup;
 use crate::promotions::nodes;
-use tenure_core::{DesiredRole, Directive, Health, InstanceStatus, NodeId, Presence};
+use tenure_core::store::Acks;
+use tenure_core::{
+    AckControl, CopyNeed, DesiredRole, Directive, Health, InstanceStatus, Mode, NodeId, Presence,
+    ReplicaKind, Writes,
+};
 
 fn detached(directive: Directive) -> Vec<u64> {
     let DesiredRole::Primary { detached, .. } = directive.wanted else {
@@ -32,6 +37,7 @@ fn a_replica_gets_in_sync_only_with_a_link_and_the_role() {
         scene.set_members(&[1, 2], &[3]);
         scene.says(3, InstanceStatus { linked, ..status });
         scene.run(100);
+        scene.answer(0);
         scene.settle();
         let now = scene.bench.state.assignment();
         assert_eq!(now.in_sync.contains(&NodeId(3)), counts);
@@ -47,25 +53,30 @@ fn the_primary_detaches_neither_of_two_lost_replicas() {
     assert!(detached(scene.says(1, serving(1))).is_empty());
 }
 
-/// The primary may still get the grant that withdrew the first detach. n3 could then acknowledge
-/// writes again.
+/// The primary may have got the grant that withdrew the first detach. n3 could then have
+/// acknowledged writes again.
 #[test]
-fn a_report_of_an_earlier_detach_drops_no_replica() {
+fn the_barrier_of_an_earlier_detach_drops_no_replica() {
     let mut scene = without_n3();
+    let survey_id = scene
+        .says(1, serving(1))
+        .survey
+        .expect("a barrier is asked for");
     scene.says(2, idle());
     scene.run(5_000);
-    scene.settle();
-    let mut earlier = serving(1);
-    earlier.permits = vec![NodeId(2)];
-    scene.says_with(1, earlier.clone(), (5, 1));
-    scene.statuses.remove(&1);
     scene.says(2, following());
+    scene.says(
+        1,
+        InstanceStatus {
+            surveyed: answering(survey_id, 0).surveyed,
+            ..serving(1)
+        },
+    );
     scene.run(40);
     scene.settle();
     assert_eq!(scene.bench.state.assignment().in_sync, nodes(&[1, 2, 3]));
 
-    scene.says(1, earlier);
-    scene.run(40);
+    scene.answer(0);
     scene.settle();
     assert_eq!(scene.bench.state.assignment().in_sync, nodes(&[1, 2]));
 }
@@ -91,16 +102,90 @@ fn a_new_primary_gives_a_detached_replica_a_new_grace() {
 #[test]
 fn a_dropped_replica_that_was_in_sync_may_sync_again_at_once() {
     let mut scene = without_n3();
-    let permits = vec![NodeId(2)];
-    scene.says(
-        1,
-        InstanceStatus {
-            permits,
-            ..serving(1)
-        },
-    );
+    scene.answer(0);
     scene.settle();
     assert_eq!(scene.bench.state.assignment().in_sync, nodes(&[1, 2]));
     scene.settle();
     assert_eq!(scene.bench.state.assignment().syncing, nodes(&[3]));
+}
+
+/// For how many replicas the primary is told to wait, and what the log says.
+fn acks(scene: &mut Scene) -> (Acks, u32) {
+    let wanted = scene.says(1, scene.statuses[&1].clone()).wanted;
+    let DesiredRole::Primary { acks, .. } = wanted else {
+        panic!("not a primary: {wanted:?}");
+    };
+    (acks, scene.bench.state.assignment().acks)
+}
+
+/// P2, in both directions.
+#[test]
+fn acks_fall_in_the_log_first_and_rise_at_the_primary_first() {
+    let mut scene = Scene::steady(&Setup::new(1, Mode::SYNCHRONOUS));
+    let failing = InstanceStatus {
+        writes: Writes::Failing,
+        ..serving(1)
+    };
+    scene.statuses = [(1, failing), (2, exited()), (3, exited())].into();
+    scene.run(20);
+    assert_eq!(acks(&mut scene), (Acks::WaitFor(1), 1));
+    scene.settle();
+    assert_eq!(acks(&mut scene), (Acks::WaitFor(0), 0));
+
+    scene.statuses.extend([(1, serving(1)), (2, following())]);
+    scene.run(20);
+    assert_eq!(acks(&mut scene), (Acks::WaitFor(0), 0));
+    for logged in [0, 1] {
+        scene.answer(0);
+        scene.settle();
+        assert_eq!(acks(&mut scene), (Acks::WaitFor(1), logged));
+    }
+}
+
+#[test]
+fn acks_fall_neither_in_the_strict_mode_nor_while_writes_succeed() {
+    for (mode, writes) in [
+        (Mode::STRICT, Writes::Failing),
+        (Mode::SYNCHRONOUS, Writes::Confirmed),
+    ] {
+        let mut scene = Scene::steady(&Setup::new(1, mode));
+        scene.statuses = [(
+            1,
+            InstanceStatus {
+                writes,
+                ..serving(1)
+            },
+        )]
+        .into();
+        scene.run(6_000);
+        scene.settle();
+        assert_eq!(acks(&mut scene), (Acks::WaitFor(1), 1), "{mode}");
+    }
+}
+
+#[test]
+fn of_two_replicas_that_need_a_copy_one_stays_a_member_and_the_other_copies_after_its_removal() {
+    let mut scene = Scene::steady(&strict());
+    let mut status = following();
+    status.report.facts.ack_control = Some(AckControl::PerReplica);
+    status.report.facts.needs_copy = Some(CopyNeed::Soon);
+    let readers = |scene: &mut Scene| {
+        [2, 3].map(|node| {
+            matches!(
+                scene.says(node, status.clone()).wanted,
+                DesiredRole::Replica {
+                    kind: ReplicaKind::Reader,
+                    ..
+                }
+            )
+        })
+    };
+    assert_eq!(readers(&mut scene), [false, false]);
+    for _ in 0..3 {
+        scene.run(100);
+        scene.answer(0);
+        scene.settle();
+        assert_eq!(readers(&mut scene), [true, false]);
+    }
+    assert_eq!(scene.bench.state.assignment().in_sync, nodes(&[1, 3]));
 }

@@ -6,8 +6,7 @@ use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{DATA, OTHER_DATA, set_primary};
 use tenure_core::{
     Command, Completeness, DataId, DesiredRole, Epoch, Health, InstanceStatus, MembershipRecord,
-    Millis, Mode, Policy, Position, Presence, PrimaryPolicy, PrimaryState, Unfit, Writes,
-    controller::Blocker,
+    Millis, Mode, NodeId, Policy, Position, Presence, PrimaryPolicy, PrimaryState,
 };
 
 fn available() -> Setup {
@@ -43,84 +42,46 @@ fn with_n2_chosen(mut scene: Scene) -> Scene {
     scene
 }
 
+/// Its receipt would understate the loss, whichever ground it has had.
 #[test]
-fn a_successor_that_was_chosen_as_complete_and_restarts_needs_a_proof_of_its_data() {
-    for (status, resumes) in [
-        (restarted(100, DATA), true),
-        (restarted(100, OTHER_DATA), false),
-        (restarted(90, DATA), false),
-    ] {
-        let scene = with_n2_chosen(Scene::steady(&strict()));
-        assert_eq!(may_resume(scene, 2, status.clone()), resumes, "{status:?}");
-    }
-}
-
-/// Its receipt would understate the loss.
-#[test]
-fn a_successor_that_was_chosen_with_a_loss_must_not_resume_with_less() {
-    for (offset, resumes) in [(100, true), (90, false)] {
-        let mut scene = Scene::steady(&available());
-        scene.statuses.remove(&3);
-        scene.run(1_100);
-        let scene = with_n2_chosen(scene);
-        let status = restarted(offset, OTHER_DATA);
-        assert_eq!(may_resume(scene, 2, status), resumes, "{offset}");
-    }
-}
-
-#[test]
-fn a_first_primary_that_has_had_a_member_must_not_resume_after_a_restart() {
-    for (syncing, resumes) in [(&[][..], true), (&[2][..], false)] {
-        let mut scene = Scene::elected(&available().unassigned());
-        scene.bench.commit(set_primary(service().as_str(), 1, 0));
-        if !syncing.is_empty() {
-            scene.set_members(&[1], syncing);
+fn a_successor_that_restarts_before_its_promotion_resumes_only_with_the_data_that_were_chosen() {
+    for setup in [strict(), available()] {
+        for (data, resumes) in [(DATA, true), (OTHER_DATA, false)] {
+            let scene = with_n2_chosen(Scene::steady(&setup));
+            assert_eq!(may_resume(scene, 2, restarted(100, data)), resumes);
         }
-        scene.bench.pass(1_200);
-        let status = restarted(100, OTHER_DATA);
-        assert_eq!(may_resume(scene, 1, status), resumes, "{syncing:?}");
     }
 }
 
-/// There is no receipt that could say whether it has served.
+/// Its agent reports the restart as an exit.
+fn restarted_primary(offset: u64, data: DataId) -> InstanceStatus {
+    with(restarted(offset, data), Presence::Exited, Health::Healthy)
+}
+
 #[test]
-fn a_primary_that_was_named_by_hand_has_served_if_it_has_confirmed_or_has_a_replica_in_sync() {
-    for (in_sync, has_confirmed, resumes) in [
-        (&[2][..], false, true),
-        (&[2][..], true, false),
-        (&[2, 3][..], false, false),
+fn after_a_restart_of_all_the_ground_is_the_identity_of_the_primary_or_else_the_best_survivor() {
+    let has_all_that_survived = true;
+    for (data, ground) in [
+        (DATA, Completeness::Kept),
+        (
+            OTHER_DATA,
+            Completeness::BestSurvivor {
+                has_all_that_survived,
+            },
+        ),
     ] {
-        let mut scene = Scene::elected(&available());
-        scene.bench.commit(set_primary(service().as_str(), 2, 1));
-        scene.set_members(in_sync, &[1]);
-        if has_confirmed {
-            let member = super::controller::member(2);
-            let report =
-                crate::fixture::report(service().as_str(), member, None, serving(2).report);
-            scene.bench.commit(report);
-        }
-        scene.bench.pass(1_200);
-        let status = restarted(100, OTHER_DATA);
-        assert_eq!(
-            may_resume(scene, 2, status),
-            resumes,
-            "{in_sync:?}, {has_confirmed}"
-        );
+        let mut scene = Scene::steady(&strict());
+        scene.says(2, restarted(90, OTHER_DATA));
+        scene.says(3, restarted(100, OTHER_DATA));
+        scene.says(1, restarted_primary(100, data));
+        scene.answer(0);
+        assert_eq!(scene.bench.promotions(), [1]);
+        assert_eq!(scene.account().completeness, ground);
+        scene.settle();
+        let now = scene.bench.state.assignment();
+        assert!(now.names(NodeId(1), Some(data)) && now.names(NodeId(2), Some(OTHER_DATA)));
+        assert_eq!((now.epoch, now.acks), (Epoch(2), 1));
     }
-}
-
-#[test]
-fn the_receipt_of_a_primary_that_goes_on_says_how_much_it_has_lost() {
-    let mut scene = Scene::steady(&available());
-    scene.pause();
-    let mut ahead = serving(1);
-    ahead.report.position = position(130);
-    scene.says(1, ahead);
-    scene.says(1, restarted(100, OTHER_DATA));
-    assert_eq!(
-        scene.account().completeness,
-        Completeness::Bounded { lacks: 30 }
-    );
 }
 
 /// After a restart from an append-only file, no position shows whether the replicas have more.
@@ -130,9 +91,10 @@ fn a_restarted_primary_does_not_go_on_past_running_replicas_that_cannot_be_compa
     for (loaded, goes_on) in [(position(100), true), (own_history, false)] {
         let mut scene = Scene::steady(&strict());
         scene.pause();
-        let mut status = restarted(0, DATA);
+        let mut status = restarted(0, OTHER_DATA);
         (status.presence, status.report.position) = (Presence::Exited, loaded);
         scene.says(1, status);
+        scene.answer(0);
         assert_eq!(scene.bench.promotions() == [1], goes_on);
     }
 }
@@ -153,7 +115,7 @@ fn is_proven_after(reports: impl IntoIterator<Item = InstanceStatus>, syncing: &
 }
 
 #[test]
-fn a_restarted_replica_is_a_witness_only_if_it_has_lost_nothing_that_a_proof_needs() {
+fn a_restarted_replica_is_a_witness_only_if_it_has_kept_its_identity() {
     for (status, syncing, is_witness) in [
         (restarted(100, OTHER_DATA), &[][..], false),
         (restarted(100, DATA), &[], true),
@@ -229,29 +191,26 @@ fn a_restarted_replica_waits_for_the_answer_of_a_healthy_one_but_not_for_ever() 
     assert_eq!(without_an_answer_of_n3(15_000), [2]);
 }
 
+/// No instance could bring back what it has lost, so the bound of the mode does not matter.
 #[test]
-fn a_restarted_primary_that_has_lost_too_much_gives_way_if_there_is_another_instance() {
-    let tenure_core::Policy::Primary(policy) = crate::fixture::bounded() else {
-        unreachable!("it has a primary");
-    };
-    for nodes in [1, 3] {
-        let mut scene = Scene::elected(&Setup::of(1, nodes, policy).unassigned());
-        scene.bench.commit(set_primary(service().as_str(), 1, 0));
-        scene.statuses.retain(|node, _| *node <= nodes);
-        scene.statuses.get_mut(&1).unwrap().report.position = position(1 << 40);
-        scene.run(1_200);
-        let mut status = restarted(100, OTHER_DATA);
-        status.presence = Presence::Exited;
-        scene.says(1, status);
-        let decision = scene.after(0);
-        let is_blocked = matches!(decision, Err(Blocker::NotProven { .. }));
-        assert_eq!(is_blocked, nodes == 1, "{decision:?}");
-    }
+fn a_restarted_primary_without_replicas_goes_on_whatever_it_has_lost() {
+    let setup = Setup::of(1, 1, policy(Mode::Asynchronous { max_loss: Some(10) }));
+    let mut scene = Scene::elected(&setup.unassigned());
+    scene.bench.name_primary(1);
+    scene.statuses.retain(|node, _| *node == 1);
+    scene.statuses.get_mut(&1).unwrap().report.position = position(1 << 40);
+    scene.run(1_200);
+    scene.settle();
+    scene.says(1, restarted_primary(100, OTHER_DATA));
+    scene.answer(0);
+    assert_eq!(
+        scene.account().completeness.ground(),
+        tenure_core::Ground::BestSurvivor
+    );
 }
 
-/// Nobody asks the old primary, so its answer would never come.
 #[test]
-fn a_restarted_replica_does_not_wait_for_an_answer_of_the_restarted_primary() {
+fn a_restarted_replica_takes_over_at_once_from_a_restarted_primary_that_has_less() {
     let mut scene = Scene::steady(&available());
     scene
         .statuses
@@ -264,9 +223,9 @@ fn a_restarted_replica_does_not_wait_for_an_answer_of_the_restarted_primary() {
     assert_eq!(scene.bench.promotions(), [2]);
 }
 
-/// The receipt may have said that it had every acknowledged write.
+/// Its receipt was lost, and may have said that it had every acknowledged write.
 #[test]
-fn a_primary_whose_receipt_was_lost_in_a_restore_resumes_after_a_restart_only_without_data() {
+fn a_primary_that_a_restore_has_adopted_resumes_with_other_data_only_if_it_is_stateless() {
     for (policy, resumes) in [
         (policy(Mode::STRICT), false),
         (PrimaryPolicy::stateless(), true),
@@ -281,6 +240,7 @@ fn a_primary_whose_receipt_was_lost_in_a_restore_resumes_after_a_restart_only_wi
             epoch: Epoch(2),
             in_sync: crate::promotions::nodes(&[2]),
             acks: policy.wanted_acks(),
+            identities: [(NodeId(2), DATA)].into(),
             ..MembershipRecord::default()
         };
         scene.bench.commit(Command::Adopt {
@@ -290,31 +250,6 @@ fn a_primary_whose_receipt_was_lost_in_a_restore_resumes_after_a_restart_only_wi
         });
         scene.bench.pass(1_500);
         assert_eq!(may_resume(scene, 2, restarted(100, OTHER_DATA)), resumes);
-    }
-}
-
-#[test]
-fn a_primary_that_stops_last_is_fenced_so_that_its_agent_learns_its_final_position() {
-    let failing = InstanceStatus {
-        writes: Writes::Failing,
-        ..serving(1)
-    };
-    let mut refusing = failing.clone();
-    refusing.report.facts.unfit = Some(Unfit::Writes);
-    for (setup, primary, of_n3, is_fenced) in [
-        (strict(), failing.clone(), exited(), true),
-        (strict(), failing.clone(), idle(), false),
-        (strict(), serving(1), exited(), false),
-        (strict(), refusing, exited(), false),
-        (available(), failing, exited(), false),
-    ] {
-        let mut scene = Scene::steady(&setup);
-        scene.says(2, exited());
-        scene.says(3, of_n3);
-        let mut heartbeat = super::controller::beat(7, 1_000, (5, u64::MAX), primary.clone());
-        heartbeat.leaving = true;
-        let wanted = &scene.bench.answer(1, heartbeat).directives[0].wanted;
-        assert_eq!(*wanted == DesiredRole::Standby, is_fenced, "{primary:?}");
     }
 }
 

@@ -117,7 +117,7 @@ fn with_anti_flap(mode: Mode) -> Scene {
 }
 
 #[test]
-fn within_the_anti_flap_window_a_policy_that_allows_loss_fails_over_only_without_a_known_loss() {
+fn within_the_anti_flap_window_the_asynchronous_mode_fails_over_only_without_a_known_loss() {
     for (reported, is_blocked) in [(100, false), (101, true)] {
         let mut scene = with_anti_flap(Mode::ASYNCHRONOUS);
         fail_over(&mut scene, 1, 2, exited());
@@ -141,13 +141,14 @@ fn within_the_anti_flap_window_a_policy_that_allows_loss_fails_over_only_without
     }
 }
 
-/// The window of n1's own failure is over, and only that of n2's is open.
+/// The window of n1's own failure is over, and only those of the others are open.
 #[test]
 fn a_node_whose_failure_is_long_past_may_exit_once_more() {
     let mut scene = with_anti_flap(Mode::STRICT);
     fail_over(&mut scene, 1, 2, exited());
     advance_wall(&mut scene, 60_000);
-    fail_over(&mut scene, 2, 1, exited());
+    fail_over(&mut scene, 2, 3, exited());
+    fail_over(&mut scene, 3, 1, exited());
     fail_over(&mut scene, 1, 2, exited());
 }
 
@@ -178,14 +179,14 @@ fn log_primary(scene: &mut Scene, node: u64, status: InstanceStatus) {
     scene.says(node, status);
 }
 
-/// A stateless service whose primaries on n1 and n2 have crashed four times in turn. Each reported
-/// `report`.
+/// A stateless service whose primaries have crashed four times. Each time the role has gone to the
+/// node whose failure is longest ago. Each reported `report`.
 fn after_four_crashes(report: fn(InstanceStatus) -> InstanceStatus) -> Scene {
     let mut scene = stateless();
-    for (from, to) in [(1, 2), (2, 1), (1, 2), (2, 1)] {
+    for (from, to) in [(1, 2), (2, 3), (3, 1), (1, 2)] {
         fail_over(&mut scene, from, to, report(exited()));
     }
-    log_primary(&mut scene, 1, report(serving(5)));
+    log_primary(&mut scene, 2, report(serving(5)));
     scene
 }
 
@@ -202,7 +203,7 @@ fn only_the_fifth_crash_of_a_program_waits() {
         let mut scene = after_four_crashes(report);
         let primary_state = PrimaryState::Idle(Epoch(5));
         scene.says(
-            1,
+            2,
             InstanceStatus {
                 primary_state,
                 ..last
@@ -221,24 +222,39 @@ fn only_the_fifth_crash_of_a_program_waits() {
 fn crashes_that_are_long_past_are_no_loop() {
     let mut scene = after_four_crashes(of_program);
     advance_wall(&mut scene, 120_000);
-    fail_over(&mut scene, 1, 2, of_program(exited()));
-    log_primary(&mut scene, 2, of_program(serving(6)));
     fail_over(&mut scene, 2, 1, of_program(exited()));
+    log_primary(&mut scene, 1, of_program(serving(6)));
+    fail_over(&mut scene, 1, 3, of_program(exited()));
 }
 
-/// Only a primary without data may go on as if nothing had happened.
+/// A pause keeps the role where it is, so the primary needs a ground of its own.
 #[test]
-fn a_pause_lets_no_primary_with_data_go_on_after_a_reboot() {
-    let mut scene = Scene::steady(&strict());
-    scene.pause();
-    scene.bench.commit(join(1, 1));
-    scene.statuses.remove(&1);
-    scene.bench.tell(ControllerInput::Heartbeat {
-        via: ServerId(1),
-        member: crate::fixture::member(1, 2),
-        beat: beat(9, 1, (0, 0), idle()),
-    });
-    assert!(matches!(scene.after(0), Err(Blocker::Paused { .. })));
+fn a_pause_lets_a_rebooted_primary_go_on_only_if_no_replica_has_more() {
+    for (offset, goes_on) in [(99, false), (100, true)] {
+        let mut scene = Scene::steady(&strict());
+        scene.pause();
+        scene.bench.commit(join(1, 1));
+        scene.statuses.remove(&1);
+        let mut status = idle();
+        status.report.position = super::controller::position(offset);
+        status.data = Some(crate::fixture::OTHER_DATA);
+        scene.bench.tell(ControllerInput::Heartbeat {
+            via: ServerId(1),
+            member: crate::fixture::member(1, 2),
+            beat: beat(9, 1, (0, 0), status),
+        });
+        let decision = scene.after(0);
+        assert_eq!(
+            matches!(decision, Err(Blocker::Paused { .. })),
+            !goes_on,
+            "{decision:?}"
+        );
+        assert_eq!(
+            matches!(decision, Ok(Activity::Surveying { .. })),
+            goes_on,
+            "{decision:?}"
+        );
+    }
 }
 
 /// The next process of the node overwrites the report of the exit before the leader has acted on

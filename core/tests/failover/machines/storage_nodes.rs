@@ -158,6 +158,12 @@ impl Bench {
             accept_loss: false,
             reason: note(""),
         });
+        self.commit(crate::fixture::set_members(
+            &self.state,
+            name.as_str(),
+            &[node, replica],
+            &[],
+        ));
     }
 
     /// Whether the primary of one of these services is being replaced.

@@ -3,7 +3,7 @@
 use super::controller::{beat, idle, member, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::{Setup, policy, service};
-use crate::fixture::{id, join, note, report, set_primary};
+use crate::fixture::{id, join, note, report};
 use tenure_core::decision::ProofGap;
 use tenure_core::{
     Command, DesiredRole, Health, Incarnation, Member, Millis, Mode, Phase, Presence, ServerId,
@@ -224,7 +224,7 @@ fn the_primary_stands_by_while_another_member_claims_the_role() {
 #[test]
 fn a_role_of_an_earlier_epoch_does_not_end_the_wait_for_unknown_leases() {
     let mut scene = Scene::elected(&strict());
-    scene.bench.commit(set_primary(service().as_str(), 2, 1));
+    scene.bench.name_primary(2);
     scene.statuses = [(2, serving(1))].into();
     scene.run(1_153);
     assert_eq!(scene.says(2, serving(1)).wanted, DesiredRole::Standby);

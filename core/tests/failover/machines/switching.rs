@@ -1,12 +1,14 @@
 //! A switchover, message by message.
 
 use super::controller::{Bench, answering, beat, idle, message, position, serving};
+use super::scene::{Scene, exited, strict};
 use crate::failover::world::service;
+use crate::fixture::{DATA, OTHER_DATA};
 use tenure_core::{
     Command, Completeness, DesiredRole, Epoch, InstanceRole, InstanceStatus, Millis, NodeId,
-    NodeRef, Note, PrimaryState, Surveyed,
+    NodeRef, Note, Presence, PrimaryState, Surveyed,
     controller::{Blocker, BlockerKind, ControllerInput, ControllerOutput, OperatorRequest},
-    decision::SwitchoverStep,
+    decision::{Activity, SwitchoverStep},
 };
 
 /// A leader that is asked to move the primary from n1 to n2.
@@ -245,4 +247,57 @@ fn a_switchover_that_times_out_is_rolled_back() {
 
 fn timed_out(blocker: &Blocker, at: SwitchoverStep) -> bool {
     matches!(blocker, Blocker::SwitchoverTimedOut { to, step, .. } if to.as_str() == "n2" && *step == at)
+}
+
+/// A switchover to n3 whose fence has ended the primary's process.
+fn fenced_by_an_exit() -> Scene {
+    let mut scene = Scene::steady(&strict());
+    let request = OperatorRequest::Switchover {
+        service: service(),
+        to: Some(NodeId(3).into()),
+        reason: Note::default(),
+    };
+    assert_eq!(scene.ask(request), None);
+    scene.answer(0);
+    scene.bench.pass_log_check();
+    scene.run(20);
+    let primary_state = PrimaryState::Quiesced(Epoch(1));
+    scene.says(
+        1,
+        InstanceStatus {
+            primary_state,
+            ..serving(1)
+        },
+    );
+    scene.answer(0);
+    scene.says(1, exited());
+    scene.run(100);
+    assert!(
+        matches!(scene.after(0), Ok(Activity::Switchover { .. })),
+        "{:?}",
+        scene.after(0)
+    );
+    scene
+}
+
+#[test]
+fn a_switchover_whose_fence_is_a_restart_ends_at_its_target_with_one_proof_or_the_other() {
+    let back = |data| InstanceStatus {
+        presence: Presence::Exited,
+        data: Some(data),
+        ..idle()
+    };
+    let heard = crate::promotions::heard(&[2, 3]);
+    for (status, after, proof) in [
+        (back(DATA), 20, Completeness::Equal),
+        (back(OTHER_DATA), 20, heard.clone()),
+        (exited(), 1_000, heard),
+    ] {
+        let mut scene = fenced_by_an_exit();
+        scene.says(1, status);
+        scene.run(after);
+        scene.answer(0);
+        assert_eq!(scene.bench.promotions(), [3], "{:?}", scene.after(0));
+        assert_eq!(scene.account().completeness, proof);
+    }
 }

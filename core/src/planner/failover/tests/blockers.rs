@@ -6,11 +6,11 @@ fn name(text: &str) -> NodeName {
     word(NodeName::new, text)
 }
 
-pub(super) fn unproven(gap: ProofGap, loss: LossPolicy) -> Blocker {
+pub(super) fn unproven(gap: ProofGap, mode: Mode) -> Blocker {
     Blocker::NotProven {
         service: word(ServiceName::new, "db"),
         gap,
-        loss,
+        mode,
         storm: false,
     }
 }
@@ -33,16 +33,16 @@ fn blocked_by(blocker: Blocker, change: Change) {
 
 #[track_caller]
 fn lacks(gap: ProofGap, change: Change) {
-    blocked_by(unproven(gap, LossPolicy::Never), change);
+    blocked_by(unproven(gap, Mode::STRICT), change);
 }
 
 #[test]
-fn nothing_is_proven_under_a_policy_that_allows_loss_although_all_answer() {
+fn nothing_is_proven_in_the_asynchronous_mode_although_all_answer() {
     let mut message = message();
     message.lossless = true;
-    for loss in [LossPolicy::Bounded(1), LossPolicy::Available] {
-        message.loss = loss;
-        assert_eq!(message.choose(), Err(unproven(ProofGap::NoWriteAcks, loss)));
+    for mode in [at_most(1), Mode::ASYNCHRONOUS] {
+        message.mode = mode;
+        assert_eq!(message.choose(), Err(unproven(ProofGap::NoWriteAcks, mode)));
     }
 }
 
@@ -88,12 +88,12 @@ fn a_failover_is_held_if_the_answers_prove_nothing() {
     lacks(ProofGap::PrimaryWroteAlone, |message| {
         message.primary_wrote_alone = true
     });
-    lacks(ProofGap::NoWriteAcks, |message| message.write_acks = 0);
+    lacks(ProofGap::NoWriteAcks, |message| message.acks = 0);
     lacks(one_too_few(2, "n4", Unusable::NoAnswer), |message| {
         message.of(4).answered = false
     });
     lacks(one_too_few(2, "n3", Unusable::Restarted), |message| {
-        message.of(3).data_intact = false
+        message.of(3).data = OTHER_DATA
     });
     lacks(ProofGap::OnlyPrimaryInSync, |message| {
         message.assignment = assignment(&[], &[2, 3, 4]);
@@ -104,7 +104,7 @@ fn a_failover_is_held_if_the_answers_prove_nothing() {
     }];
     lacks(ProofGap::NoneInSyncHeard { missing }, |message| {
         message.assignment = assignment(&[2], &[3, 4]);
-        (message.write_acks, message.of(2).answered) = (2, false);
+        (message.acks, message.of(2).answered) = (2, false);
     });
 }
 
@@ -127,7 +127,7 @@ fn a_failover_is_held_if_the_best_candidate_is_not_proven() {
     };
     lacks(differ("n2", "n3"), |message| {
         (message.only, message.of(3).position) = (Some(3), at("g", 500));
-        message.write_acks = 2;
+        message.acks = 2;
     });
     lacks(differ("n3", "n2"), |message| {
         (message.primary, message.of(3).position) = (Position::Unknown, at("g", 5));
@@ -137,7 +137,7 @@ fn a_failover_is_held_if_the_best_candidate_is_not_proven() {
 #[test]
 fn a_failover_is_held_if_the_best_candidate_restarted() {
     lacks(ProofGap::Restarted { best: name("n3") }, |message| {
-        (message.write_acks, message.only, message.of(3).data_intact) = (2, Some(3), false);
+        (message.acks, message.only, message.of(3).data) = (2, Some(3), OTHER_DATA);
     });
 }
 
@@ -156,8 +156,7 @@ fn a_replica_without_a_comparable_position_does_not_count_in_the_proof() {
     });
 
     // With two acknowledgements, each write is also on n2 or n4.
-    let input =
-        changed(|message| (message.write_acks, message.of(3).position) = (2, Position::Unknown));
+    let input = changed(|message| (message.acks, message.of(3).position) = (2, Position::Unknown));
     let heard = set(&[2, 4]);
     let completeness = input.choose().unwrap().completeness;
     assert_eq!(completeness, Completeness::Proven { heard });

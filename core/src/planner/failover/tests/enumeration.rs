@@ -8,7 +8,7 @@
 #![expect(clippy::arithmetic_side_effects, reason = "all numbers are small")]
 
 use super::*;
-use crate::{Account, Cause, FenceProof, Timeline, apply::proof::has_every_acknowledged_write};
+use crate::apply::proof::has_every_acknowledged_write;
 
 /// The offset up to which every replica that is in sync has had the old primary's writes.
 const IN_SYNC_FROM: u64 = 2;
@@ -78,16 +78,16 @@ fn states() -> Vec<Replica> {
 }
 
 /// The latest write that a client can have been told is safe.
-fn acknowledged(replicas: &[Replica], write_acks: usize) -> u64 {
+fn acknowledged(replicas: &[Replica], acks: usize) -> u64 {
     let mut offsets: Vec<u64> = replicas
         .iter()
         .map(|replica| replica.acknowledged)
         .collect();
     offsets.sort_unstable_by_key(|offset| Reverse(*offset));
-    offsets[write_acks - 1].max(IN_SYNC_FROM)
+    offsets[acks - 1].max(IN_SYNC_FROM)
 }
 
-fn input(replicas: &[Replica], write_acks: u32, primary: &str) -> Message {
+fn input(replicas: &[Replica], acks: u32, primary: &str) -> Message {
     let numbered = || (2..).zip(replicas);
     let nodes = |is_in_sync| {
         let members = numbered().filter(|(_, replica)| replica.is_in_sync == is_in_sync);
@@ -99,12 +99,15 @@ fn input(replicas: &[Replica], write_acks: u32, primary: &str) -> Message {
             Reply::Intact(at) | Reply::Restarted(at) => position(at),
         },
         answered: replica.reply != Reply::Silent,
-        data_intact: !matches!(replica.reply, Reply::Restarted(_)),
+        data: match replica.reply {
+            Reply::Restarted(_) => OTHER_DATA,
+            Reply::Silent | Reply::Intact(_) => Some(DATA),
+        },
         ..candidate(node)
     };
     Message {
         assignment: assignment(&nodes(true), &nodes(false)),
-        write_acks,
+        acks,
         primary: position(primary),
         candidates: numbered().map(answer).collect(),
         ..message()
@@ -112,26 +115,19 @@ fn input(replicas: &[Replica], write_acks: u32, primary: &str) -> Message {
 }
 
 /// Checks the planner and `apply` on one case. Returns whether the planner has found a proof.
-fn check(replicas: &[Replica], write_acks: u32, primary: &str) -> bool {
-    let input = input(replicas, write_acks, primary);
-    let needed = acknowledged(replicas, write_acks as usize);
+fn check(replicas: &[Replica], acks: u32, primary: &str) -> bool {
+    let input = input(replicas, acks, primary);
+    let needed = acknowledged(replicas, acks as usize);
     let is_complete = |node: NodeId| replicas[usize::try_from(node.0).unwrap() - 2].has >= needed;
-    let case = || format!("{replicas:#?}, write_acks {write_acks}, old primary {primary}");
+    let case = || format!("{replicas:#?}, acks {acks}, old primary {primary}");
     let row = |candidate: &Candidate| Considered {
         node: candidate.node,
         position: candidate.position.clone(),
         passed_over: None,
-        restarted: !candidate.data_intact,
+        restarted: candidate.data == OTHER_DATA,
     };
-    let mut account = Account {
-        cause: Cause::Exited,
-        fence: FenceProof::Exited,
-        completeness: Completeness::Unknown,
-        evidence: Vec::new(),
-        considered: input.candidates.iter().map(row).collect(),
-        timeline: Timeline::new(),
-        old_primary: input.primary.clone(),
-    };
+    let mut account = input.account(input.candidates.iter().map(row).collect());
+    let logged = input.logged();
     // A faulty planner may propose any replica, and claim that all answers count.
     let everybody: BTreeSet<NodeId> = input
         .candidates
@@ -139,14 +135,8 @@ fn check(replicas: &[Replica], write_acks: u32, primary: &str) -> bool {
         .map(|candidate| candidate.node)
         .collect();
     for to in everybody.iter().copied().filter(|node| !is_complete(*node)) {
-        let is_accepted = has_every_acknowledged_write(
-            &input.assignment,
-            write_acks,
-            &Position::Unknown,
-            &account,
-            &everybody,
-            to,
-        );
+        let is_accepted =
+            has_every_acknowledged_write(&logged, &Position::Unknown, &account, &everybody, to);
         assert!(
             !is_accepted || is_undetectable(replicas, to, primary),
             "apply accepts {to}: {}",
@@ -168,14 +158,8 @@ fn check(replicas: &[Replica], write_acks: u32, primary: &str) -> bool {
         case()
     );
     account.considered = considered;
-    let is_accepted = has_every_acknowledged_write(
-        &input.assignment,
-        write_acks,
-        &Position::Unknown,
-        &account,
-        &heard,
-        to,
-    );
+    let is_accepted =
+        has_every_acknowledged_write(&logged, &Position::Unknown, &account, &heard, to);
     assert!(is_accepted, "apply rejects {to}: {}", case());
     true
 }
@@ -194,11 +178,11 @@ fn check_all(count: u32) -> usize {
     for number in 0..states.len().pow(count) {
         let state = |place| states[number / states.len().pow(place) % states.len()];
         let replicas: Vec<Replica> = (0..count).map(state).collect();
-        for write_acks in 1..=count {
+        for acks in 1..=count {
             // The leader knows the old primary's position, an earlier one without ancestry, or
             // none.
             for primary in ["b:4 a:2", "b:2", "unknown"] {
-                proofs += usize::from(check(&replicas, write_acks, primary));
+                proofs += usize::from(check(&replicas, acks, primary));
             }
         }
     }

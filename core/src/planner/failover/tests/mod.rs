@@ -6,13 +6,24 @@ mod restarted;
 
 use super::*;
 use crate::{
-    Epoch, Health, HistoryId, Incarnation, LossPolicy, Member, Note, Revision, ServiceName,
+    Account, Cause, Epoch, FenceProof, Health, HistoryId, Incarnation, Member, Mode, Note,
+    Revision, ServiceName, Timeline,
     decision::{BlockerKind, Missing, ProofGap, Unusable},
     position::tests::position,
 };
 
 fn word<T, E: std::fmt::Debug>(new: impl FnOnce(&str) -> Result<T, E>, text: &str) -> T {
     new(text).expect("a valid name")
+}
+
+/// The identity with which each member has joined.
+const DATA: DataId = DataId(1);
+/// What an instance reports once its data may have lost something.
+const OTHER_DATA: Option<DataId> = Some(DataId(2));
+
+fn at_most(max_loss: u64) -> Mode {
+    let max_loss = Some(max_loss);
+    Mode::Asynchronous { max_loss }
 }
 
 const FAILING: PassedOver = PassedOver::Unhealthy {
@@ -38,7 +49,9 @@ fn candidate(node: u64) -> Candidate {
         position: at("h", 100),
         test_write: None,
         answered: true,
-        data_intact: true,
+        data: Some(DATA),
+        is_volatile: false,
+        failed_in: None,
         unfit: None,
     }
 }
@@ -63,6 +76,11 @@ fn assignment(in_sync: &[u64], syncing: &[u64]) -> Assignment {
         epoch: Epoch(1),
         in_sync: set(in_sync).into_iter().chain([NodeId(1)]).collect(),
         syncing: set(syncing),
+        identities: [&[1], in_sync, syncing]
+            .concat()
+            .into_iter()
+            .map(|node| (NodeId(node), DATA.into()))
+            .collect(),
         ..Assignment::vacant(name, Revision(1))
     }
 }
@@ -71,13 +89,16 @@ fn assignment(in_sync: &[u64], syncing: &[u64]) -> Assignment {
 /// nothing may be lost.
 struct Message {
     assignment: Assignment,
-    loss: LossPolicy,
-    write_acks: u32,
+    mode: Mode,
+    /// The acknowledgements in force, unless the mode is asynchronous.
+    acks: u32,
+    best_survivor: bool,
     primary: Position,
     bounds_loss: bool,
     primary_wrote_alone: bool,
     avoid: Option<&'static str>,
     only: Option<u64>,
+    intended: Option<u64>,
     lossless: bool,
     candidates: Vec<Candidate>,
 }
@@ -85,13 +106,15 @@ struct Message {
 fn message() -> Message {
     Message {
         assignment: assignment(&[2, 3, 4], &[]),
-        loss: LossPolicy::Never,
-        write_acks: 1,
+        mode: Mode::STRICT,
+        acks: 1,
+        best_survivor: true,
         primary: at("h", 100),
         bounds_loss: true,
         primary_wrote_alone: false,
         avoid: None,
         only: None,
+        intended: None,
         lossless: false,
         candidates: [2, 3, 4].map(candidate).into(),
     }
@@ -105,18 +128,39 @@ impl Message {
     }
 
     fn choose(&self) -> Result<FailoverDecision, Blocker> {
-        choose(&self.input())
+        choose(&self.input(&self.logged()))
     }
 
-    fn input(&self) -> FailoverInput<'_> {
+    fn logged(&self) -> Assignment {
+        let acks = if self.mode.acks() == 0 { 0 } else { self.acks };
+        Assignment {
+            acks,
+            ..self.assignment.clone()
+        }
+    }
+
+    /// What the receipt would say about these candidates.
+    fn account(&self, considered: Vec<Considered>) -> Account {
+        Account {
+            cause: Cause::Exited,
+            fence: FenceProof::Exited,
+            completeness: Completeness::Unknown,
+            evidence: Vec::new(),
+            considered,
+            timeline: Timeline::new(),
+            old_primary: self.primary.clone(),
+        }
+    }
+
+    fn input<'a>(&self, assignment: &'a Assignment) -> FailoverInput<'a> {
         let policy = PrimaryPolicy {
-            loss: self.loss,
-            write_acks: self.write_acks,
+            mode: self.mode,
+            best_survivor: self.best_survivor,
             replicas: 3,
             ..PrimaryPolicy::default()
         };
         FailoverInput {
-            assignment: &self.assignment,
+            assignment,
             policy,
             primary: self.primary.clone(),
             bounds_loss: self.bounds_loss,
@@ -124,7 +168,11 @@ impl Message {
             chosen_at: Position::Unknown,
             avoid: self.avoid.map(|zone| word(Zone::new, zone)),
             only: self.only.map(NodeId),
-            lossless: self.lossless,
+            intended: self.intended.map(NodeId),
+            permission: match self.lossless {
+                true => Permission::None,
+                false => self.mode.permission(),
+            },
             candidates: self.candidates.clone(),
         }
     }
@@ -148,7 +196,7 @@ fn zones(message: &mut Message, of: [&str; 3]) {
 /// decides.
 #[test]
 fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
-    let rows: [(&str, u64, Change); 11] = [
+    let rows: [(&str, u64, Change); 14] = [
         ("all alike: the name", 2, |_| ()),
         ("the load before the name", 3, |message| {
             (message.of(2).load, message.of(3).load, message.of(4).load) = (9, 1, 5);
@@ -166,6 +214,14 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
             (message.of(2).load, message.of(4).load) = (1, 99);
             message.of(4).preference = 101;
         }),
+        ("no recent failure before the preference", 3, |message| {
+            (message.of(2).failed_in, message.of(2).preference) = (Some(Epoch(1)), 900);
+        }),
+        ("the failure that is longest ago", 4, |message| {
+            for (node, epoch) in [(2, 3), (3, 2), (4, 1)] {
+                message.of(node).failed_in = Some(Epoch(epoch));
+            }
+        }),
         ("another zone before the preference", 3, |message| {
             zones(message, ["a", "b", "a"]);
             (message.avoid, message.of(4).preference) = (Some("a"), 900);
@@ -173,6 +229,10 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
         ("no zone is avoided where none was lost", 4, |message| {
             zones(message, ["a", "b", "a"]);
             message.of(4).preference = 900;
+        }),
+        ("the target of a switchover before the zone", 4, |message| {
+            zones(message, ["a", "b", "a"]);
+            (message.avoid, message.intended) = (Some("a"), Some(4));
         }),
         ("fitness before the zone", 2, |message| {
             zones(message, ["a", "b", "a"]);
@@ -191,8 +251,7 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
             "among equals, a candidate that counts for the proof",
             3,
             |message| {
-                message.assignment = assignment(&[3], &[]);
-                message.of(2).data_intact = false;
+                (message.acks, message.of(2).data) = (2, OTHER_DATA);
             },
         ),
         ("the one that was named", 4, |message| {
@@ -212,7 +271,7 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
 #[test]
 fn data_come_first_where_loss_is_allowed() {
     let message = changed(|message| {
-        (message.loss, message.assignment) = (LossPolicy::Available, assignment(&[5], &[2, 3, 4]));
+        (message.mode, message.assignment) = (Mode::ASYNCHRONOUS, assignment(&[5], &[2, 3, 4]));
         zones(message, ["a", "b", "b"]);
         message.avoid = Some("a");
         (message.of(3).preference, message.of(4).load) = (900, 0);
@@ -239,14 +298,15 @@ fn replicas_at_the_chosen_position_stay_in_sync() {
 #[test]
 fn every_candidate_gets_an_outcome() {
     let message = changed(|message| {
-        message.loss = LossPolicy::Available;
+        message.mode = Mode::ASYNCHRONOUS;
+        message.assignment = assignment(&[2, 3, 4], &[7]);
         message.candidates.extend([5, 6, 7, 8].map(candidate));
         message.of(2).position = at("h", 101);
         message.of(2).unfit = Some(FAILING);
         message.of(4).position = at("h", 93);
         message.of(5).answered = false;
         message.of(6).position = at("g", 500);
-        message.of(7).data_intact = false;
+        message.of(7).data = OTHER_DATA;
         message.of(8).position = Position::Unknown;
     });
     let choice = message.choose().unwrap();
@@ -265,7 +325,7 @@ fn every_candidate_gets_an_outcome() {
         ]
     );
     let named = changed(|message| {
-        (message.only, message.loss) = (Some(3), LossPolicy::Available);
+        (message.only, message.mode) = (Some(3), Mode::ASYNCHRONOUS);
         message.of(2).position = at("h", 104);
     });
     let choice = named.choose().unwrap();
@@ -275,63 +335,47 @@ fn every_candidate_gets_an_outcome() {
     assert_eq!(said, [Some(ahead), None, Some(PassedOver::LessPreferred)]);
 }
 
-/// One case under each policy: only n2 answered, and it lacks 7 of the last known position.
+/// One case in each mode: only n2 answered, and it lacks 7 of the last known position.
 #[test]
-fn policies_that_allow_loss_say_how_much() {
+fn a_permitted_loss_says_how_much() {
     let heard_from_one: Change = |message| {
         message.of(3).answered = false;
         message.of(4).answered = false;
         message.of(2).position = at("h", 93);
     };
-    type Row = (LossPolicy, Change, Option<Completeness>);
+    type Row = (Mode, Change, Option<Completeness>);
     let rows: [Row; 10] = [
-        (LossPolicy::Never, |_| (), None),
-        (LossPolicy::Bounded(6), |_| (), None),
+        (Mode::STRICT, |_| (), None),
+        (at_most(6), |_| (), None),
+        (at_most(7), |_| (), Some(Completeness::Bounded { lacks: 7 })),
         (
-            LossPolicy::Bounded(7),
+            Mode::ASYNCHRONOUS,
             |_| (),
             Some(Completeness::Bounded { lacks: 7 }),
         ),
+        (at_most(7), |message| message.bounds_loss = false, None),
         (
-            LossPolicy::Available,
-            |_| (),
-            Some(Completeness::Bounded { lacks: 7 }),
-        ),
-        (
-            LossPolicy::Bounded(7),
-            |message| message.bounds_loss = false,
-            None,
-        ),
-        (
-            LossPolicy::Bounded(7),
+            at_most(7),
             |message| message.primary_wrote_alone = true,
             None,
         ),
         (
-            LossPolicy::Available,
+            Mode::ASYNCHRONOUS,
             |message| message.bounds_loss = false,
             Some(Completeness::Unknown),
         ),
-        (
-            LossPolicy::Bounded(7),
-            |message| message.lossless = true,
-            None,
-        ),
-        (
-            LossPolicy::Available,
-            |message| message.lossless = true,
-            None,
-        ),
+        (at_most(7), |message| message.lossless = true, None),
+        (Mode::ASYNCHRONOUS, |message| message.lossless = true, None),
         // A position in another history gives no bound.
         (
-            LossPolicy::Available,
+            Mode::ASYNCHRONOUS,
             |message| message.primary = at("g", 100),
             Some(Completeness::Unknown),
         ),
     ];
-    for (loss, change, wanted) in rows {
+    for (mode, change, wanted) in rows {
         let mut message = changed(heard_from_one);
-        message.loss = loss;
+        message.mode = mode;
         change(&mut message);
         let decided = message.choose();
         assert_eq!(
@@ -344,7 +388,7 @@ fn policies_that_allow_loss_say_how_much() {
         assert_eq!(
             decided.ok().map(|choice| choice.completeness),
             wanted,
-            "{loss}"
+            "{mode}"
         );
     }
 }
@@ -354,8 +398,8 @@ fn policies_that_allow_loss_say_how_much() {
 #[test]
 fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
     let message = changed(|message| {
-        message.write_acks = 2;
-        message.of(2).data_intact = false;
+        message.acks = 2;
+        message.of(2).data = OTHER_DATA;
         message.of(2).position = at("h", 107);
     });
     let choice = message.choose().unwrap();
@@ -365,16 +409,16 @@ fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
     let alone = changed(|message| {
         message.assignment = assignment(&[2], &[]);
         message.candidates.truncate(1);
-        message.of(2).data_intact = false;
+        message.of(2).data = OTHER_DATA;
     });
     let blocker = alone.choose().unwrap_err();
     let gap = blockers::one_too_few(0, "n2", Unusable::Restarted);
-    assert_eq!(blocker, blockers::unproven(gap, LossPolicy::Never));
+    assert_eq!(blocker, blockers::unproven(gap, Mode::STRICT));
 }
 
 #[test]
 fn offsets_of_other_histories_do_not_compare() {
-    let stale = changed(|message| (message.write_acks, message.of(4).position) = (2, at("g", 900)));
+    let stale = changed(|message| (message.acks, message.of(4).position) = (2, at("g", 900)));
     let choice = stale.choose().unwrap();
     assert_eq!((choice.to, choice.equals), (NodeId(2), set(&[2, 3])));
     // If the old primary's history is unknown, candidates that agree on one history are compared.
@@ -410,10 +454,10 @@ fn a_replica_in_the_newer_history_may_have_less() {
 #[test]
 fn where_positions_do_not_compare_the_latest_test_write_wins() {
     let input = changed(|message| {
-        (message.loss, message.primary) = (LossPolicy::Available, Position::Unknown);
+        (message.mode, message.primary) = (Mode::ASYNCHRONOUS, Position::Unknown);
         for (node, at, epoch) in [(2, "a:9000", 1), (3, "x:0", 2), (4, "y:0", 2)] {
             let candidate = message.of(node);
-            (candidate.position, candidate.data_intact) = (position(at), false);
+            (candidate.position, candidate.data) = (position(at), OTHER_DATA);
             candidate.test_write = Some(TestWrite {
                 epoch: Epoch(epoch),
                 number: node,
@@ -426,7 +470,7 @@ fn where_positions_do_not_compare_the_latest_test_write_wins() {
 #[test]
 fn an_instance_that_was_dropped_comes_after_a_member_without_a_position() {
     let input = changed(|message| {
-        (message.loss, message.assignment) = (LossPolicy::Available, assignment(&[3], &[]));
+        (message.mode, message.assignment) = (Mode::ASYNCHRONOUS, assignment(&[3], &[]));
         message.candidates.truncate(2);
         (message.of(2).position, message.of(3).position) = (at("h", 5), Position::Unknown);
     });
@@ -436,10 +480,11 @@ fn an_instance_that_was_dropped_comes_after_a_member_without_a_position() {
 #[test]
 fn a_candidate_without_a_bound_does_not_block_one_within_the_bound() {
     let input = changed(|message| {
-        message.loss = LossPolicy::Bounded(10);
+        message.mode = at_most(10);
         for (node, at, number) in [(2, "x:0", 9), (3, "h:95", 8), (4, "h:50", 4)] {
             let candidate = message.of(node);
-            (candidate.position, candidate.data_intact) = (position(at), node != 2);
+            candidate.position = position(at);
+            candidate.data = if node == 2 { OTHER_DATA } else { Some(DATA) };
             candidate.test_write = Some(TestWrite {
                 epoch: Epoch(1),
                 number,
@@ -458,9 +503,9 @@ fn a_candidate_without_a_bound_does_not_block_one_within_the_bound() {
 #[test]
 fn with_the_same_test_write_a_restarted_primary_comes_before_a_replica_that_is_catching_up() {
     let input = changed(|message| {
-        (message.loss, message.assignment) = (LossPolicy::Available, assignment(&[], &[2]));
+        (message.mode, message.assignment) = (Mode::ASYNCHRONOUS, assignment(&[], &[2]));
         message.candidates = [1, 2].map(candidate).into();
-        (message.of(1).position, message.of(1).data_intact) = (at("x", 0), false);
+        (message.of(1).position, message.of(1).data) = (at("x", 0), OTHER_DATA);
         message.of(2).position = at("h", 90);
     });
     assert_eq!(input.choose().unwrap().to, NodeId(1));
@@ -468,10 +513,10 @@ fn with_the_same_test_write_a_restarted_primary_comes_before_a_replica_that_is_c
 
 /// If loss is allowed and positions do not compare, a candidate that was in sync comes first.
 #[test]
-fn under_available_the_best_history_is_followed() {
+fn in_the_asynchronous_mode_the_best_history_is_followed() {
     let message = |change: Change| {
         let mut message = changed(|message| message.primary = Position::Unknown);
-        message.loss = LossPolicy::Available;
+        message.mode = Mode::ASYNCHRONOUS;
         change(&mut message);
         message.choose().unwrap().to
     };
@@ -486,7 +531,7 @@ fn under_available_the_best_history_is_followed() {
     assert_eq!(in_sync, NodeId(3));
     let restarted = message(|message| {
         message.assignment = assignment(&[3], &[2, 4]);
-        message.of(3).data_intact = false;
+        message.of(3).data = OTHER_DATA;
         message.of(3).position = at("h", 0);
         message.of(4).position = at("g", 900);
     });
@@ -496,12 +541,13 @@ fn under_available_the_best_history_is_followed() {
 #[test]
 fn the_receipt_marks_restarted_candidates_and_has_room_for_the_last_of_many() {
     let mut message = Message {
-        loss: LossPolicy::Available,
+        mode: Mode::ASYNCHRONOUS,
+        assignment: assignment(&[2, 3, 99], &[]),
         only: Some(99),
         candidates: (2..=99).map(candidate).collect(),
         ..message()
     };
-    message.of(99).data_intact = false;
+    message.of(99).data = OTHER_DATA;
     let rows = message.choose().unwrap().considered;
     assert_eq!(rows.len(), crate::limits::CONSIDERED_MAX);
     let restarted = rows.iter().filter(|row| row.restarted).map(|row| row.node);
@@ -509,8 +555,35 @@ fn the_receipt_marks_restarted_candidates_and_has_room_for_the_last_of_many() {
 }
 
 #[test]
-fn after_a_change_of_the_rules_no_replica_is_proven_complete() {
+fn after_a_removal_without_a_barrier_no_replica_is_proven_complete() {
     let message = changed(|message| message.assignment = assignment(&[2, 3], &[4]).restated());
     assert_eq!(message.assignment, assignment(&[], &[2, 3, 4]));
     assert!(message.choose().is_err());
+}
+
+/// Until a copy has replaced its history, a newcomer has acknowledged nothing.
+#[test]
+fn a_newcomer_that_is_still_in_the_history_in_which_it_joined_blocks_no_proof() {
+    for (joined_in, is_proven) in [("x:5", true), ("y:5", false), ("h:5", false)] {
+        let mut message = changed(|message| message.assignment = assignment(&[2, 3], &[4]));
+        let identity = crate::Identity::joining(DATA, &position(joined_in), &message.primary);
+        message.assignment.identities.insert(NodeId(4), identity);
+        message.of(4).position = at("x", 9);
+        assert_eq!(message.choose().is_ok(), is_proven, "{joined_in}");
+
+        message.mode = Mode::ASYNCHRONOUS;
+        let account = message.account(message.choose().unwrap().considered);
+        let logged = Assignment {
+            acks: 1,
+            ..message.assignment
+        };
+        let is_accepted = crate::apply::proof::has_every_acknowledged_write(
+            &logged,
+            &Position::Unknown,
+            &account,
+            &set(&[2, 3, 4]),
+            NodeId(2),
+        );
+        assert_eq!(is_accepted, is_proven, "{joined_in}");
+    }
 }
