@@ -224,8 +224,8 @@ impl Assignment {
         identity.is_some_and(|identity| Some(identity.data) == data)
     }
 
-    /// The same members, with only the primary in sync. That keeps invariant P3 when a member leaves
-    /// without a barrier, because the primary has every write.
+    /// The same members, with only the primary in sync. That keeps invariant P3 when a member
+    /// leaves without a barrier, because the primary has every write.
     pub(crate) fn restated(&self) -> Self {
         let primary = self.primary.map(|primary| primary.node);
         Self {

@@ -193,8 +193,8 @@ impl Instance {
         }
     }
 
-    /// Whether the primary of this epoch has restarted. It needs a new epoch even if it has kept the
-    /// identity of its data, because only the leader can compare those with the replicas'.
+    /// Whether the primary of this epoch has restarted. It needs a new epoch even if it has kept
+    /// the identity of its data, because only the leader can compare those with the replicas'.
     pub(super) fn has_restarted_as_primary(&self) -> bool {
         self.seen.has_restarted && self.wrote_in == Some(self.epoch)
     }

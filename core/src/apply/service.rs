@@ -102,8 +102,8 @@ fn changed_though_fixed(now: &Policy, next: &Policy) -> Option<&'static str> {
 }
 
 /// Records what a new policy allows before any leader can act on it. The number of acknowledgements
-/// falls here before it falls at the primary (P2), and a new leader must know of a longer lease (P1).
-/// A higher number waits until replicas have caught up.
+/// falls here before it falls at the primary (P2), and a new leader must know of a longer lease
+/// (P1). A higher number waits until replicas have caught up.
 fn follow_policy(change: &mut Change<'_>, name: &ServiceName, policy: Policy) {
     let (Policy::Primary(policy), Some(now)) = (policy, change.state.assignment(name)) else {
         return;

@@ -68,8 +68,8 @@ impl<'a> Context<'a> {
         self.with_drift(self.automation().fast_lease)
     }
 
-    /// The longest lease and the heartbeat interval of a node. Both are short if the node can hold a
-    /// primary, and follow the leases that its services set.
+    /// The longest lease and the heartbeat interval of a node. Both are short if the node can hold
+    /// a primary, and follow the leases that its services set.
     pub fn intervals(&self, node: NodeId) -> (Millis, Millis) {
         let names = self.state.services_on(node);
         let services = names.filter_map(|name| self.state.services().get(name));

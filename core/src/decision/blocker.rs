@@ -243,8 +243,8 @@ pub enum ProofGap {
     /// All members are back, but more of those that keep their data on disk are empty than a crash
     /// can explain.
     ReturnedEmpty { nodes: Vec<NodeName> },
-    /// The best candidate has restarted, and the policy or the absence of the old primary leaves the
-    /// choice to an operator.
+    /// The best candidate has restarted, and the policy or the absence of the old primary leaves
+    /// the choice to an operator.
     Restarted { best: NodeName },
 }
 
@@ -261,7 +261,8 @@ pub struct Missing {
 pub enum Unusable {
     /// The member has not answered the survey.
     NoAnswer,
-    /// The data of the member have a new identity, so they may lack writes that it had acknowledged.
+    /// The data of the member have a new identity, so they may lack writes that it had
+    /// acknowledged.
     Restarted,
     /// Only in a forecast: the member does not replicate now.
     NotLinked,

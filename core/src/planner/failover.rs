@@ -2,9 +2,9 @@
 //! nothing about time or messages.
 //!
 //! [`choose`] takes the first [`Ground`](crate::Ground) that applies: a proof by the replicas, a
-//! proof by the old primary's identity, the best survivor, and then a permission. [`answers`] orders
-//! the candidates by their data, [`restarted`] has the two grounds that need the old primary, and
-//! [`gap`] says why there is none.
+//! proof by the old primary's identity, the best survivor, and then a permission. [`answers`]
+//! orders the candidates by their data, [`restarted`] has the two grounds that need the old
+//! primary, and [`gap`] says why there is none.
 //!
 //! # The proof by the replicas
 //!

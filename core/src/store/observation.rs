@@ -29,11 +29,12 @@ pub struct Observation {
     /// Whether the process exists.
     pub presence: Presence,
     /// Identifies the process; 0 while unknown. It must also change whenever the instance may have
-    /// lost acknowledged writes in another way, as in a full copy. The data then get a new identity.
+    /// lost acknowledged writes in another way, as in a full copy. The data then get a new
+    /// identity.
     pub run: u64,
     /// The `run` of the process before, if the store synced each write before it acknowledged it
-    /// and has loaded those data. They then keep their identity. The agent decides that at the first
-    /// observation of a run that has a position, or is not [`Health::Starting`].
+    /// and has loaded those data. They then keep their identity. The agent decides that at the
+    /// first observation of a run that has a position, or is not [`Health::Starting`].
     pub continues: Option<u64>,
     /// The health of the instance. It is [`Health::Starting`] while it loads or copies its data.
     pub health: Health,

@@ -13,10 +13,10 @@
 //! A new leader knows nothing about earlier grants, but it can tell when they must have ended. Its
 //! voters report when they last heard a leader (`server/src/raft/leaderless.rs`), and the inherited
 //! leases count from the latest of these moments, or from the election if a voter cannot tell. They
-//! last for the Raft lease, plus the service's `lease_limit` and the clock drift. The assigned primary may
-//! hold such a lease, and so may any other member unless a receipt proves that the previous primary
-//! was fenced (`service/leases.rs`). In addition, no member is declared dead until the leader has
-//! listened for heartbeats for a whole lease.
+//! last for the Raft lease, plus the service's `lease_limit` and the clock drift. The assigned
+//! primary may hold such a lease, and so may any other member unless a receipt proves that the
+//! previous primary was fenced (`service/leases.rs`). In addition, no member is declared dead until
+//! the leader has listened for heartbeats for a whole lease.
 //!
 //! If the new leader takes over within 1 s of that moment, two rules shorten the wait for a primary
 //! that was lost together with the old leader:

@@ -388,7 +388,8 @@ impl MemberState {
         self.silent(ctx.now) < ctx.with_drift(self.intervals(ctx).0)
     }
 
-    /// The longest lease and the heartbeat interval that the member has while it can hold a primary.
+    /// The longest lease and the heartbeat interval that the member has while it can hold a
+    /// primary.
     pub fn intervals(&self, ctx: Context<'_>) -> (Millis, Millis) {
         self.own_intervals.unwrap_or_else(|| ctx.tempo(true))
     }

@@ -101,8 +101,8 @@ impl ServiceState {
                 probe: is_suspect(view) || standby.successor.is_some(),
                 ..standby
             },
-            // Nobody follows a primary whose fence was a restart, but a switchover must still compare
-            // its candidate with that primary.
+            // Nobody follows a primary whose fence was a restart, but a switchover must still
+            // compare its candidate with that primary.
             None if view.restarted_primary().is_some() => Directive { survey, ..standby },
             None => standby,
         }

@@ -70,8 +70,8 @@ pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
 }
 
 /// The latest epoch in which a node has failed as primary, if that was a short while ago. Among
-/// equals, the node that failed longest ago comes first, so a program that is broken on two machines
-/// reaches the third.
+/// equals, the node that failed longest ago comes first, so a program that is broken on two
+/// machines reaches the third.
 pub(super) fn failed_in(view: &View<'_>, node: NodeId) -> Option<Epoch> {
     if view.policy.stateless && view.primary_node() == Some(node) {
         return Some(view.assignment.epoch);

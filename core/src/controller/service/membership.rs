@@ -102,8 +102,8 @@ impl Members {
             members,
         };
         self.proposed = Some(OpenProposal::propose(view, command, effects));
-        // The primary's orders may have changed in this step, and may change back if the log rejects
-        // the proposal. The premise would not show that.
+        // The primary's orders may have changed in this step, and may change back if the log
+        // rejects the proposal. The premise would not show that.
         self.asked = None;
     }
 

@@ -8,8 +8,8 @@
 //! *interim primary*, which refuses all writes until another instance has caught up from it. A
 //! switchover with the cause `caught_up` then moves the role there.
 //!
-//! A replica that needs a full copy becomes a reader in the same way, and its driver begins the copy
-//! only then. So a repair never takes a replica that writes need, and blocks no failover.
+//! A replica that needs a full copy becomes a reader in the same way, and its driver begins the
+//! copy only then. So a repair never takes a replica that writes need, and blocks no failover.
 
 use super::{View, observed::Observed};
 use crate::decision::{PassedOver, Replica, ReplicaState};
@@ -78,8 +78,8 @@ fn copy_need(view: &View<'_>, node: NodeId) -> Option<CopyNeed> {
     view.facts(node)?.needs_copy
 }
 
-/// The readers that are still members. Those that wait for a copy, and acknowledge writes meanwhile,
-/// go one at a time. Otherwise none of them would count as the replica that remains.
+/// The readers that are still members. Those that wait for a copy, and acknowledge writes
+/// meanwhile, go one at a time. Otherwise none of them would count as the replica that remains.
 pub(super) fn leaving_readers(view: &View<'_>) -> Vec<NodeId> {
     let readers = view
         .assignment

@@ -77,8 +77,8 @@ pub(super) fn check_after(
 
 /// As [`check_after`]. Returns the only node that may take over, if there is such a limit.
 ///
-/// A pause, a pin and the anti-flap window keep the role where it is. So a primary that has restarted
-/// goes on, if it has a ground of its own.
+/// A pause, a pin and the anti-flap window keep the role where it is. So a primary that has
+/// restarted goes on, if it has a ground of its own.
 pub(super) fn limit_after(
     view: &View<'_>,
     observed: &Observed,

@@ -10,9 +10,9 @@
 //! 5. The leader proposes `Promote`.
 //!
 //! If writes are paused for longer than the service's `switchover` budget, the leader cancels the
-//! switchover, and the old primary resumes. A store whose fence is a restart may exit in step 3, and
-//! is compared once it is back with the identity of its data. If it is not, the switchover goes on
-//! as a failover that may lose nothing. Once `Promote` is proposed, however, only the log can
+//! switchover, and the old primary resumes. A store whose fence is a restart may exit in step 3,
+//! and is compared once it is back with the identity of its data. If it is not, the switchover goes
+//! on as a failover that may lose nothing. Once `Promote` is proposed, however, only the log can
 //! end the pause, and the health is CRITICAL when that time is over.
 //!
 //! A program has no data, so there is nothing to catch up. The leader asks the program to stop, and
