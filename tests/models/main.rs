@@ -17,9 +17,14 @@ mod rules;
 mod search;
 mod set;
 
-use rules::Rules;
+use rules::{Rule, Rules};
+use search::History;
 use tenure_core::Mode;
 
+const PAGE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../docs/concepts/protocol.md"
+);
 const STRICT_2: Mode = Mode::Strict { acks: 2 };
 
 /// The bounds are nodes, writes, restarts and promotions.
@@ -87,17 +92,21 @@ fn one_primary_serves_within_large_bounds() {
     check_leases([3, 4, 1, 1]);
 }
 
+/// The page of the protocol has a row for each rule, and shows one of the histories.
 #[test]
 fn without_any_one_rule_a_promise_breaks() {
-    let mut needless = Vec::new();
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let mut lacking = Vec::new();
     for case in rules::cases() {
-        let Some(history) = case.history() else {
-            needless.push(case.rule);
-            continue;
+        let (rule, says) = (case.rule, case.says);
+        let Some(History { steps, lines }) = case.history() else {
+            panic!("no history needs the rule {rule:?}");
         };
-        let (steps, lines) = (history.steps, history.lines);
-        println!("Without {:?} ({})", case.rule, case.says);
+        println!("Without the rule: {says}");
         println!("{steps} steps break \"{}\".\n{lines}", case.breaks);
+        let example = (rule == Rule::LatePledgeIsVoid).then_some(lines);
+        let shown = [format!("| {says} | {steps} |")].into_iter().chain(example);
+        lacking.extend(shown.filter(|text| !page.contains(text)));
     }
-    assert_eq!(needless, [], "no history needs these rules");
+    assert!(lacking.is_empty(), "{PAGE} lacks:\n{}", lacking.join("\n"));
 }

@@ -123,7 +123,7 @@ pub fn cases() -> Vec<Case> {
         time(CountFromHeartbeat, (2, 3, 0, 0), "A lease counts from the heartbeat, not from the grant."),
         time(VoidEarlierGrants, (2, 0, 0, 0), "A confirmed fence voids the grants on their way."),
         time(InheritLease, (2, 0, 0, 1), "A new leader assumes that a lease runs."),
-        time(AwaitLeaseLimit, (2, 2, 0, 2), "That lease is `lease_limit`, and not the policy's."),
+        time(AwaitLeaseLimit, (2, 2, 0, 2), "A new leader waits for `lease_limit`, not the policy's lease."),
         time(AskEveryMember, (3, 3, 0, 0), "The primary needs every member's pledge."),
         time(WitnessInSync, (2, 3, 0, 0), "A fence by expiry needs the word of a member in sync."),
         time(LatePledgeIsVoid, (3, 3, 0, 1), "A pledge is void once the right to write has ended."),
