@@ -116,11 +116,11 @@ impl Barrier {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Receipt {
     /// `Proof`: none was lost.
-    NothingLost,
+    HasAll,
     /// `BestSurvivor`: none was lost that a member still had.
-    NoSurvivorLost,
+    HasAllThatSurvived,
     /// `Permission`, or a best survivor whose position shows nothing: any may be lost.
-    MayHaveLost,
+    MayLackAny,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -195,9 +195,9 @@ fn promotion(
         has_all_that_survived: true,
     };
     let receipt = match decision.completeness.ground() {
-        Ground::Proof => Receipt::NothingLost,
-        Ground::BestSurvivor if decision.completeness == has_all => Receipt::NoSurvivorLost,
-        Ground::BestSurvivor | Ground::Permission => Receipt::MayHaveLost,
+        Ground::Proof => Receipt::HasAll,
+        Ground::BestSurvivor if decision.completeness == has_all => Receipt::HasAllThatSurvived,
+        Ground::BestSurvivor | Ground::Permission => Receipt::MayLackAny,
     };
     Promotion { proposal, receipt }
 }

@@ -206,21 +206,21 @@ impl Members {
         };
         let examples = [
             example(waits, "a replica takes over with proof", |_, state| {
-                state.has_succeeded(Receipt::NothingLost) && state.log.primary != Node::A
+                state.has_succeeded(Receipt::HasAll) && state.log.primary != Node::A
             }),
             example(
                 restarts > 0,
                 "the old primary goes on with proof",
                 |_, state| {
                     let is_same = state.log.primary == Node::A && state.log.epoch == 2;
-                    state.has_succeeded(Receipt::NothingLost) && is_same
+                    state.has_succeeded(Receipt::HasAll) && is_same
                 },
             ),
             example(restarts > 0, "a best survivor takes over", |_, state| {
-                state.has_succeeded(Receipt::NoSurvivorLost)
+                state.has_succeeded(Receipt::HasAllThatSurvived)
             }),
             example(!waits, "a replica takes over by permission", |_, state| {
-                state.has_succeeded(Receipt::MayHaveLost) && state.restarts == 0
+                state.has_succeeded(Receipt::MayLackAny) && state.restarts == 0
             }),
             example(
                 restarts > 0,
@@ -260,7 +260,7 @@ impl Model for Members {
         let state = |log: Log| State {
             log,
             origins: [Data::EMPTY; 4],
-            receipt: Receipt::NothingLost,
+            receipt: Receipt::HasAll,
             leader: Leader::default(),
             stray: None,
             primary: Primary::Serving {

@@ -288,10 +288,10 @@ impl State {
             Entry::SetMembers(proposal) => return self.log = proposal.next,
             Entry::Promote(promotion, origin) => (promotion, origin),
         };
-        if promotion.receipt == Receipt::NoSurvivorLost {
+        if promotion.receipt == Receipt::HasAllThatSurvived {
             self.concealed = (self.acknowledged & self.survivors()) - origin.writes;
         }
-        if promotion.receipt != Receipt::NothingLost {
+        if promotion.receipt != Receipt::HasAll {
             self.acknowledged = self.acknowledged & origin.writes;
         }
         (self.log, self.receipt) = (promotion.proposal.next, promotion.receipt);
@@ -357,9 +357,9 @@ impl fmt::Display for Step {
             Self::Survey(node) => format!("survey: {node:?} answers"),
             Self::Choose(Promotion { proposal, receipt }) => {
                 let ground = match receipt {
-                    Receipt::NothingLost => "with proof",
-                    Receipt::NoSurvivorLost => "with all that survived",
-                    Receipt::MayHaveLost => "with a possible loss",
+                    Receipt::HasAll => "with proof",
+                    Receipt::HasAllThatSurvived => "with all that survived",
+                    Receipt::MayLackAny => "with a possible loss",
                 };
                 format!(
                     "choose: the leader proposes {:?}, {ground}",
