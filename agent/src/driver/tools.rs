@@ -101,6 +101,9 @@ pub struct Inspection {
     pub follows: Option<Endpoint>,
     /// The addresses of the attached replicas.
     pub replicas: Vec<String>,
+    /// The mode to which a primary's own settings amount. None if it neither waits for replicas nor
+    /// is a cache.
+    pub mode: Option<tenure_core::Mode>,
     /// Whether another program, such as Sentinel, would make failovers of its own.
     pub has_rival: bool,
     /// What an operator must or should change.

@@ -328,6 +328,11 @@ async fn read(
             .map(|row| format!("server_id {}", row.text("server_id"))),
     );
     found.follows = own.upstream().and_then(|replica| replica.primary());
+    // Semi-synchronous replication goes on without replicas after its timeout.
+    let acks = u32::try_from(own.semi.count)
+        .ok()
+        .filter(|_| own.semi.enabled);
+    found.mode = acks.map(|acks| tenure_core::Mode::Synchronous { acks });
     if !is_own {
         return Ok(found);
     }

@@ -8,7 +8,8 @@ use super::{AdoptArgs, Setup, Store};
 use crate::{agent, agent_file::AgentFile, commands::check::Checked, exit::CommandError};
 use tenure_client::ops::{DataLoss, Ops, values};
 use tenure_core::{
-    Command, Instance, NodeName, NodeRef, Policy, ServiceName, Severity, State, wording,
+    Command, Instance, Mode, NodeName, NodeRef, Policy, PrimaryPolicy, ServiceName, Severity,
+    State, wording,
 };
 
 pub(super) async fn hand_over(
@@ -64,13 +65,48 @@ pub(super) async fn hand_over(
 
 /// The policy that fits the replication as it is, as the arguments of `tenure service add`.
 async fn policy(store: &mut Store) -> String {
-    let replicas = match store.found.follows.clone() {
-        Some(primary) => store.tools.inspect(Some(&primary)).await.replicas.len(),
-        None => store.found.replicas.len(),
+    let primary = match store.found.follows.clone() {
+        Some(primary) => store.tools.inspect(Some(&primary)).await,
+        None => store.found.clone(),
     };
-    match replicas {
-        1 => "kind=primary replicas=1 mode=synchronous".to_owned(),
-        _ => format!("kind=primary replicas={} mode=strict", replicas.max(2)),
+    // A store without replicas is taken for the first of three.
+    let replicas = match primary.replicas.len() {
+        0 => 2,
+        attached => u32::try_from(attached).unwrap_or(u32::MAX),
+    };
+    let mode = mode_for(replicas, primary.mode);
+    format!("kind=primary replicas={replicas} mode={mode}")
+}
+
+/// The mode of a new service, which is never weaker than the one that its store has already.
+fn mode_for(replicas: u32, present: Option<Mode>) -> Mode {
+    // To demand more replicas than there are is a fence, and no wish.
+    let present = present.filter(|mode| mode.acks() <= replicas);
+    let acks = present.map_or(1, Mode::acks).max(1);
+    match present {
+        Some(mode @ (Mode::Strict { .. } | Mode::Asynchronous { .. })) => mode,
+        // In the strict mode, the loss of any one machine would stop the writes.
+        Some(Mode::Synchronous { .. }) | None if acks == replicas => Mode::Synchronous { acks },
+        Some(Mode::Synchronous { .. }) | None => Mode::Strict { acks },
+    }
+}
+
+/// What a mode means for the operator of a service, unless its writes survive any one fault.
+fn caveat(service: &ServiceName, policy: &PrimaryPolicy) -> Option<String> {
+    let mode = policy.mode;
+    match mode {
+        Mode::Asynchronous { .. } => Some(format!(
+            "{service} has mode={mode}, as suits a cache, so a failover can lose writes. To prevent that, run \
+             `tenure service set {service} mode=synchronous`."
+        )),
+        Mode::Synchronous { .. } => Some(format!(
+            "{service} has mode={mode}, so its primary goes on without a replica that is away. That and each failover \
+             need a majority of Tenure's servers, so spread those over at least three machines."
+        )),
+        Mode::Strict { acks } => (acks >= policy.replicas).then(|| format!(
+            "{service} has mode={mode}, so its writes stop while any replica is away. To go on without it, run \
+             `tenure service set {service} mode={}`.", Mode::Synchronous { acks }
+        )),
     }
 }
 
@@ -219,8 +255,8 @@ fn tell_applications(
     let (service, file) = (&store.service, AgentFile::read(&setup.home.agent())?);
     let next = &mut setup.report.next;
     let policy = state.services().get(service).map(|service| service.policy);
-    if matches!(policy, Some(Policy::Primary(primary)) if primary.wanted_acks() == 0) {
-        next.push(format!("A failover of {service} can lose writes. To prevent that, run `tenure service set {service} mode=synchronous`."));
+    if let Some(Policy::Primary(policy)) = policy {
+        next.extend(caveat(service, &policy));
     }
     let Some(own) = file.published(service) else {
         let wait = if store.driver == "redis" {
@@ -254,4 +290,27 @@ fn tell_applications(
         .connect_to
         .extend(all.into_iter().map(str::to_owned));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mode_fits_the_number_of_replicas_and_never_waits_for_fewer_than_the_store() {
+        for (replicas, present, chosen) in [
+            (2, None, "strict"),
+            (1, None, "synchronous"),
+            (2, Some("asynchronous"), "asynchronous"),
+            (1, Some("strict"), "strict"),
+            (2, Some("strict:2"), "strict:2"),
+            (2, Some("strict:1000"), "strict"),
+            (2, Some("synchronous"), "strict"),
+            (2, Some("synchronous:2"), "synchronous:2"),
+            (3, Some("synchronous:2"), "strict:2"),
+        ] {
+            let mode = mode_for(replicas, present.map(|mode| mode.parse().unwrap()));
+            assert_eq!(mode.to_string(), chosen, "{replicas} {present:?}");
+        }
+    }
 }

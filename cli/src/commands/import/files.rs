@@ -409,9 +409,10 @@ impl Plan<'_> {
         {
             notes.push(match instances.len() {
                 1 => format!("{name} has no known replica. Import the file of a running Sentinel."),
-                2 => format!("{name} has one replica. As under Sentinel, a failover may lose writes."),
-                _ => format!("{name} gets loss = \"never\", so its primary takes writes only while a replica is \
-                     connected."),
+                2 => format!("{name} has one replica, so it gets the mode synchronous. Writes wait for that replica, and go on \
+                     without it while it is away."),
+                _ => format!("{name} gets the mode strict, so its primary takes writes only while a replica is connected. If \
+                     its min-replicas-to-write is above 1, change the mode to strict:N. For a cache, change it to asynchronous."),
             });
             let left_out = LEFT_OUT
                 .iter()

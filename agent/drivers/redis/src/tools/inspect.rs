@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::{ConnectionError, Denial, endpoint_of};
 use tenure_agent::driver::{Inspection, InspectionFinding};
-use tenure_core::Endpoint;
+use tenure_core::{Endpoint, Mode};
 
 use crate::commands::{self, RIGHTS_TRIED};
 use crate::connection::Connector;
@@ -31,7 +31,9 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(2);
 pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> Inspection {
     let query = commands::try_rights()
         .and(commands::whole_info())
-        .and(commands::get_parameter("replica-priority"));
+        .and(commands::get_parameter("replica-priority"))
+        .and(commands::get_parameter("min-replicas-to-write"))
+        .and(commands::get_parameter("min-replicas-max-lag"));
     let answers = match connector.query_once(&query, WITHIN).await {
         Ok(answers) => answers,
         Err(error) => return unreadable(connector.explained(error).await).into(),
@@ -85,7 +87,9 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     let attached = replication
         .iter()
         .flat_map(|replication| &replication.attached);
+    let number = |at| answers.parameter(RIGHTS_TRIED + at).ok()?.parse().ok();
     Inspection {
+        mode: mode_of(&info, number(2), number(3)),
         version: Some(process.version),
         follows,
         has_rival,
@@ -93,6 +97,17 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
             .map(|replica| format!("{}:{}", replica.host, replica.port))
             .collect(),
         lacks,
+    }
+}
+
+/// The mode to which `min-replicas-to-write`, `min-replicas-max-lag` and the eviction policy
+/// amount. A Redis that may evict any key is a cache, because it gives up acknowledged writes by
+/// itself.
+fn mode_of(info: &str, min_replicas: Option<u32>, max_lag: Option<u32>) -> Option<Mode> {
+    match (min_replicas, max_lag) {
+        (Some(acks @ 1..), Some(1..)) => Some(Mode::Strict { acks }),
+        _ => (Memory::read(info).limit > 0 && info.contains("maxmemory_policy:allkeys-"))
+            .then_some(Mode::ASYNCHRONOUS),
     }
 }
 
