@@ -41,6 +41,7 @@ fn known(verb: &str) -> &'static [&'static str] {
             "load",
             "stalled_ms",
             "run",
+            "continues",
             "pid",
             "note",
         ],
@@ -263,7 +264,7 @@ impl Answer {
             Presence::Exited | Presence::Unknown => Health::Failing,
         };
         let seen = Observation {
-            continues: None,
+            continues: self.get("continues").map(run_number),
             presence,
             run: self.get("run").map_or(0, run_number),
             health: health.unwrap_or(usual),
@@ -327,6 +328,23 @@ fn run_number(text: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_store_can_name_the_run_whose_data_it_has_kept() {
+        let seen = |text| {
+            Answer::read("observe", text)
+                .unwrap()
+                .observation()
+                .unwrap()
+                .0
+        };
+        let before = seen("role=writable\nrun=a");
+        let after = seen("role=fenced\nrun=b\ncontinues=a");
+        assert_eq!(
+            (before.continues, after.continues),
+            (None, Some(before.run))
+        );
+    }
 
     #[test]
     fn an_invalid_answer_is_reported() {
