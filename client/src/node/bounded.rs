@@ -75,7 +75,7 @@ impl<S: Store> Bounded<S> {
             }
             Standing::Peer | Standing::Candidate { .. } => {}
         }
-        // A store acknowledges a write only after `write_acks` replicas have it.
+        // A store acknowledges a write only after enough replicas have it.
         seen.facts.barrier = BarrierKind::None;
         seen
     }
@@ -189,7 +189,7 @@ async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
-    let late = |_| StoreError::UnderWay {
+    let late = |_| StoreError::Stalled {
         what: format!("the store did not answer within {}", Millis::from(limit)),
     };
     timeout(limit, call).await.map_err(late)?

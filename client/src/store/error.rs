@@ -54,6 +54,13 @@ pub enum StoreError {
         /// The action and its progress.
         what: String,
     },
+    /// The store has not answered, or a step has not had its effect. Unlike [`Self::UnderWay`],
+    /// nothing shows any progress, so a promotion that keeps ending like this counts as failed.
+    #[error("{what}")]
+    Stalled {
+        /// What has not happened.
+        what: String,
+    },
     /// Something on this machine failed: a file, a program.
     #[error("{what}: {why}")]
     Local {
@@ -93,6 +100,7 @@ impl StoreError {
             | Self::TimedOut { .. }
             | Self::Refused { .. }
             | Self::UnderWay { .. }
+            | Self::Stalled { .. }
             | Self::Local { .. }
             | Self::Other(_)
             | Self::Withheld(

@@ -300,7 +300,7 @@ async fn reach<S: Store>(
             Next::Blocked(why) => return Err(StoreError::Blocked(why)),
             Next::CloseIntent if attempt.open_intent.is_none() => {
                 let what = "the store's plan closes an act that is not open".to_owned();
-                return Err(StoreError::UnderWay { what });
+                return Err(StoreError::Stalled { what });
             }
             Next::CloseIntent => {
                 state.change_intents(Intents::close);
@@ -319,7 +319,7 @@ async fn reach<S: Store>(
         };
         if attempt.taken.len() == Attempt::<S::Step>::STEPS_MAX {
             let what = format!("{} has had no effect so far", planned.step);
-            return Err(StoreError::UnderWay { what });
+            return Err(StoreError::Stalled { what });
         }
         let maintenance = state.maintenance;
         let admitted =
