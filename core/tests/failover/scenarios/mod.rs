@@ -3,6 +3,7 @@
 mod assessments;
 mod control;
 mod evidence;
+mod fence_restarts;
 mod forbids;
 mod foresight;
 mod leaders;
