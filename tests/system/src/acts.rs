@@ -13,10 +13,10 @@ pub enum Act {
     Drain,
     /// Puts the drained node back into use.
     Reactivation,
-    /// Changes the policy's `write_acks`.
-    WriteAcks,
-    /// Changes the policy's `loss`.
-    Loss,
+    /// Changes for how many replicas the mode waits.
+    Acks,
+    /// Changes the mode.
+    Mode,
 }
 
 impl Act {
@@ -26,8 +26,8 @@ impl Act {
         Self::NamedSwitchover,
         Self::Drain,
         Self::Reactivation,
-        Self::WriteAcks,
-        Self::Loss,
+        Self::Acks,
+        Self::Mode,
     ];
 
     /// The name of these acts in the tally.
@@ -37,8 +37,8 @@ impl Act {
             Self::NamedSwitchover => "named switchovers",
             Self::Drain => "drains",
             Self::Reactivation => "reactivations",
-            Self::WriteAcks => "changes of write_acks",
-            Self::Loss => "changes of loss",
+            Self::Acks => "changes of acks",
+            Self::Mode => "changes of mode",
         }
     }
 }

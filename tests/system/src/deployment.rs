@@ -12,7 +12,7 @@ use std::ops::Bound;
 use tenure_client::store::PresenceSender;
 use tenure_core::store::{Aspect, FenceKind, Goal, Observation, Observed, Proof};
 use tenure_core::{Endpoint, Epoch, Millis, Moment, NodeId, Note, Position, Presence, Rejoin};
-use tenure_world::store::{Flavor, KnownToFollow, Process, Store, compare};
+use tenure_world::store::{Flavor, Process, Store, compare};
 
 use crate::hosts::{Apart, NODES, host, node_at};
 use crate::kernel;
@@ -41,6 +41,8 @@ pub struct LostWrite {
     node: usize,
     pub by: Epoch,
     pub inherited: usize,
+    /// Whether another store still had the write when its loss showed.
+    pub had_survived: bool,
 }
 
 impl fmt::Display for LostWrite {
@@ -266,18 +268,6 @@ impl Deployment {
         Ok((store.mode(), proof))
     }
 
-    /// Whether the agents have seen all other stores catch up. Until then, a restarted store is no
-    /// use for a proof.
-    pub fn are_others_seen_complete(&self, node: usize) -> bool {
-        (0..NODES).all(|other| other == node || self.stores[other].is_provably_complete())
-    }
-
-    /// Whether all stores run, and the agents have seen each of them catch up.
-    pub fn are_all_seen_complete(&self) -> bool {
-        let mut stores = self.stores.iter();
-        stores.all(|store| store.process == Process::Running && store.is_provably_complete())
-    }
-
     /// The number of a store's present process.
     pub fn run_of(&self, node: usize) -> u64 {
         self.stores[node].run
@@ -340,10 +330,6 @@ impl Deployment {
         if goal.relies_on_data(aspect) && store.shown != store.run {
             return Err("another process than was shown".to_owned());
         }
-        self.stores[node].known_to_follow = match goal {
-            Goal::Replica { .. } => KnownToFollow::Yes,
-            Goal::Primary(_) | Goal::Idle => KnownToFollow::No,
-        };
         Ok(())
     }
 
@@ -418,6 +404,7 @@ impl Deployment {
                 node,
                 by: epoch,
                 inherited: log.len(),
+                had_survived: self.stores.iter().any(|store| write.is_in(&store.log)),
             });
         }
     }
@@ -517,6 +504,7 @@ impl Deployment {
                     node: promoted.node,
                     by: *by,
                     inherited: promoted.log.len(),
+                    had_survived: true,
                 });
             }
         }

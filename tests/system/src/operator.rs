@@ -66,8 +66,6 @@ pub enum Shift {
 #[derive(Default)]
 pub struct Desk {
     pub shift: Cell<Shift>,
-    /// Set while the log may still commit a change of policy.
-    pub is_changing_policy: Cell<bool>,
     /// The latest policy that the operator has set.
     pub policy: Cell<Option<PrimaryPolicy>>,
     /// The reasons of the switchovers that were reported to have no effect.
@@ -156,8 +154,8 @@ impl Operator {
             }
             Act::Drain => self.drain().await?,
             Act::Reactivation => self.reactivate().await?,
-            Act::WriteAcks => self.change_policy(other_acks).await?,
-            Act::Loss => self.change_policy(other_mode).await?,
+            Act::Acks => self.change_policy(other_acks).await?,
+            Act::Mode => self.change_policy(other_mode).await?,
         };
         let attempts = &mut self.desk.counts.borrow_mut()[act as usize];
         match ended {
@@ -329,7 +327,6 @@ impl Operator {
         let before = policy_of(&service)?;
         let policy = change(&mut self.dice, before);
         self.note(format!("asks for mode={}", policy.mode));
-        self.desk.is_changing_policy.set(true);
         let command = Command::UpdateService {
             name: nodes::service(),
             expected: service.service.modified,
@@ -337,7 +334,6 @@ impl Operator {
         };
         let decided = self.decide(command).await;
         let after = policy_of(&self.read().await)?;
-        self.desk.is_changing_policy.set(false);
         self.desk.policy.set(Some(after));
         match decided {
             _ if after == policy => Ok(Ended::Succeeded),

@@ -38,6 +38,8 @@ impl Committed {
                 let reported = account.old_primary.offset().unwrap_or_default();
                 lost.inherited as u64 + lacks >= reported
             }
+            // It may lack only what the restarts have lost.
+            Completeness::BestSurvivor { .. } => !lost.had_survived,
             _ => false,
         };
         self.policies.iter().any(allows)
@@ -49,7 +51,6 @@ impl Committed {
 pub struct Receipts {
     revision: Revision,
     policy: Option<Mode>,
-    in_sync: usize,
     committed: BTreeMap<Epoch, Committed>,
 }
 
@@ -73,7 +74,6 @@ impl Receipts {
             return;
         };
         let before = self.policy.replace(policy.mode).unwrap_or(policy.mode);
-        self.in_sync = assignment.in_sync.len();
         let Some(receipt) = state.receipt(&name, assignment.epoch) else {
             return;
         };
@@ -85,11 +85,6 @@ impl Receipts {
         });
         // The timeline is completed later.
         committed.receipt = receipt.clone();
-    }
-
-    /// Whether any replica is in sync. None is just after the policy has been made stricter.
-    pub fn has_replica_in_sync(&self) -> bool {
-        self.in_sync > 1
     }
 
     /// Checks that a loss is excused.

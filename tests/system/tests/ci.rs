@@ -125,8 +125,8 @@ fn every_act_of_the_operator_succeeds_and_a_stalled_switchover_breaks_no_promise
         "named switchovers",
         "drains",
         "reactivations",
-        "changes of write_acks",
-        "changes of loss",
+        "changes of acks",
+        "changes of mode",
     ] {
         assert!(succeeded(&said, acts) > Some(0), "no {acts}: {said}");
     }

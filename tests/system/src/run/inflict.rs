@@ -105,14 +105,8 @@ impl Run<'_> {
             return Ok(());
         };
         let mut stores = self.stores.lock();
-        // Kill a store only while all are healthy. Losing every copy of a write would need an
-        // operator's decision.
-        if stores.is_whole().is_err() || !stores.are_others_seen_complete(node) {
-            return Ok(());
-        }
-        // The same goes for the death of a primary that is alone in sync, as it is after the policy
-        // has become stricter.
-        if self.desk.is_changing_policy.get() || !self.receipts.has_replica_in_sync() {
+        // Kill a store only while all are healthy, so that the service has time to work.
+        if stores.is_whole().is_err() {
             return Ok(());
         }
         stores.kill(node);
