@@ -20,7 +20,7 @@ const PACE: Duration = Duration::from_millis(10);
 /// Prints one line each minute. Fails if the primary has moved.
 pub async fn run<S: Measured>(context: &Context<'_>, minutes: u32) -> Result<(), Error> {
     let (_data, launcher) = context.launcher()?;
-    let stack = Tenure::<S>::start(context, &launcher, Access::Open).await?;
+    let mut stack = Tenure::<S>::start(context, &launcher, Access::Open).await?;
     if let Some(lease_ms) = context.options.lease_ms {
         stack.set_lease(lease_ms).await?;
     }

@@ -49,7 +49,7 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
                     turn.run(stack, &mut report).await?;
                 }
                 Setup::Lease { lease_ms } => {
-                    let stack = Tenure::<S>::start(context, &launcher, Access::Secure).await?;
+                    let mut stack = Tenure::<S>::start(context, &launcher, Access::Secure).await?;
                     stack.set_lease(lease_ms).await?;
                     turn.run(stack, &mut report).await?;
                 }

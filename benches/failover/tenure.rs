@@ -71,9 +71,12 @@ impl<S: Measured> Tenure<S> {
         Ok(stack)
     }
 
-    pub async fn set_lease(&self, lease_ms: u64) -> Result<(), Error> {
+    pub async fn set_lease(&mut self, lease_ms: u64) -> Result<(), Error> {
         let set = async || self.try_set_lease(Millis(lease_ms)).await;
-        SETTLE.until("the lease", set).await
+        SETTLE.until("the lease", set).await?;
+        // A primary may hold the cluster's longer lease until its epoch ends.
+        self.switchover().await?;
+        self.settled().await.map(drop)
     }
 
     /// Every address at which a server or an agent listens.
