@@ -118,7 +118,7 @@ fn a_service_is_added_changed_and_removed() {
         day(
             &dev,
             &[
-                ("service add queue kind=primary replicas=0 write_acks=0", 0),
+                ("service add queue kind=primary replicas=0", 0),
                 ("primary queue", 2),
                 ("failover queue --to db-1", 3),
                 ("status", 2),
@@ -143,7 +143,7 @@ fn a_service_is_added_changed_and_removed() {
                 ("service instance add queue db-2 10.0.2.2:5672", 0),
                 ("service remove queue", 1),
                 ("service instance remove queue db-2", 0),
-                ("service set queue loss=available", 0),
+                ("service set queue mode=asynchronous", 0),
                 ("service list", 0),
             ],
         )

@@ -152,14 +152,14 @@ mod tests {
 
     #[test]
     fn a_hold_carries_its_number_and_sentence() {
-        let why = "The switchover was cancelled, because another entry in the servers' log has overtaken it. \
+        let why = "The primary was not changed, because another entry in the servers' log came first. \
                    Run `tenure status` to see who is primary now.";
         let sent = blocked(&Blocker::Overtaken);
         assert_eq!(sent.detail, why);
         let status = status(Code::FailedPrecondition, sent.clone());
         let message = refusal(&status);
         assert_eq!(message.as_ref(), Some(&sent));
-        assert_eq!(message.as_ref().and_then(blocker), Some((15, why)));
+        assert_eq!(message.as_ref().and_then(blocker), Some((14, why)));
         let newer = v1::Refusal {
             blocker: Some(v1::Blocker {
                 code: 9_999,

@@ -35,7 +35,7 @@ tenure join TOKEN --address 10.0.0.$N; echo "$timing" >> server.toml; start_serv
 # On machine 1
 until [ $(tenure status --json | grep -c '"voter": true') = 3 ]; do sleep 0.05; done
 tenure cluster set fast_lease=10s agent_grace=60s replica_grace=60s switchover=10s
-tenure service add cache kind=primary replicas=2 write_acks=1 loss=never
+tenure service add cache kind=primary replicas=2 mode=strict
 tenure invite node --uses 3 --services cache
 # On each machine
 tenure join TOKEN --name db-$N --address 10.0.0.$N

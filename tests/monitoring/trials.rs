@@ -163,7 +163,7 @@ impl Trial {
         self.ends("PrimaryMoved|FailoverWouldFail").await;
 
         let [primary, ..] = self.deployment.whole().await;
-        self.run("service set redis-server loss=available").await;
+        self.run("service set redis-server mode=asynchronous").await;
         for node in (0..3).filter(|node| *node != primary) {
             self.deployment.store(node).kill().expect("killed");
         }

@@ -270,6 +270,7 @@ fn describe(out: Out, shown: &ServiceDetail) -> String {
             "" => format!("reason: see `tenure receipts {}`", service.name),
             reason => format!("reason: {reason}"),
         });
+        facts.push(format!("acknowledgements in force: {}", now.acks));
         facts.push(format!("losses: {}", now.loss));
     }
     let (head, instances) = (std::slice::from_ref(&shown.service), &shown.instances);

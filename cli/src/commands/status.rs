@@ -92,6 +92,7 @@ fn primaries(out: Out, status: &StatusView) -> String {
         "epoch",
         "writes",
         "replicas in sync",
+        "mode",
     ];
     let table = out.table(header, all.iter().take(PRIMARIES_SHOWN), |primary| {
         [
@@ -106,6 +107,10 @@ fn primaries(out: Out, status: &StatusView) -> String {
             // This is the recorded number. Without a working primary, it says nothing about the
             // present.
             dash((primary.writes == "confirmed").then_some(primary.replicas_in_sync)),
+            dash(primary.mode.map(|mode| match primary.acks == mode.acks() {
+                true => mode.to_string(),
+                false => format!("{mode} (waits for {})", primary.acks),
+            })),
         ]
     });
     match all.len() {

@@ -72,6 +72,10 @@ pub struct PrimaryStatus {
     pub writes: String,
     /// The number of replicas that hold every acknowledged write.
     pub replicas_in_sync: u32,
+    /// The service's mode. None if it has no data, or a mode that only a newer server knows.
+    pub mode: Option<tenure_core::Mode>,
+    /// The acknowledgements in force: for how many replicas each write waits.
+    pub acks: u32,
 }
 
 /// One server, from the view of the server that answered.
@@ -201,6 +205,8 @@ fn primary_status(wire: v1::PrimaryStatus) -> PrimaryStatus {
         epoch: wire.epoch,
         writes: wire.writes,
         replicas_in_sync: wire.replicas_in_sync,
+        mode: wire.mode.and_then(|mode| mode.try_into().ok()),
+        acks: wire.acks,
     }
 }
 

@@ -97,6 +97,8 @@ pub struct AssignmentView {
     pub in_sync: Vec<String>,
     /// Names of the nodes that replicate and may acknowledge writes, but may lack older writes.
     pub syncing: Vec<String>,
+    /// The acknowledgements in force: for how many replicas each write waits.
+    pub acks: u32,
     pub reason: Note,
     pub modified: Revision,
 }
@@ -132,6 +134,7 @@ impl AssignmentView {
             loss: assignment.loss.0,
             in_sync: node_names(state, &assignment.in_sync),
             syncing: node_names(state, &assignment.syncing),
+            acks: assignment.acks,
             reason: assignment.reason.clone(),
             modified: assignment.modified,
         }

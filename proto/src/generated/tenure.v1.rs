@@ -3046,6 +3046,12 @@ pub struct PrimaryStatus {
     /// The number of replicas that hold every acknowledged write.
     #[prost(uint32, tag = "6")]
     pub replicas_in_sync: u32,
+    /// The service's mode. Absent if the service has no data.
+    #[prost(message, optional, tag = "7")]
+    pub mode: ::core::option::Option<Mode>,
+    /// The acknowledgements in force: for how many replicas each write waits.
+    #[prost(uint32, tag = "8")]
+    pub acks: u32,
 }
 /// One server, from the view of the server that answers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -133,6 +133,7 @@ fn change(state: &State, cluster: &str, receipt: &Receipt) -> Value {
         "to": name(receipt.to),
         "cause": receipt.account.cause.code(),
         "lossless": receipt.account.completeness.is_lossless(),
+        "ground": receipt.account.completeness.ground(),
         "outage_ms": receipt.account.timeline.get(&Phase::Confirmed),
         "trace_id": trace::id(cluster, receipt),
     })

@@ -135,6 +135,16 @@ pub(crate) const REPLICAS_WANTED: Metric = Metric(
     &["service"],
     "The number of replicas that should be in sync, according to the service's policy.",
 );
+pub(crate) const ACKS: Metric = Metric(
+    "service_acks",
+    &["service"],
+    "The acknowledgements in force: for how many replicas each write waits. With 0, a failover can lose writes.",
+);
+pub(crate) const MODE: Metric = Metric(
+    "service_mode_info",
+    &["service", "mode"],
+    "Always 1; the label names the mode of a service that has data.",
+);
 pub(crate) const HEALTH: Metric = Metric(
     "instance_health",
     &["service", "node", "health"],

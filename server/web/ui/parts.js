@@ -145,7 +145,7 @@ function finding({ what: { code, values: it, sentence: text }, subject, runbook 
   const tag = runbookCode(runbook);
   if (code === 'paused') return html`Automatic failover and repair are paused for ${subject.sentence} ${say.until(it.until)} (“${it.reason}”).${tag}`;
   if (code !== 'failed_over') return html`${sentence(text)}${tag}`;
-  const mayLack = it.completeness === 'unknown' || it.completeness.bounded;
+  const mayLack = it.completeness === 'unknown' || it.completeness.bounded || it.completeness.best_survivor;
   return html`
     ${it.service} failed over, and no operator has acknowledged that yet. ${mayLack && html`<b>Acknowledged writes may be lost. </b>`}
     <a href="/change/${it.service}/${it.epoch}">Review and acknowledge</a>${tag}`;

@@ -68,9 +68,17 @@ const covered = ({ completeness, from, to }) => ({
   stateless: 'The service has no data.',
   equal: `${to} had every write of ${from} when it took over.`,
   proven: `${to} has every write that a replica had acknowledged. The replication positions of ${completeness.heard?.join(', ')} prove it.`,
+  best_survivor: `Restarts left no proof, and ${to} had the most data once all members were back. ${
+    completeness.has_all_that_survived ? 'Nothing that survived the restarts was lost.' : 'It is unknown whether writes were lost.'}`,
   bounded: `${to} was ${number(completeness.lacks)} bytes or transactions behind the last position that ${from} reported.`,
 })[completeness.proof] ?? `Nothing proves that ${to} has every acknowledged write. Check the data.`;
 
 export const proof = (it) => `${covered(it)}${it.other_writes ? ` ${it.other_writes}` : ''}`;
+
+// What a service's mode, and the acknowledgements in force, mean for its writes.
+export const protection = ({ mode, stateless }, acks) => (stateless ? 'The service has no data.'
+  : acks > 0 ? `The mode is ${mode}, and each write waits for ${count(acks, 'replica')}.`
+  : mode.startsWith('asynchronous') ? `The mode is ${mode}, so a failover can lose the latest writes.`
+  : `The mode is ${mode}, but writes wait for no replica until one has caught up.`);
 
 export const outage = (forecast) => `${[forecast.outage_least_ms, forecast.outage_most_ms].map((ms) => (ms / 1000).toFixed(1)).join(' to ')} s`;

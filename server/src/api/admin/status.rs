@@ -438,6 +438,14 @@ fn primary(
 ) -> v1::PrimaryStatus {
     let node = now.primary.map(|primary| primary.node);
     let instance = node.and_then(|node| state.instance(&now.service, node));
+    let policy = state
+        .services()
+        .get(&now.service)
+        .map(|service| service.policy);
+    let mode = match policy {
+        Some(tenure_core::Policy::Primary(policy)) if !policy.stateless => Some(policy.mode.into()),
+        Some(_) | None => None,
+    };
     v1::PrimaryStatus {
         service: now.service.to_string(),
         node: node
@@ -449,6 +457,8 @@ fn primary(
         epoch: now.epoch.0,
         writes: writes.to_owned(),
         replicas_in_sync,
+        mode,
+        acks: now.acks,
     }
 }
 

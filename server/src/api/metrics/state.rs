@@ -65,6 +65,9 @@ fn write_service(page: &mut Page, state: &State, service: &Service) {
     let name = &service.name;
     if let Policy::Primary(policy) = service.policy {
         page.put(names::REPLICAS_WANTED, &[name], policy.replicas);
+        if !policy.stateless {
+            page.put(names::MODE, &[name, &policy.mode], 1);
+        }
         write_assignment(page, state, name);
         write_receipts(page, state, name);
     }
@@ -79,6 +82,7 @@ fn write_assignment(page: &mut Page, state: &State, name: &ServiceName) {
     };
     page.put(names::EPOCH, &[name], assignment.epoch.0);
     page.put(names::LOSS, &[name], assignment.loss.0);
+    page.put(names::ACKS, &[name], assignment.acks);
     let primary = assignment
         .primary
         .and_then(|primary| state.nodes().get(&primary.node));

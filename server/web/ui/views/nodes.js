@@ -66,8 +66,11 @@ function effect(instance) {
   if (policy.kind === 'primary') {
     if (it.state[0] !== 'ok') return readiness(it);
     const left = it.replicas.filter((name) => name !== instance.node).length;
-    const why = `${say.count(left, 'replica')} would be left in sync, and each write must reach ${policy.write_acks}.`;
-    return left < policy.write_acks ? ['critical', 'Writes may stop', why] : [left ? 'ok' : 'warning', `${it.primary} stays primary`, why];
+    const { acks } = it.now;
+    const goesOn = left < acks && policy.mode.startsWith('synchronous');
+    const then = goesOn ? 'so writes would pause and then wait for fewer' : `and each write must reach ${acks}`;
+    const why = `${say.count(left, 'replica')} would be left in sync, ${then}.`;
+    return left < acks && !goesOn ? ['critical', 'Writes may stop', why] : [left && !goesOn ? 'ok' : 'warning', `${it.primary} stays primary`, why];
   }
   const left = it.overview.healthy - Number(['healthy', 'degraded'].includes(instance.health));
   const need = policy.healthy_min ?? policy.write_min;

@@ -68,7 +68,7 @@ function WithPrimary({ name, policy, found }) {
       <//>
       <${Tile} label="If ${primary ?? 'the primary'} dies now" level=${level} value=${answer}>${why}<//>
       <${Tile} label="Replicas" level=${replicas.length < policy.replicas ? 'warning' : 'ok'} value="${replicas.length} of ${policy.replicas} in sync">
-        ${policy.loss === 'never' ? 'The policy allows no automatic failover that could lose acknowledged writes.' : `The policy loss=${policy.loss} allows a failover to lose acknowledged writes.`}
+        ${say.protection(policy, now?.acks)}
         ${now?.loss > 0 && html` <b>${say.count(now.loss, 'change')} of primary may have lost some.</b>`}
       <//>
     </div>
