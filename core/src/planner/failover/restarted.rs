@@ -27,6 +27,8 @@ pub(super) fn has_kept_all(
     answers: &[Answer<'_>],
     own: &Answer<'_>,
 ) -> bool {
+    // What it has beyond a fork of an earlier history does not make up for what it lacks.
+    let is_behind = own.position.compare(&input.primary) == Comparison::Behind;
     let (assignment, own) = (input.assignment, own.candidate);
     let others = || {
         let all = answers.iter().map(|answer| answer.candidate);
@@ -46,7 +48,7 @@ pub(super) fn has_kept_all(
     let needed = assignment.acks.min(count(assignment.acknowledgers()));
     assignment.names(own.node, own.data)
         && own.position.history().is_some()
-        && own.position.compare(&input.primary) != Comparison::Behind
+        && !is_behind
         && count(are_back) >= needed
         && !has_later_data
 }
