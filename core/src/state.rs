@@ -108,14 +108,16 @@ impl State {
         self.instances.get(service)?.get(&node)
     }
 
-    /// Whether agents manage a service. Either an instance reports a role, or a receipt shows an
-    /// earlier change with agents. Such agents may be silent now while their primary lives on
-    /// pledges.
+    /// Whether agents manage a service. An instance reports a role, or the log has an identity or a
+    /// receipt from them. Such agents may be silent now while their primary lives on pledges, and
+    /// none reports a role during a survey.
     #[must_use]
     pub fn is_kept_by_agents(&self, service: &ServiceName) -> bool {
         let mut instances = self.instances(service);
         let speaks = instances.any(|instance| instance.report.role.is_some());
-        speaks || self.receipts(service).next().is_some()
+        let assignment = self.assignment(service);
+        let names_data = assignment.is_some_and(|assignment| !assignment.identities.is_empty());
+        speaks || names_data || self.receipts(service).next().is_some()
     }
 
     /// How many instances there are of all services.

@@ -181,7 +181,14 @@ fn of_service(
             .filter(|other| **other != id),
     );
     let need = match policy {
-        Policy::Primary(policy) if policy.mode.goes_on_alone() => 1,
+        // The number falls at once for a member that has stopped, but only after a grace for one that
+        // runs and acknowledges nothing.
+        Policy::Primary(policy) if policy.mode.goes_on_alone() => {
+            state.assignment(&service).map_or(1, |assignment| {
+                let replicas = count(assignment.acknowledgers());
+                assignment.acks.saturating_add(1).min(replicas).max(1)
+            })
+        }
         Policy::Primary(policy) => policy.wanted_acks().saturating_add(1),
         Policy::Peers(policy) => policy.healthy_min,
         Policy::Copies(policy) if policy.copies < 2 => {

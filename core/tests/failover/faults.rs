@@ -8,8 +8,8 @@ use tenure_world::{
 
 /// The recorded share of excused outages in the seeds of `cargo test`.
 const EXCUSED_IN_FIRST_SEEDS: Share = Share {
-    excused: 21,
-    outages: 42,
+    excused: 9,
+    outages: 34,
 };
 /// The same in the further seeds of the full tier.
 const EXCUSED_IN_FURTHER_SEEDS: Share = Share {
@@ -45,6 +45,10 @@ fn further_seeds_break_nothing_and_meet_every_event() {
 #[ignore = "takes several seconds"]
 fn seeds_that_once_found_a_fault_pass() {
     let seeds = [
+        // A primary could be named by hand during the first survey, when no instance has a role.
+        1_339,
+        // A synchronous service let a replica stop while another one was cut off.
+        1_349,
         // A failover waited for ever for a heartbeat of a primary that had exited and was then
         // switched off.
         524,
@@ -54,7 +58,7 @@ fn seeds_that_once_found_a_fault_pass() {
         1_189,
         // Orders for a lost storage node kept the lease of its primary running.
         2_127,
-        // Under an outage objective, lost grants were never sent through another server.
+        // Under a short lease, lost grants were never sent through another server.
         19_256,
         // A replica whose agent got no grants confirmed writes, but the primary was said to fail.
         19_616,

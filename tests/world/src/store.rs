@@ -284,7 +284,8 @@ impl Store {
     }
 
     fn reported_health(&self, now: Moment) -> Health {
-        if now < self.loads_until || self.copying_since.is_some() {
+        let has_applied_nothing = self.flavor == Flavor::Sql && self.linked && self.log.is_empty();
+        if now < self.loads_until || self.copying_since.is_some() || has_applied_nothing {
             return Health::Starting;
         }
         if self.is_broken && (self.fenced || !self.writable) {

@@ -3,11 +3,10 @@
 
 use super::setting::heals_within;
 use crate::world::{Place, Weather, World};
-use tenure_core::{Millis, Mode, Outcome};
+use tenure_core::{Millis, Mode};
 
 /// An operator names another primary by hand while the agents act on their first grants. Usually
-/// the first primary is unreachable. The log accepts the command until an agent has reported a
-/// role.
+/// the first primary is unreachable. The log must reject the command once that primary may serve.
 pub fn named_as_it_begins(world: &mut World) {
     let first = world.primary();
     if first == 0 {
@@ -20,9 +19,7 @@ pub fn named_as_it_begins(world: &mut World) {
         world.cut_from_servers(first);
     }
     let node = 1 + world.dice.below(world.nodes.len() as u64);
-    if matches!(world.set_primary(node, true), Outcome::Done(_)) {
-        world.count("named before agents had spoken");
-    }
+    let _ = world.set_primary(node, true);
     world.run(world.longest_lease);
     world.heal();
 }

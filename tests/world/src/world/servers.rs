@@ -139,7 +139,7 @@ impl World {
             match output {
                 ControllerOutput::Grant { via, grant } => {
                     if grant.lease.0 > 0 && grant.lease < grant.pledge_max {
-                        self.count("lease fitted");
+                        self.count("lease shorter than a pledge");
                     }
                     self.send_grant(id, via.0, grant);
                 }
