@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tenure_client::ReseedOptions;
 use tenure_core::controller::{Blocker, BlockerKind};
-use tenure_core::{Epoch, NodeRef, Receipt};
+use tenure_core::{Completeness, Epoch, NodeRef, Receipt};
 use testkit::deployment::{NODES, config::node_name, operator};
 use testkit::failover::writer::Protocol;
 use testkit::store::Store;
@@ -66,7 +66,9 @@ impl<S: Target> Run<S> {
                 .start()
                 .expect("the agent starts");
         }
-        let (primary, epoch) = match self.in_sync_unless_blocked().await {
+        let whole = self.in_sync_unless_blocked().await;
+        self.count("rounds that needed an operator", u64::from(whole.is_none()));
+        let (primary, epoch) = match whole {
             Some(whole) => whole,
             None => self.reseed().await,
         };
@@ -75,14 +77,12 @@ impl<S: Target> Run<S> {
             std::array::from_fn(|writer| self.writers[writer].seen()[0].1.acks.len());
         self.check_on_every_store(&self.writes_since(checked)).await;
         for receipt in self.new_receipts().await {
-            self.count(
-                if receipt.account.completeness.is_lossless() {
-                    "receipts without loss"
-                } else {
-                    "receipts that admit a loss"
-                },
-                1,
-            );
+            let ground = match receipt.account.completeness {
+                Completeness::BestSurvivor { .. } => "receipts of a best survivor",
+                proven if proven.is_lossless() => "receipts without loss",
+                _ => "receipts that admit a loss",
+            };
+            self.count(ground, 1);
         }
         self.oracle.epoch = epoch;
         self.oracle.crashed.clear();
@@ -158,7 +158,6 @@ impl<S: Target> Run<S> {
             "  blocked, so {complete} is chosen: {:?}",
             self.blocker().await
         );
-        self.count("failovers blocked without a proof", 1);
 
         let (service, before) = (self.deployment.service(), self.acknowledged());
         let (admin, from) = (

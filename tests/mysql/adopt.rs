@@ -194,6 +194,50 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     deployment.finish(load).await;
 }
 
+pub async fn an_adoption_keeps_the_wait_for_replicas_and_fails_no_commit(dialect: Dialect) {
+    let mut deployment = Deployment::made_by_hand(dialect).await;
+    let (side, restart) = match dialect {
+        Dialect::MariaDb => ("slave", ["STOP ALL SLAVES", "START ALL SLAVES"]),
+        Dialect::MySql => ("replica", ["STOP REPLICA", "START REPLICA"]),
+    };
+    for node in ALL.into_iter().filter(|_| dialect == Dialect::MySql) {
+        for end in ["source", "replica"] {
+            let install = format!("INSTALL PLUGIN rpl_semi_sync_{end} SONAME 'semisync_{end}.so'");
+            deployment.tell(node, &[&install]).await;
+        }
+    }
+    for replica in [2, 3] {
+        let acknowledge = format!("SET GLOBAL rpl_semi_sync_{side}_enabled = 1");
+        deployment
+            .tell(replica, &[restart[0], &acknowledge, restart[1]])
+            .await;
+    }
+    let clients = format!("STATUS LIKE '{}'", dialect.semi_sync("clients"));
+    let acknowledge = async || (shown(&deployment, PRIMARY, &clients).await == "2").then_some(());
+    deployment
+        .until("both replicas acknowledge", acknowledge)
+        .await;
+    let wait = format!("SET GLOBAL {} = 1", dialect.semi_sync("enabled"));
+    deployment.tell(PRIMARY, &[&wait]).await;
+    let (load, before) = (Load::at(deployment.address(PRIMARY)), Moment::now());
+
+    deployment.handed_over().await;
+    deployment.choose_first().await;
+    deployment.primary().await;
+    let enabled = format!("VARIABLES LIKE '{}'", dialect.semi_sync("enabled"));
+    let is_whole = async || {
+        let assignment = deployment.assignment().await;
+        assert_eq!(assignment.acks, 1);
+        assert_eq!(shown(&deployment, PRIMARY, &enabled).await, "ON");
+        (assignment.in_sync.len() == ALL.len()).then_some(())
+    };
+    deployment.until("all are in sync", is_whole).await;
+    load.acknowledged(100).await;
+    assert_eq!(load.unknown_since(before), 0, "no commit fails");
+    assert_eq!(load.refused_since(before), 0, "none is refused");
+    deployment.finish(load).await;
+}
+
 /// A replica that has run without `log_slave_updates` has applied transactions that its binary log
 /// does not show.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,7 +7,7 @@ use std::task::Poll;
 use tenure_agent::driver::InstanceAt;
 use tenure_client::store::Reconciler;
 use tenure_core::store::{Acks, Aspect, Goal, PrimaryGoal, Proof, StoreRequest};
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, Rejoin};
+use tenure_core::{Endpoint, Epoch, Millis, NodeId, Rejoin, ReplicaKind};
 use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
@@ -21,14 +21,18 @@ pub const DETACH: StoreRequest = StoreRequest::Reach {
 };
 
 impl Deployment {
-    /// The request to follow this node.
+    /// The request to follow this node as a member.
     pub fn following(&self, primary: u64, epoch: Epoch) -> StoreRequest {
+        self.following_as(ReplicaKind::Member, primary, epoch)
+    }
+
+    pub fn following_as(&self, kind: ReplicaKind, primary: u64, epoch: Epoch) -> StoreRequest {
         let primary = self.endpoint(primary);
         StoreRequest::Reach {
             goal: Goal::Replica {
                 epoch,
                 primary,
-                kind: tenure_core::ReplicaKind::Member,
+                kind,
             },
             aspect: Aspect::Role,
         }

@@ -97,7 +97,7 @@ async fn a_clone_destroys_tables_that_the_primary_lacks_only_on_an_order() {
     driver.set_maintenance(Maintenance::Off);
     for request in [
         StoreRequest::Rebuild(epoch),
-        deployment.following(primary, epoch),
+        deployment.following_as(tenure_core::ReplicaKind::Reader, primary, epoch),
     ] {
         deployment.act(&mut driver, &request).await;
     }

@@ -1,4 +1,4 @@
-//! Unusable replicas: one whose replication has broken, and one that is far behind.
+//! Unusable replicas: those that have broken or need a copy, and those that are far behind.
 
 use tenure_core::decision::ReplicaState;
 use tenure_core::{Cause, Epoch};
@@ -6,6 +6,7 @@ use testkit::mariadb::config::{KEEPER, OPERATOR};
 
 use super::deployment::{Deployment, Plan, eventually, rounds};
 use super::sessions::{Session, allow_stalls};
+use super::setup::shown;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
@@ -53,6 +54,55 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
     }
     load.acknowledged(200).await;
     deployment.finish(load).await;
+}
+
+/// A playbook has created an account on each replica, so that both need a copy.
+pub async fn two_replicas_with_errant_transactions_are_rebuilt_one_at_a_time(dialect: Dialect) {
+    let deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
+    let load = deployment.busy().await;
+    let errant = match dialect {
+        Dialect::MariaDb => "CREATE USER exporter",
+        Dialect::MySql => "SET GLOBAL super_read_only = 0; CREATE USER exporter",
+    };
+    for replica in [2, 3] {
+        deployment.tell(replica, &[errant]).await;
+    }
+    let clients = format!("STATUS LIKE '{}'", dialect.semi_sync("clients"));
+    for replica in [2, 3] {
+        let is_rebuilt = async || {
+            assert_ne!(
+                shown(&deployment, 1, &clients).await,
+                "0",
+                "no replica acknowledges"
+            );
+            let query = "SELECT COUNT(*) FROM mysql.user WHERE User = 'exporter'";
+            let found = link::ask::<u64>(deployment.address(replica), OPERATOR, query).await;
+            (found.ok()? == [0]).then_some(())
+        };
+        deployment.until("the replica is rebuilt", is_rebuilt).await;
+    }
+    deployment.whole().await;
+    deployment.finish(load).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_replica_that_is_being_copied_blocks_no_failover() {
+    // This copy never ends.
+    let agent = "backup = ['sleep', '600']\n".to_owned();
+    let mut deployment = Deployment::of(Plan {
+        agent,
+        ..Plan::default()
+    })
+    .await;
+    let load = deployment.busy().await;
+    let (_, epoch) = deployment.primary().await;
+    deployment.tell(3, &["CREATE USER exporter"]).await;
+    deployment.names(3, "copying all data from").await;
+    deployment.kill(1);
+    assert_eq!(deployment.moved(epoch, Cause::Exited).await.to.node.0, 2);
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 /// The replica receives and acknowledges, but applies nothing.

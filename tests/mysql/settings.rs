@@ -1,10 +1,12 @@
 //! The policy of a running service changes. Its primary follows the new policy.
 
-use tenure_core::Mode;
+use tenure_core::{Cause, Mode};
 use testkit::failover::moment::Moment;
+use testkit::mariadb::config::WRITER;
 use testkit::mariadb::dialect::Dialect;
 
-use super::deployment::{Deployment, Plan};
+use super::deployment::{Deployment, Plan, rounds};
+use super::sessions::Session;
 use super::setup::shown;
 
 impl Deployment {
@@ -19,39 +21,81 @@ impl Deployment {
     }
 
     async fn waits(&self, primary: u64) -> bool {
-        shown(self, primary, "STATUS LIKE 'Rpl_semi_sync_master_status'").await == "ON"
+        let status = format!("STATUS LIKE '{}'", self.plan.dialect.semi_sync("status"));
+        shown(self, primary, &status).await == "ON"
     }
+
+    /// Sets the mode, and waits until the log and the primary have followed it.
+    async fn switch_to(&self, mode: Mode) {
+        self.policy(|policy| policy.mode = mode).await;
+        self.counts_on(mode.acks()).await;
+        assert!(
+            mode.acks() == 0 || self.waits(1).await,
+            "the log is ahead of the primary"
+        );
+        let has_followed = async || (self.waits(1).await == (mode.acks() > 0)).then_some(());
+        self.until("the primary follows the mode", has_followed)
+            .await;
+    }
+}
+
+pub async fn the_acknowledgements_rise_and_fall_while_the_primary_serves(dialect: Dialect) {
+    let mut deployment = Deployment::of_store(dialect).await;
+    let mut load = deployment.busy().await;
+    let (began, before) = (Moment::now(), deployment.primary().await);
+    for _ in 0..rounds(3) {
+        for mode in [Mode::ASYNCHRONOUS, Mode::STRICT] {
+            deployment.switch_to(mode).await;
+            load.acknowledged(50).await;
+        }
+    }
+    assert_eq!(load.unknown_since(began), 0, "no commit fails");
+    assert_eq!(load.refused_since(began), 0, "none is refused");
+    load.rest().await;
+
+    [2, 3].into_iter().for_each(|node| deployment.kill(node));
+    let session = Session::open(deployment.address(1), WRITER).await;
+    let write = "INSERT INTO app.writes (writer, number) VALUES ('waits', 1)";
+    let waiting = tokio::spawn(async move { session.tell(write).await });
+    deployment.explains("commits are waiting").await;
+    assert!(!waiting.is_finished(), "it has succeeded without a replica");
+    deployment.switch_to(Mode::ASYNCHRONOUS).await;
+    waiting.await.expect("the waiting commit succeeds");
+
+    [2, 3]
+        .into_iter()
+        .for_each(|node| deployment.start_store(node));
+    deployment.switch_to(Mode::STRICT).await;
+    deployment.settled().await;
+    assert_eq!(deployment.primary().await, before);
+    let after = deployment.busy().await;
+    deployment.survives_a_kill(&after).await;
+    deployment.nothing_lost(load).await;
+    deployment.finish(after).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
-async fn a_serving_primary_switches_to_a_policy_of_no_loss() {
-    let mut deployment = Deployment::empty(Plan::default()).await;
-    deployment
-        .policy(|policy| policy.mode = Mode::ASYNCHRONOUS)
-        .await;
-    deployment.serving().await;
+async fn mariadb_refuses_to_wait_for_two_replicas_and_goes_on_with_one() {
+    let mut deployment = Deployment::start().await;
     let load = deployment.busy().await;
-    let (primary, epoch) = deployment.primary().await;
-    assert!(
-        !deployment.waits(primary).await,
-        "the policy requires no wait yet"
-    );
-    let before = Moment::now();
-    deployment.policy(|policy| policy.mode = Mode::STRICT).await;
+    let began = Moment::now();
     deployment
-        .until("its commits wait for replicas", || async {
-            deployment.waits(primary).await.then_some(())
-        })
+        .policy(|policy| policy.mode = Mode::Strict { acks: 2 })
         .await;
+    deployment.names(1, "can wait for only one").await;
     load.acknowledged(200).await;
-    assert_eq!(load.unknown_since(before), 0, "no commit fails");
-    assert_eq!(load.refused_since(before), 0, "none is refused");
-    deployment.whole().await;
-    assert_eq!(deployment.primary().await, (primary, epoch));
-
-    deployment.survives_a_kill(&load).await;
-    deployment.finish(load).await;
+    assert_eq!(deployment.assignment().await.acks, 1);
+    assert_eq!(
+        (load.unknown_since(began), load.refused_since(began)),
+        (0, 0)
+    );
+    let (_, epoch) = deployment.primary().await;
+    deployment.kill(1);
+    deployment.moved(epoch, Cause::Exited).await;
+    load.acknowledged(200).await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 /// A failover would not help: a new primary would lack the same replica. MySQL waits for two
@@ -67,7 +111,7 @@ pub async fn a_primary_that_lacks_one_acknowledgement_keeps_its_role(dialect: Di
                 .await;
             let count = "SELECT @@rpl_semi_sync_source_wait_for_replica_count";
             deployment.shows(1, count, "2").await;
-            deployment.whole().await;
+            deployment.counts_on(2).await;
             &[3]
         }
     };

@@ -115,7 +115,8 @@ fn replica() -> Facts {
             is_managed: true,
             is_fence_due: false,
             has_wrong_heartbeat: false,
-            can_be_reader: true,
+            // So the tables show a copy itself. One test is about asking for it first.
+            can_be_reader: false,
             is_stuck: false,
         },
         source: Some(Source {
@@ -281,18 +282,18 @@ fn follow() -> Wanted {
     }
 }
 
-fn primary_goal(aspect: Aspect, write_acks: u32, pause: Option<Millis>) -> Wanted {
+fn primary_goal(aspect: Aspect, acks: u32, pause: Option<Millis>) -> Wanted {
     let goal = Goal::Primary(PrimaryGoal {
         epoch: PRIMARY_ROLE.epoch,
-        acks: Acks::WaitFor(write_acks),
+        acks: Acks::WaitFor(acks),
         members: BTreeMap::new(),
         pause,
     });
     Wanted { goal, aspect }
 }
 
-fn promote(write_acks: u32) -> Wanted {
-    primary_goal(Aspect::Role, write_acks, None)
+fn promote(acks: u32) -> Wanted {
+    primary_goal(Aspect::Role, acks, None)
 }
 
 fn intent(what: &str, detail: impl ToString) -> Intent {
@@ -564,7 +565,7 @@ fn towards_a_primary() {
             link(facts).received = gtids("A:1-11");
             link(facts).applies = false;
             link(facts).apply_error = "why".to_owned();
-        }, "NotYet … why"),
+        }, "Blocked … cannot take over … why"),
     ];
     check(replica, &promote(1), of_replica);
     #[rustfmt::skip]
@@ -572,23 +573,83 @@ fn towards_a_primary() {
         ("it is one", |_| (), "Reached("),
         ("its epoch is missing", |facts| facts.own.lineage = lineage(&["1"]), "Step(WriteEpoch"),
         ("its commit would wait", |facts| (facts.own.lineage, facts.own.semi.clients) = (lineage(&["1"]), 0), "Step(Close"),
-        ("commits do not wait", |facts| facts.own.semi.enabled = false, "Step(WaitForReplicas"),
+        ("commits do not wait", |facts| facts.own.semi.enabled = false, "Step(WaitForReplicas(1)"),
         ("their wait can end", |facts| facts.own.semi.timeout = 10_000, "Step(WaitForReplicas"),
         ("half a fence", |facts| facts.own.offline = true, "Step(Close"),
         ("a pause", |facts| facts.own.values = Row::of(&[("pause", "7")]), "Step(Resume"),
         ("its set has shrunk", |facts| facts.notes.suspicion = Some(Suspicion::Shrunk), "Blocked … was reset"),
-        ("it serves already", |facts| (facts.notes.role, facts.own.semi.enabled) = (None, false), "Assume … is_adopting: true"),
+        ("it serves already", |facts| (facts.notes.role, facts.own.semi.enabled) = (None, false), "Assume … acks: 0, is_adopting: true"),
     ];
     check(primary, &promote(1), of_primary);
-    check(
-        primary,
-        &promote(2),
-        &[(
-            "MariaDB waits for one",
-            |facts| facts.own.dialect = Dialect::MariaDb,
-            "Step(Close",
-        )],
-    );
+}
+
+/// In the other order, a step that fails would make the next observation close the primary.
+#[test]
+fn the_noted_acknowledgements_rise_after_the_setting_and_fall_before_it() {
+    fn state(facts: &mut Facts, acks: u32, waits: bool) {
+        facts.notes.role = Some(Role::Primary(PrimaryRole {
+            acks,
+            ..PRIMARY_ROLE
+        }));
+        facts.own.semi.enabled = waits;
+    }
+    #[rustfmt::skip]
+    let rising: &[Case] = &[
+        ("first", |facts| state(facts, 0, false), "Step(WaitForReplicas(1)"),
+        ("then", |facts| state(facts, 0, true), "Step(Assume … acks: 1"),
+    ];
+    check(primary, &promote(1), rising);
+    #[rustfmt::skip]
+    let falling: &[Case] = &[
+        ("first", |facts| state(facts, 1, true), "Step(Assume … acks: 0"),
+        ("then", |facts| state(facts, 0, true), "Step(WaitForReplicas(0)"),
+        ("at last", |facts| state(facts, 0, false), "Reached("),
+    ];
+    check(primary, &promote(0), falling);
+}
+
+#[test]
+fn a_member_asks_for_its_copy_and_only_a_reader_begins_it() {
+    fn diverged() -> Facts {
+        let mut facts = replica();
+        facts.settings.can_be_reader = true;
+        errant(&mut facts, 1, true);
+        facts
+    }
+    fn as_reader(facts: &mut Facts) {
+        stop_receiver(facts);
+        facts.notes.needs_copy = Some(CopyNeed::Soon);
+        facts.settings.account = crate::facts::accounts::READER.to_owned();
+    }
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
+        ("it still acknowledges", |_| (), "Step(AskForCopy(Soon)) as Routine"),
+        ("it has asked", |facts| facts.notes.needs_copy = Some(CopyNeed::Soon), "NotYet … can do without"),
+        ("it has lost its link since", |facts| { facts.notes.needs_copy = Some(CopyNeed::Soon); stop_receiver(facts); }, "Step(AskForCopy(ToFollow)"),
+        ("an operator has ordered it", |facts| facts.notes.order_rebuild(Epoch(2)), "NotYet … can do without"),
+        ("the copy could not begin", |facts| facts.room.for_copy = full_disk(), "Unmet … /full"),
+        ("it is a reader", as_reader, "Destroy … Copy("),
+        ("it is copied", |facts| { as_reader(facts); facts.own.replication.done = gtids("A:1-10"); }, "Reached("),
+    ];
+    check(diverged, &follow(), cases);
+}
+
+#[test]
+fn mariadb_goes_on_acknowledging_while_its_errant_transactions_are_examined() {
+    fn diverged() -> Facts {
+        let mut facts = replica();
+        with_mariadb_position(&mut facts, "0-1-5", "own");
+        facts.own.replication.done = Gtids::read(Dialect::MariaDb, "0-2-6").unwrap();
+        facts.own.values = Row::of(&[("server_id", "2"), ("written", "0-1-5,0-2-6")]);
+        link(&mut facts).receiving = "Yes".to_owned();
+        facts
+    }
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
+        ("it applies", |facts| link(facts).applies = true, "Step(HoldApplier"),
+        ("it only receives", |_| (), "Step(SaveTail"),
+    ];
+    check(diverged, &follow(), cases);
 }
 
 #[test]
@@ -618,6 +679,11 @@ fn towards_the_other_goals() {
     let detached: &[Case] = &[
         ("it receives", |_| (), "Step(StopReceiver"),
         ("its relay log counts", |facts| { stop_receiver(facts); link(facts).received = gtids("A:1-12"); }, "offset: 12"),
+        ("its relay log has outlasted a restart", |facts| {
+            stop_receiver(facts);
+            link(facts).received = gtids("A:1-12");
+            (link(facts).applies, facts.source) = (false, None);
+        }, "Step(StartApplier"),
         ("an errant transaction does not", |facts| { stop_receiver(facts); errant(facts, 1, true); }, "offset: 10"),
         ("a hole", |facts| {
             stop_receiver(facts);
@@ -651,24 +717,11 @@ fn only_the_restart_of_stopped_replication_is_routine() {
 }
 
 #[test]
-fn mariadb_takes_no_writes_while_it_should_wait_for_two_replicas() {
+fn mariadb_refuses_to_wait_for_two_replicas_and_stays_as_it_is() {
     let on_mariadb = |facts: &mut Facts| facts.own.dialect = Dialect::MariaDb;
-    let why = "Blocked … write_acks is 2, but MariaDB's semi-synchronous replication can wait for only one replica";
-    check(
-        replica,
-        &promote(2),
-        &[("it is not promoted", on_mariadb, why)],
-    );
-    let closed = |facts: &mut Facts| {
-        facts.own.dialect = Dialect::MariaDb;
-        facts.own.read_only = true;
-    };
-    check(primary, &promote(2), &[("it stays closed", closed, why)]);
-    check(
-        primary,
-        &promote(1),
-        &[("the policy is corrected", closed, "Step(Open")],
-    );
+    let why = "Blocked … can wait for only one";
+    check(replica, &promote(2), &[("a replica", on_mariadb, why)]);
+    check(primary, &promote(2), &[("a primary", on_mariadb, why)]);
 }
 
 fn full_disk() -> Option<Precondition> {
@@ -977,6 +1030,16 @@ fn only_a_durable_primary_with_all_its_data_continues_its_run() {
     ));
     assert!(!continues(|facts| facts.own.lineage = lineage(&["1"])));
     assert!(!continues(|facts| facts.own.semi.acknowledges = true));
+}
+
+#[test]
+fn the_tables_of_a_restarted_server_are_compared_again_when_it_attaches() {
+    for (has_restarted, wanted) in [(false, TableCheck::Passed), (true, TableCheck::Pending)] {
+        let mut facts = replica();
+        facts.notes.has_restarted = has_restarted;
+        facts.notes.note_attach(&facts.own);
+        assert_eq!(facts.notes.tables, wanted);
+    }
 }
 
 #[test]

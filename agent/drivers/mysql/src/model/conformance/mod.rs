@@ -12,7 +12,7 @@ use tenure_core::store::{
     Acks, Aspect, FenceKind, Goal, Observation, Observed, PrimaryGoal, Proof, RequestError,
     StoreRequest,
 };
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position};
+use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, ReplicaKind};
 
 use crate::facts::dialect::Dialect;
 use crate::facts::{Facts, TableCheck};
@@ -92,7 +92,8 @@ impl<D: Deployment> Script<D> {
 
     async fn switchover(&mut self) {
         self.pause(Some(PAUSE)).await;
-        self.reach(2, self.replica_goal(), Aspect::Position).await;
+        self.reach(2, self.replica_goal(ReplicaKind::Member), Aspect::Position)
+            .await;
         self.request(
             1,
             "switchover fence",
@@ -116,6 +117,7 @@ impl<D: Deployment> Script<D> {
         self.promote(3).await;
         self.follow(1).await;
         self.write().await;
+        self.copy(2).await;
         self.follow(2).await;
         self.name_members(&[1, 2]).await;
     }
@@ -161,11 +163,11 @@ impl<D: Deployment> Script<D> {
         })
     }
 
-    fn replica_goal(&self) -> Goal {
+    fn replica_goal(&self, kind: ReplicaKind) -> Goal {
         Goal::Replica {
             epoch: self.epoch,
             primary: self.deployment.endpoint(self.primary),
-            kind: tenure_core::ReplicaKind::Member,
+            kind,
         }
     }
 
@@ -189,7 +191,28 @@ impl<D: Deployment> Script<D> {
     }
 
     async fn follow(&mut self, node: u64) {
-        self.reach(node, self.replica_goal(), Aspect::Role).await;
+        self.reach(node, self.replica_goal(ReplicaKind::Member), Aspect::Role)
+            .await;
+    }
+
+    /// Tells a member to follow until it asks for a copy, and then makes it a reader.
+    async fn copy(&mut self, node: u64) {
+        let request = StoreRequest::Reach {
+            goal: self.replica_goal(ReplicaKind::Member),
+            aspect: Aspect::Role,
+        };
+        let need = loop {
+            let outcome = self.deployment.carry_out(node, request.clone()).await;
+            let error = outcome.expect_err("it cannot follow without a copy");
+            match self.deployment.observe(node).await.0.facts.needs_copy {
+                Some(need) => break need,
+                None => self.deployment.wait(error.why().as_str()).await,
+            }
+        };
+        self.transcript
+            .push(format!("n{node} needs a copy: {need:?}"));
+        self.reach(node, self.replica_goal(ReplicaKind::Reader), Aspect::Role)
+            .await;
     }
 
     async fn write(&mut self) {
