@@ -51,7 +51,7 @@ pub struct Checks {
     pub elections: u64,
     /// By service and node: when the node was promoted, within the last [`PROMOTIONS_WINDOW`].
     promotions: BTreeMap<(usize, u64), Vec<Moment>>,
-    /// The services that allow loss, and whose receipts a restore may have erased.
+    /// The services for which a restore may have erased a receipt that admits a loss.
     pub(super) receipts_erased: BTreeSet<usize>,
     /// A clock has jumped. That turns off the three checks that rest on clocks: that leases do not
     /// overlap, that a lease has ended when the leader says so, and a receipt's bound in time.

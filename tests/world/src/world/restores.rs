@@ -30,6 +30,17 @@ impl World {
         });
     }
 
+    /// The restored log never has the receipt of a promotion that the old leader makes.
+    fn note_unseen_loss(&mut self, command: &tenure_core::Command) {
+        if let tenure_core::Command::Promote {
+            service, account, ..
+        } = command
+            && !account.completeness.is_lossless()
+        {
+            self.checks.receipts_erased.insert(self.index(service));
+        }
+    }
+
     /// An operator restores `state`, and two more servers join.
     pub fn restore(&mut self, mut state: State) {
         let restore = Restore {
@@ -44,7 +55,9 @@ impl World {
             .expect("restored");
         // The receipts that admitted a loss are gone.
         for (index, service) in self.services.iter().enumerate() {
-            if !self.is_strict_of(service) {
+            let mut receipts = self.state.receipts(service);
+            let has_lost = receipts.any(|receipt| !receipt.account.completeness.is_lossless());
+            if has_lost || !self.is_strict_of(service) {
                 self.checks.receipts_erased.insert(index);
             }
         }
@@ -163,6 +176,7 @@ impl World {
                     }
                     ControllerOutput::Propose { proposal, command } => {
                         self.note(&format!("the old leader commits {command:?}"));
+                        self.note_unseen_loss(&command);
                         let envelope = Envelope {
                             by: None,
                             request: None,
