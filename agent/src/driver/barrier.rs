@@ -13,15 +13,17 @@ use super::{DriverFuture, Opaque, Session, SettingsError};
 /// The first confirmed barrier binds this value to the data of one process. A restart ends that
 /// bond, and so does a time as another instance's replica.
 pub trait Barrier: Send {
-    /// Sends one barrier, and returns within a bounded time. `Ok` proves two things. `acks` of the
-    /// `instances` have everything that the primary had answered before this call. And they still
-    /// followed it after this call began.
+    /// Sends one barrier, and returns within a bounded time. `Ok` proves two things of as many of
+    /// the `instances` as the primary demands. They have everything that the primary had answered
+    /// before this call. And they still followed it after this call began.
+    ///
+    /// Promise 3: that number must come from the primary, after this call began. A proxy that is
+    /// cut off from the servers would otherwise go on with a lower number than a failover counts on.
     ///
     /// # Errors
     /// [`Unconfirmed`] says whether a retry can help. A retry is always safe.
     fn confirm<'a>(
         &'a mut self,
-        acks: u32,
         instances: &'a [Endpoint],
     ) -> DriverFuture<'a, Result<(), Unconfirmed>>;
 

@@ -70,8 +70,8 @@ enum Next {
 /// What a connection must obey until the routes, the output commit or the stage change.
 #[derive(Clone, Copy)]
 struct Orders {
-    /// Whether the instance has lost its role or its health, or the connection is not as durable as
-    /// the policy says now.
+    /// Whether the instance has lost its role or its health, or the connection lacks the barriers
+    /// that it needs now.
     is_dropped: bool,
     condition: Condition,
     stage: Stage,

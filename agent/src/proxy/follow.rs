@@ -125,9 +125,8 @@ impl Follower {
                     tracing::info!(%service, "the proxy is durable now, so it delays replies until the writes are replicated")
                 }
                 (true, false) => {
-                    tracing::warn!(%service, "the proxy is no longer durable, because the service's policy has \
-                        changed or the service is leaving. It now passes replies on before the writes are replicated, so a failover can lose \
-                        them")
+                    tracing::warn!(%service, "the proxy is no longer durable, because the service is leaving. It now \
+                        passes replies on before the writes are replicated, so a failover can lose them")
                 }
                 (true, true) | (false, false) => {}
             }
@@ -144,8 +143,8 @@ impl Follower {
         if view.is_leaving() {
             return routes.after_leaving();
         }
-        let acks = view.replicas_needed();
-        if !self.may_be_durable || acks == 0 {
+        // Even if no write waits for a replica now: the proxy may not hear when that changes.
+        if !self.may_be_durable || view.is_stateless() {
             return routes;
         }
         let driver = match view.barrier() {
@@ -173,7 +172,6 @@ impl Follower {
             is_early: false,
             durability: Some(Durability {
                 driver,
-                acks,
                 instances: view
                     .members()
                     .map(|instance| instance.endpoint.clone())
@@ -236,8 +234,8 @@ mod tests {
         [0, 1].map(|at| Follower::new(&config, &config.proxies[at], watch::Sender::default()))
     }
 
-    /// The routes of a service whose primary is on node 1. Node 2 is in sync, and node 3 was
-    /// dropped.
+    /// The routes of a service whose primary is on node 1, and whose writes wait for no replica
+    /// yet. Node 2 is in sync, and node 3 was dropped.
     fn routes(follower: &Follower, barrier: &BarrierKind) -> Routes {
         let (service, first) = (&follower.service, Revision(1));
         let instance = |node| {
@@ -268,7 +266,6 @@ mod tests {
                 }),
                 epoch: Epoch(1),
                 in_sync: [NodeId(1), NodeId(2)].into(),
-                acks: 1,
                 ..Assignment::vacant(service.clone(), first)
             })),
         ];

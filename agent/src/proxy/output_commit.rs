@@ -170,7 +170,7 @@ impl Drop for OutputCommit {
 }
 
 impl OutputCommit {
-    /// `routes` says how many replicas must confirm each barrier. `give_up_after` is the time until
+    /// `routes` says which replicas can confirm a barrier. `give_up_after` is the time until
     /// [`BarrierState::GivenUp`].
     pub(super) fn new(
         barrier: impl Fn() -> Box<dyn Barrier>,
@@ -346,7 +346,7 @@ async fn send_barriers(
             shared.state.lock().sent += 1;
             let needed = routes.borrow().durability.clone();
             let result = match needed {
-                Some(needed) => barrier.confirm(needed.acks, &needed.instances).await,
+                Some(needed) => barrier.confirm(&needed.instances).await,
                 None => Err(Unconfirmed::Ended),
             };
             refused_since = matches!(result, Err(Unconfirmed::Refused(_)))

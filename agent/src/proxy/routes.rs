@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tenure_core::{
     Assignment, BarrierKind, Endpoint, Epoch, Era, Instance, InstanceRole, Key, Lifecycle,
-    NodeName, NodeRecord, PinKind, Record, Scope, ServiceName,
+    NodeName, NodeRecord, PinKind, Policy, Record, Scope, ServiceName,
 };
 
 /// Where a proxy's connections go.
@@ -34,8 +34,6 @@ pub(super) struct Routes {
 pub(super) struct Durability {
     /// The driver that makes the barriers.
     pub(super) driver: String,
-    /// How many replicas must confirm each.
-    pub(super) acks: u32,
     /// The replicas that count. No failover can promote any other.
     pub(super) instances: Vec<Endpoint>,
 }
@@ -59,8 +57,8 @@ impl Routes {
         }
     }
 
-    /// Whether an open connection must end. So must one that is less durable than the policy says
-    /// now.
+    /// Whether an open connection must end. So must one that was opened before the proxy knew of a
+    /// barrier.
     pub(super) fn drops(&self, target: &Endpoint, is_durable: bool) -> bool {
         !self.kept.contains(target) || (self.durability.is_some() && !is_durable)
     }
@@ -101,6 +99,12 @@ impl View<'_> {
     pub(super) fn has_primary(&self) -> bool {
         self.assignment()
             .is_some_and(|assignment| assignment.primary.is_some())
+    }
+
+    pub(super) fn is_stateless(&self) -> bool {
+        let service = self.records.get(&Key::Service(self.service.clone()));
+        matches!(service, Some(Record::Service(service))
+            if matches!(service.policy, Policy::Primary(policy) if policy.stateless))
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -161,7 +165,7 @@ impl View<'_> {
     }
 
     /// How many replicas must follow before the primary takes writes.
-    pub(super) fn replicas_needed(&self) -> u32 {
+    fn replicas_needed(&self) -> u32 {
         self.assignment().map_or(0, |assignment| assignment.acks)
     }
 

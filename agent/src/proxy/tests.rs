@@ -34,11 +34,7 @@ type Confirm = oneshot::Sender<Result<(), Unconfirmed>>;
 struct ByHand(mpsc::UnboundedSender<Confirm>);
 
 impl Barrier for ByHand {
-    fn confirm<'a>(
-        &'a mut self,
-        _: u32,
-        _: &'a [Endpoint],
-    ) -> DriverFuture<'a, Result<(), Unconfirmed>> {
+    fn confirm<'a>(&'a mut self, _: &'a [Endpoint]) -> DriverFuture<'a, Result<(), Unconfirmed>> {
         let (confirm, answer) = oneshot::channel();
         self.0.send(confirm).unwrap();
         Box::pin(async { answer.await.unwrap_or(Err(Unconfirmed::Ended)) })
@@ -86,13 +82,9 @@ impl Rig {
     }
 
     fn make_durable(&self) {
-        let (driver, acks, instances) = ("by-hand".to_owned(), 1, Vec::new());
+        let (driver, instances) = ("by-hand".to_owned(), Vec::new());
         self.routes.send_modify(|current| {
-            current.durability = Some(routes::Durability {
-                driver,
-                acks,
-                instances,
-            })
+            current.durability = Some(routes::Durability { driver, instances })
         });
     }
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use tenure_core::{Millis, ServiceName};
 
-use crate::facts::{CLOSED, FENCED, KEY_PREFIX, NOWHERE};
+use crate::facts::{CLOSED, FENCED, KEY_PREFIX, NOWHERE, acks};
 
 /// The name and the arguments of one command. They may contain a password.
 pub(crate) type Words = Vec<String>;
@@ -364,6 +364,11 @@ pub(crate) fn require_replicas(count: &str, max_lag_s: u64) -> Change {
         .and(set_parameter("min-replicas-to-write", count))
 }
 
+/// Tells the durable proxies for how many replicas a reply must wait. Needs `+config|set`.
+pub(crate) fn show_acks(count: u32) -> Change {
+    set_parameter(acks::PARAMETER, &acks::shown(count))
+}
+
 /// Makes the instance refuse every write, as a replica and as a primary. Needs `+config|set`.
 pub(crate) fn refuse_writes(max_lag_s: u64) -> Change {
     set_parameter("replica-read-only", "yes").and(require_replicas(FENCED, max_lag_s))
@@ -385,6 +390,14 @@ pub(crate) fn close_replication_login() -> Change {
 /// Makes the instance a primary. That alone does not lift the fence. Needs `+replicaof`.
 pub(crate) fn become_primary() -> Change {
     Change::of(&["REPLICAOF", "NO", "ONE"])
+}
+
+/// The first test write of an epoch, during the pause of a promotion. Redis takes up the paused
+/// writers only after the whole batch, so they go on waiting. Needs `+set`.
+pub(crate) fn record_epoch(service: &ServiceName, value: &str) -> Change {
+    unpause()
+        .and(Change::of(&["SET", &probe_key(service), value]))
+        .and(pause(ENDLESS))
 }
 
 /// Points the instance at a primary, whose data may replace its own. Needs `+replicaof`.

@@ -28,16 +28,16 @@
 //!   the login only until its link is up. So replicas attach to a restarted primary only after the
 //!   agents at both ends have checked it (`facts/account.rs`, `plan/rejoin.rs`).
 //! * **Acknowledgements.** Barriers and test writes count a replica by its account alone
-//!   (`read/acknowledgers.rs`).
+//!   (`read/acknowledgers.rs`). The primary shows the proxies how many they need (`facts/acks.rs`).
 //! * **Configuration file.** The driver keeps the fence in a file that Redis's configuration
 //!   includes, unless `on_restart = "leave"`. An instance that is started without its agent then
 //!   takes no writes.
 //! * **Restart.** Each Redis process has a random run id. A new run id means that the instance was
 //!   restarted and may have lost acknowledged writes. The driver fences it before it reports
 //!   anything about it. The driver promotes or measures an instance only if its run id is the one
-//!   that was seen last. `facts/checkpoint.rs` says when a restart is proven to have lost nothing.
-//! * **Loss.** A replica also counts as restarted if its position goes back or leaves its history
-//!   (`facts/received.rs`).
+//!   that was seen last. `facts/synced.rs` says when the data keep their identity.
+//! * **Loss.** An instance also counts as restarted when a full resync begins, and if its position
+//!   goes back or leaves its history (`facts/received.rs`).
 
 mod commands;
 mod connection;
@@ -78,7 +78,6 @@ use facts::received::Received;
 use facts::tail::{DataMatch, DataPair, SaveOutcome};
 use facts::{Facts, FormerPrimary, Found, Pause};
 use plan::Step;
-use read::checkpoints::Checkpoints;
 use read::checks::Checks;
 use read::config_file::FileWatch;
 use read::old_clients::OldClients;
@@ -126,7 +125,11 @@ struct Redis {
     save_avoided_since: Option<Instant>,
     resync: Resync,
     stream: StreamWatch,
-    checkpoints: Checkpoints,
+    /// The run whose data the present process has loaded, if that run synced each write.
+    continued: Option<u64>,
+    /// Whether the latest reading calls for the test write in the next. None if the agent has not
+    /// read this process, or has been locked out of it since.
+    needs_test_write: Option<bool>,
     config_file: FileWatch,
     /// At a former primary: the state for ending the clients' connections. None elsewhere.
     old_clients: Option<OldClients>,
@@ -192,7 +195,8 @@ impl Redis {
             save_avoided_since: None,
             resync: Resync::default(),
             stream: StreamWatch::default(),
-            checkpoints: Checkpoints::default(),
+            continued: None,
+            needs_test_write: None,
             config_file: FileWatch::default(),
             old_clients: None,
             deposing: LongStep::new(Duration::from_millis(250), Duration::from_secs(2)),

@@ -1,11 +1,13 @@
 //! A barrier is confirmed only by replicas, at a primary that serves, and that has kept its data.
 
 use tenure_agent::driver::Unconfirmed;
+use tenure_client::store::Observation;
+use tenure_core::Writes;
 
 use super::server::Server;
 use super::setup::{
-    FENCE, Group, ORDERLY, PLAIN, endpoint, following, lead, pausing, position, resuming,
-    see_linked,
+    FENCE, Group, ORDERLY, PLAIN, endpoint, following, pausing, permission, position, resuming,
+    see, see_linked, strict_promotion,
 };
 
 #[tokio::test]
@@ -14,18 +16,18 @@ async fn only_a_primary_with_the_data_of_the_first_barrier_confirms_more() {
     let Group {
         mut servers,
         mut drivers,
-    } = Group::start(2, PLAIN).await;
+    } = Group::protected_pair().await;
     let make = tenure_redis::KIND.barriers.unwrap();
     let barriers = make(toml::Table::new()).unwrap();
     let [mut first, mut at_replica] = [0, 1].map(|at| barriers(&endpoint(&servers[at])));
     let all = &Vec::from_iter(servers.iter().map(endpoint));
     let refused = |why: &str| Err(Unconfirmed::Refused(why.to_owned()));
-    assert_eq!(first.confirm(1, all).await, Ok(()));
+    assert_eq!(first.confirm(all).await, Ok(()));
     assert_eq!(
-        at_replica.confirm(1, all).await,
+        at_replica.confirm(all).await,
         refused("the instance is a replica")
     );
-    let no_instance = first.confirm(1, &all[..1]).await;
+    let no_instance = first.confirm(&all[..1]).await;
     assert!(
         matches!(&no_instance, Err(Unconfirmed::Lagging(why)) if why.starts_with("only 0 of 1 required replica acknowledged the write")),
         "{no_instance:?}"
@@ -34,7 +36,7 @@ async fn only_a_primary_with_the_data_of_the_first_barrier_confirms_more() {
     // The replica has acknowledged all writes before. That must not count.
     servers[1].freeze();
     assert_eq!(
-        first.confirm(1, all).await,
+        first.confirm(all).await,
         Err(Unconfirmed::Lagging(
             "only 0 of 1 required replica acknowledged the write".to_owned()
         ))
@@ -44,26 +46,29 @@ async fn only_a_primary_with_the_data_of_the_first_barrier_confirms_more() {
     // The replica stays attached, as one without an agent would.
     position(drivers[0].carry_out(ORDERLY, None).await);
     assert!(servers[0].client().ask(&["CLIENT", "UNPAUSE"]).is("OK"));
-    assert_eq!(
-        first.confirm(1, all).await,
-        refused("the instance is fenced")
-    );
+    assert_eq!(first.confirm(all).await, refused("the instance is fenced"));
 
     position(drivers[0].carry_out(FENCE, None).await);
-    lead(&mut drivers[0], 2, &servers).await;
+    for request in [strict_promotion(2, 1), permission(&servers)] {
+        drivers[0].carry_out(request, None).await.unwrap();
+    }
     drivers[1]
         .carry_out(following(2, &servers[0]), None)
         .await
         .unwrap();
     see_linked(&mut drivers[1]).await;
+    see(&mut drivers[0], "writes", |seen| {
+        seen.writes == Writes::Confirmed
+    })
+    .await;
     let changed = Unconfirmed::Lagging("the primary's replicas have changed".to_owned());
-    assert_eq!(first.confirm(1, all).await, Err(changed));
-    assert_eq!(first.confirm(1, all).await, Ok(()));
+    assert_eq!(first.confirm(all).await, Err(changed));
+    assert_eq!(first.confirm(all).await, Ok(()));
 
     servers[0].kill();
     servers[0].launch();
-    assert!(first.confirm(1, all).await.is_err(), "its connection broke");
-    assert_eq!(first.confirm(1, all).await, Err(Unconfirmed::Ended));
+    assert!(first.confirm(all).await.is_err(), "its connection broke");
+    assert_eq!(first.confirm(all).await, Err(Unconfirmed::Ended));
 }
 
 #[tokio::test]
@@ -72,7 +77,7 @@ async fn the_rights_in_the_documentation_are_enough_for_a_proxy() {
     let Group {
         servers,
         mut drivers,
-    } = Group::start(2, PLAIN).await;
+    } = Group::protected_pair().await;
     let page = include_str!("../../../../docs/guides/proxy.md");
     let line = page
         .lines()
@@ -86,7 +91,7 @@ async fn the_rights_in_the_documentation_are_enough_for_a_proxy() {
     let barriers = tenure_redis::KIND.barriers.unwrap()(login).unwrap();
     let all = Vec::from_iter(servers.iter().map(endpoint));
     let mut barrier = barriers(&all[0]);
-    assert_eq!(barrier.confirm(1, &all).await, Ok(()));
+    assert_eq!(barrier.confirm(&all).await, Ok(()));
     // The proxy hears only the announcements after its subscription.
     let pauses = async {
         for _ in 0..10_000 {
@@ -108,7 +113,7 @@ async fn an_outsider_that_shows_the_address_of_a_member_confirms_nothing() {
     let Group {
         servers,
         drivers: _drivers,
-    } = Group::start(2, PLAIN).await;
+    } = Group::protected_pair().await;
     let all = Vec::from_iter(servers.iter().map(endpoint));
     let (primary, member) = (servers[0].endpoint(), servers[1].endpoint());
     let (host, port) = primary.split_once(':').unwrap();
@@ -128,12 +133,52 @@ async fn an_outsider_that_shows_the_address_of_a_member_confirms_nothing() {
     // not.
     servers[1].freeze();
     for _ in 0..2 {
-        let confirmed = barrier.confirm(1, &all).await;
+        let confirmed = barrier.confirm(&all).await;
         assert!(
             matches!(confirmed, Err(Unconfirmed::Lagging(_))),
             "{confirmed:?}"
         );
     }
     servers[1].thaw();
-    assert_eq!(barrier.confirm(1, &all).await, Ok(()));
+    assert_eq!(barrier.confirm(&all).await, Ok(()));
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_barrier_waits_for_as_many_replicas_as_the_primary_demands_now() {
+    let mut group = Group::start(2, PLAIN).await;
+    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let all = Vec::from_iter(group.servers.iter().map(endpoint));
+    let mut barrier = barriers(&all[0]);
+    group.servers[1].freeze();
+    // The second barrier of each round is a quick one, if the first was confirmed.
+    for acks in [0, 1, 0] {
+        group.demand(1, acks).await;
+        let lowered = ["CONFIG", "SET", "min-replicas-to-write", "0"];
+        assert!(group.servers[0].client().ask(&lowered).is("OK"));
+        for _ in 0..2 {
+            let confirmed = barrier.confirm(&all).await;
+            assert_eq!(confirmed.is_ok(), acks == 0, "{acks}: {confirmed:?}");
+        }
+    }
+}
+
+/// Redis takes a new replication id for its first replica.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn the_first_replica_of_a_primary_ends_no_barrier() {
+    let mut group = Group::start(1, PLAIN).await;
+    group.servers.push(Server::start());
+    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let all = Vec::from_iter(group.servers.iter().map(endpoint));
+    let mut barrier = barriers(&all[0]);
+    assert_eq!(barrier.confirm(&all).await, Ok(()));
+    group.demand(1, 1).await;
+    let mut replica = super::setup::driver(&group.servers[1], PLAIN);
+    let follow = following(1, &group.servers[0]);
+    replica.carry_out(follow, None).await.unwrap();
+    let is_confirmed = |seen: &Observation| seen.writes == Writes::Confirmed;
+    see(&mut group.drivers[0], "writes", is_confirmed).await;
+    see_linked(&mut replica).await;
+    assert_eq!(barrier.confirm(&all).await, Ok(()));
 }

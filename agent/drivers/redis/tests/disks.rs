@@ -10,10 +10,9 @@ use tenure_client::store::{Reconciler, StoreError};
 use super::client::Reply;
 use super::rejoins::{quiet, saved};
 use super::server::Server;
-use super::setup::{BOUND, FENCE, Group, following, lead, see};
+use super::setup::{BOUND, Group, following, lead, resuming, see, strict_promotion};
 
 const PROBE_KEY: &str = "tenure:probe:redis-server";
-const BASE_FILE: &str = "appendonlydir/appendonly.aof.1.base.rdb";
 
 fn appending(appendfsync: &str) -> Server {
     Server::with_small_disk(&[
@@ -76,7 +75,7 @@ async fn follow(driver: &mut Reconciler, epoch: u64, primary: &Server) {
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn an_exit_with_status_0_proves_nothing_about_the_append_only_file() {
+async fn a_redis_that_syncs_each_second_can_lose_writes_in_an_orderly_restart() {
     let mut group = group_of(appending("everysec"), Server::start()).await;
     group.servers[0].limit_files(appended_bytes(&group.servers[0]));
     group.write("last", "1");
@@ -85,34 +84,6 @@ async fn an_exit_with_status_0_proves_nothing_about_the_append_only_file() {
     let is_proven = is_proven_after_start(&mut group).await;
     assert!(!has_key(&group.servers[0], "last"));
     assert!(!is_proven);
-}
-
-/// Redis counts its first base file only after a restart. That must neither hide the loss of as
-/// many bytes, nor spoil the proof.
-#[tokio::test]
-#[ignore = "needs redis-server"]
-async fn a_final_reading_proves_a_restart_only_if_the_file_has_every_write() {
-    for is_full in [true, false] {
-        let mut group = group_of(appending("everysec"), Server::start()).await;
-        let primary = &group.servers[0];
-        if is_full {
-            primary.limit_files(appended_bytes(primary));
-        }
-        let base = fs::read(primary.path().join(BASE_FILE)).unwrap();
-        let framing = "*3\r\n$3\r\nSET\r\n$4\r\nlast\r\n$00\r\n\r\n";
-        group.write("last", &"x".repeat(base.len() - framing.len()));
-        group.drivers[0].carry_out(FENCE, None).await.unwrap();
-        let is_tried = |_: &_| {
-            let mut client = group.servers[0].client();
-            client.info("aof_buffer_length") == "0" || client.info("aof_last_write_status") == "err"
-        };
-        see(&mut group.drivers[0], "the write of the file", is_tried).await;
-        group.drivers[0].observe().await;
-        group.servers[0].kill();
-        let is_proven = is_proven_after_start(&mut group).await;
-        assert_eq!(has_key(&group.servers[0], "last"), !is_full);
-        assert_eq!(is_proven, !is_full);
-    }
 }
 
 #[tokio::test]
@@ -132,20 +103,40 @@ async fn a_redis_that_syncs_each_write_passes_on_none_that_its_file_lacks() {
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn a_redis_that_cannot_save_its_snapshot_exits_only_by_force_and_without_a_proof() {
-    let primary = Server::with_small_disk(&["--save", "3600 1"]);
-    let mut group = group_of(primary, Server::start()).await;
-    let mut client = group.servers[0].client();
-    assert!(client.ask(&["SAVE"]).is("OK"));
-    group.drivers[0].observe().await;
-    group.servers[0].limit_files(1);
-    group.write("last", "1");
-    assert!(client.ask(&["SHUTDOWN"]).error().starts_with("ERR"));
-    // Redis 7.0 crashes at the next command on the connection of a failed shutdown.
-    group.servers[0].client().send(&["SHUTDOWN", "FORCE"]);
-    assert_eq!(group.servers[0].exit_code(), Some(0));
+async fn a_primary_that_returns_with_an_older_file_continues_no_run() {
+    let mut group = group_of(appending("always"), Server::start()).await;
+    group.servers[0].kill();
+    fs::write(appended_file(&group.servers[0]), "").unwrap();
     assert!(!is_proven_after_start(&mut group).await);
-    assert!(!has_key(&group.servers[0], "last"));
+}
+
+/// The rewrite after the replica's full resync does not end during this test.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_replica_acknowledges_writes_that_its_file_lacks_and_so_never_continues_a_run() {
+    let (primary, replica) = (Server::start(), appending("always"));
+    assert!(primary.client().ask(&["SET", "first", "1"]).is("OK"));
+    let slow = ["CONFIG", "SET", "rdb-key-save-delay", "10000000"];
+    assert!(replica.client().ask(&slow).is("OK"));
+    let mut group = group_of(primary, replica).await;
+    group.write("acknowledged", "1");
+    group.servers[1].kill_with_children();
+    group.servers[1].launch();
+    assert!(!has_key(&group.servers[1], "acknowledged"));
+    assert_eq!(group.drivers[1].observe().await.continues, None);
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn an_append_only_file_has_its_epoch_before_the_first_write_of_a_client() {
+    let mut group = group_of(Server::start(), appending("everysec")).await;
+    let promotion = strict_promotion(2, 1);
+    group.drivers[1].carry_out(promotion, None).await.unwrap();
+    let mut client = group.servers[1].client();
+    assert!(client.ask(&["GET", PROBE_KEY]).text().starts_with("2:"));
+    client.send(&["SET", "early", "1"]);
+    group.drivers[1].carry_out(resuming(), None).await.unwrap();
+    assert!(client.answer().error().starts_with("NOREPLICAS"));
 }
 
 /// The disk has lost a write that it had synced, so the primary's proof is wrong.

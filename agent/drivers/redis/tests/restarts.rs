@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use tenure_client::store::{Observation, Proof, Reconciler};
-use tenure_core::{Health, Writes};
+use tenure_core::{Health, Position, Writes};
 
 use super::server::Server;
 use super::setup::{
-    BOUND, FENCE, Group, IDLE, PLAIN, driver, endpoint, following, permission, promote, see,
-    see_linked, sees, strict_promotion,
+    BOUND, Group, IDLE, PLAIN, driver, endpoint, following, permission, position, promote, see,
+    see_linked, sees,
 };
 
 /// A short timeout for links, because the links in these tests never come up.
@@ -266,57 +266,104 @@ async fn the_configuration_gets_one_line_once_and_its_loss_is_reported() {
     would_start(&mut own, "fenced").await;
 }
 
-/// Shuts Redis down and starts it again. Returns the run that the new process is proven to
-/// continue.
-async fn restart(server: &mut Server, driver: &mut Reconciler, shutdown: &[&str]) -> Option<u64> {
-    let mut client = server.client();
-    client.send(shutdown);
-    assert!(server.ends_within(BOUND));
-    driver.observe().await;
-    server.launch();
-    driver.observe().await.continues
-}
-
-/// A primary that has restarted from its snapshot, was promoted again, and has taken no write
-/// since.
-async fn promoted_again() -> (Server, Reconciler) {
-    let primary = Server::with(&["--save", "3600 1", "--replicaof", "127.0.0.1", "1"]);
-    let mut group = Group::of(vec![primary, Server::start()], PLAIN).await;
-    see(&mut group.drivers[0], "a test write", |observation| {
-        observation.writes == Writes::Confirmed
-    })
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_full_resync_changes_the_run_before_it_begins_and_a_partial_one_does_not() {
+    let mut group = Group::start(
+        2,
+        &PLAIN.replace("link_within = '10s'", "link_within = '1s'"),
+    )
     .await;
-    let (mut server, mut driver) = (group.servers.remove(0), group.drivers.remove(0));
-    driver.carry_out(FENCE, None).await.unwrap();
-    driver.observe().await;
-    drop(group);
+    let before = group.drivers[1].observe().await.run;
+    let mut primary = group.servers[0].client();
+    for setting in [
+        ["repl-backlog-size", "16384"],
+        ["repl-diskless-sync-delay", "600"],
+    ] {
+        assert!(
+            primary
+                .ask(&["CONFIG", "SET", setting[0], setting[1]])
+                .is("OK")
+        );
+    }
+    for (bytes, is_full) in [(1, false), (1 << 20, true)] {
+        group.drivers[1].carry_out(IDLE, None).await.unwrap();
+        for _ in 0..4 {
+            assert!(primary.ask(&["SET", "a", &"x".repeat(bytes)]).is("OK"));
+        }
+        let follow = following(1, &group.servers[0]);
+        group.drivers[1].carry_out(follow, None).await.unwrap();
+        assert_eq!(group.drivers[1].observe().await.run != before, is_full);
+    }
+    let copying = group.drivers[1].observe().await.run;
     assert!(
-        restart(&mut server, &mut driver, &["SHUTDOWN"])
-            .await
-            .is_some()
+        primary
+            .ask(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"])
+            .is("OK")
     );
-    driver
-        .carry_out(strict_promotion(2, 1), None)
-        .await
-        .unwrap();
-    (server, driver)
+    assert_eq!(see_linked(&mut group.drivers[1]).await.run, copying);
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn an_orderly_restart_between_a_promotion_and_its_first_write_is_proven() {
-    for observations in 0..2 {
-        for (shutdown, is_proven) in [("SAVE", true), ("NOSAVE", false)] {
-            let (mut server, mut driver) = promoted_again().await;
-            for _ in 0..observations {
-                driver.observe().await;
+async fn a_restarted_primary_answers_a_survey_with_its_data_and_takes_no_writes() {
+    for persistence in [
+        ["--save", "3600 1"],
+        ["--appendonly", "yes"],
+        ["--save", ""],
+    ] {
+        let primary = Server::with(&[["--save", ""], persistence].concat());
+        let mut group = Group::of(vec![primary, Server::start()], PLAIN).await;
+        let (server, agent) = (&mut group.servers[0], &mut group.drivers[0]);
+        let before = see(agent, "a test write", |seen| {
+            seen.writes == Writes::Confirmed
+        })
+        .await;
+        server.client().send(&["SHUTDOWN"]);
+        assert!(server.ends_within(BOUND));
+        server.launch();
+        let seen = agent.observe().await;
+        let answer = position(agent.carry_out(IDLE, None).await);
+        assert!(seen.run != before.run && seen.continues.is_none());
+        assert!(seen.health.serves(), "{seen:?}");
+        assert!(
+            server
+                .client()
+                .ask(&["SET", "a", "1"])
+                .error()
+                .starts_with("READONLY")
+        );
+        assert_eq!(seen.facts.is_volatile, persistence[1].is_empty());
+        assert_eq!(seen.facts.test_write.is_none(), seen.facts.is_volatile);
+        match persistence[1] {
+            "" => assert_eq!(answer, Position::Empty),
+            "yes" => {
+                assert!(answer.history().is_some(), "{answer:?}");
+                assert_eq!(answer.shared_with(&before.position), None);
             }
-            let continues = restart(&mut server, &mut driver, &["SHUTDOWN", shutdown]).await;
-            assert_eq!(
-                continues.is_some(),
-                is_proven,
-                "{shutdown} after {observations} observations"
+            _ => assert!(answer.covers(&before.position), "{answer:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn an_unmanaged_instance_says_how_many_replicas_it_demands() {
+    let server = Server::start();
+    let mut agent = driver(&server, PLAIN);
+    for (count, max_lag, waits_for) in [("2", "10", 2), ("2", "0", 0), ("2147483647", "10", 0)] {
+        for setting in [
+            ["min-replicas-to-write", count],
+            ["min-replicas-max-lag", max_lag],
+        ] {
+            assert!(
+                server
+                    .client()
+                    .ask(&["CONFIG", "SET", setting[0], setting[1]])
+                    .is("OK")
             );
         }
+        let unmanaged = agent.observe().await.facts.unmanaged.unwrap();
+        assert_eq!(unmanaged.waits_for, waits_for, "{count} {max_lag}");
     }
 }

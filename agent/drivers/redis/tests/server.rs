@@ -256,6 +256,16 @@ impl Server {
         }
     }
 
+    /// Kills the server's process, and the children that save its data.
+    pub fn kill_with_children(&mut self) {
+        let own = self.pid().as_raw_nonzero();
+        let children = std::fs::read_to_string(format!("/proc/{own}/task/{own}/children")).unwrap();
+        self.kill();
+        for child in children.split_whitespace() {
+            kill_process(Pid::from_raw(child.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
+        }
+    }
+
     /// Waits up to `bound` for the process to exit, and returns whether it did.
     pub fn ends_within(&mut self, bound: Duration) -> bool {
         let until = Instant::now() + bound;

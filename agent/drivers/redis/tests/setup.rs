@@ -220,6 +220,20 @@ impl Group {
         group
     }
 
+    /// A primary and one replica, which each write needs.
+    pub async fn protected_pair() -> Self {
+        let mut group = Self::start(2, PLAIN).await;
+        group.demand(1, 1).await;
+        group
+    }
+
+    /// Sets how many replicas a write needs in this epoch.
+    pub async fn demand(&mut self, epoch: u64, acks: u32) {
+        for request in [strict_promotion(epoch, acks), permission(&self.servers)] {
+            self.drivers[0].carry_out(request, None).await.unwrap();
+        }
+    }
+
     /// Writes, and waits until all replicas have it.
     pub fn write(&self, key: &str, value: &str) {
         let mut client = self.servers[0].client();

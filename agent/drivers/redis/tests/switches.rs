@@ -276,14 +276,15 @@ async fn an_orderly_fence_confirms_a_paused_barrier_and_refuses_no_paused_writer
     let Group {
         servers,
         mut drivers,
-    } = Group::start(2, PLAIN).await;
+    } = Group::protected_pair().await;
     let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
-    let mut barrier = barriers(&endpoint(&servers[0]));
+    let all = Vec::from_iter(servers.iter().map(endpoint));
+    let mut barrier = barriers(&all[0]);
+    assert_eq!(barrier.confirm(&all).await, Ok(()));
     position(drivers[0].carry_out(pausing(LONG), None).await);
     let mut writer = servers[0].client();
     writer.send(&["INCR", "a"]);
-    let all = Vec::from_iter(servers.iter().map(endpoint));
-    let confirmed = tokio::spawn(async move { barrier.confirm(1, &all).await });
+    let confirmed = tokio::spawn(async move { barrier.confirm(&all).await });
     let are_paused = |_: &_| {
         let list = servers[0].client().ask(&["CLIENT", "LIST"]);
         list.text().contains("cmd=publish") && list.text().contains("cmd=incr")

@@ -12,7 +12,6 @@ use std::time::Duration;
 use procfs::process::{FDTarget, Process, Stat, all_processes};
 use procfs::sys::kernel::random::boot_id;
 use procfs::{Current as _, CurrentSI as _, KernelStats, Uptime, ticks_per_second};
-use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
@@ -61,29 +60,6 @@ impl LocalProcess {
         }
     }
 
-    /// Whether the process is known to have exited with status 0. Linux tells that from 6.15 on,
-    /// once the parent has collected the process.
-    #[must_use]
-    pub fn has_exited_cleanly(&self) -> bool {
-        /// `PIDFD_GET_INFO` and `PIDFD_INFO_EXIT` of `linux/pidfd.h`.
-        const GET_INFO: Opcode = opcode::read_write::<PidfdInfo>(0xFF, 11);
-        const INFO_EXIT: u64 = 1 << 3;
-        let mut info = PidfdInfo {
-            mask: INFO_EXIT,
-            ..PidfdInfo::default()
-        };
-        #[expect(unsafe_code, reason = "rustix has no function for this request yet")]
-        // SAFETY: The opcode carries the size of `PidfdInfo`, and the kernel writes no more than
-        // that. Any bits are valid there.
-        let asked = unsafe {
-            ioctl(
-                self.handle.get_ref(),
-                Updater::<GET_INFO, _>::new(&mut info),
-            )
-        };
-        asked.is_ok() && info.mask & INFO_EXIT != 0 && info.wait_status == 0
-    }
-
     /// Kills the process, and waits until it has exited.
     pub async fn kill(&self, within: Duration) -> Result<(), KillError> {
         let id = self.id;
@@ -93,16 +69,6 @@ impl LocalProcess {
             .await
             .map_err(|_| KillError::StillRuns { id })
     }
-}
-
-/// The first version of Linux's `struct pidfd_info`.
-#[derive(Default)]
-#[repr(C)]
-struct PidfdInfo {
-    mask: u64,
-    _cgroup: u64,
-    _ids: [u32; 11],
-    wait_status: i32,
 }
 
 /// Why a process still runs after [`LocalProcess::kill`].

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use tenure_core::{Ancestor, HistoryId, Position};
 
 use super::NOWHERE;
@@ -45,9 +44,6 @@ pub(crate) struct Process {
     pub(crate) uptime_s: u64,
     /// The configuration file that Redis was started with; empty if there was none.
     pub(crate) file: String,
-    /// Whether Redis is about to exit. It takes no more writes, and waits until its replicas have
-    /// them all.
-    pub(crate) is_shutting_down: bool,
 }
 
 impl Process {
@@ -65,7 +61,6 @@ impl Process {
             is_valkey: fields.text("valkey_version").is_some(),
             run: owned("run_id"),
             file: owned("config_file"),
-            is_shutting_down: fields.text("shutdown_in_milliseconds").is_some(),
             id: fields.text("process_id").and_then(|id| id.parse().ok()),
             uptime_s: fields.number("uptime_in_seconds").unwrap_or(0),
         }
@@ -80,39 +75,10 @@ pub(crate) struct Persistence {
     pub(crate) failing: bool,
     /// The latest save of all data failed.
     pub(crate) has_save_failed: bool,
-    /// Whether the latest snapshot, or one that is being written, may have the present data.
-    pub(crate) may_be_saved: bool,
-    /// How many snapshots the process has begun to save. Redis 6 does not tell.
-    pub(crate) saves: Option<u64>,
-    /// None with `appendonly no`.
-    pub(crate) append_only: Option<AppendOnlyFile>,
-}
-
-/// The state of the append-only file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AppendOnlyFile {
-    /// Its size once Redis has written what it holds back.
-    pub(crate) bytes: u64,
-    /// The part of `bytes` that Redis counts as the base file.
-    pub(crate) base_bytes: u64,
-    /// Whether no rewrite is running or due.
-    pub(crate) is_settled: bool,
-}
-
-impl AppendOnlyFile {
-    /// Whether a later process has loaded a file of this size.
-    pub(crate) fn has_size_of(self, loaded: Self) -> bool {
-        // The process that creates the first base file does not count it, but the next one does.
-        // That would hide the loss of as many bytes.
-        let uncounted = if self.base_bytes == 0 {
-            loaded.base_bytes
-        } else {
-            0
-        };
-        self.is_settled
-            && loaded.is_settled
-            && self.bytes.checked_add(uncounted) == Some(loaded.bytes)
-    }
+    /// Whether Redis keeps an append-only file.
+    pub(crate) is_appending: bool,
+    /// Whether a rewrite of that file is running or due.
+    pub(crate) is_rewriting: bool,
 }
 
 impl Persistence {
@@ -123,17 +89,9 @@ impl Persistence {
             failing: fields.is("rdb_last_bgsave_status", "err")
                 || fields.is("aof_last_write_status", "err"),
             has_save_failed: fields.is("rdb_last_bgsave_status", "err"),
-            may_be_saved: fields.is("rdb_changes_since_last_save", "0")
-                || fields.is("rdb_bgsave_in_progress", "1"),
-            saves: fields.number("rdb_saves"),
-            append_only: fields
-                .number("aof_current_size")
-                .map(|written| AppendOnlyFile {
-                    bytes: written.saturating_add(fields.number("aof_buffer_length").unwrap_or(0)),
-                    base_bytes: fields.number("aof_base_size").unwrap_or(0),
-                    is_settled: fields.is("aof_rewrite_in_progress", "0")
-                        && fields.is("aof_rewrite_scheduled", "0"),
-                }),
+            is_appending: fields.is("aof_enabled", "1"),
+            is_rewriting: fields.is("aof_rewrite_in_progress", "1")
+                || fields.is("aof_rewrite_scheduled", "1"),
         }
     }
 }

@@ -2,13 +2,14 @@
 //! these values, and `plan` sees nothing else. Nothing here reads a clock or a socket.
 
 pub(crate) mod account;
-pub(crate) mod checkpoint;
+pub(crate) mod acks;
 pub(crate) mod history;
 pub(crate) mod info;
 pub(crate) mod members;
 pub(crate) mod notes;
 pub(crate) mod received;
 pub(crate) mod status;
+pub(crate) mod synced;
 pub(crate) mod tail;
 
 use std::time::Duration;
@@ -21,7 +22,6 @@ use tenure_core::store::{Observation, Observed};
 use tenure_core::{Endpoint, Epoch, Position};
 
 use account::PREFIX;
-use checkpoint::Checkpoint;
 use info::{HistoryPosition, Replication};
 use members::{Admission, Attachments, Members};
 use notes::{Followed, Fork, Notes, Role};
@@ -250,12 +250,6 @@ impl Facts {
         }
     }
 
-    /// The checkpoint of an earlier process, if the instance has loaded all data of that process
-    /// and still has them.
-    pub(crate) fn continues(&self) -> Option<&Checkpoint> {
-        self.notes.continues(&self.own)
-    }
-
     /// The position by the state of replication alone.
     pub(crate) fn replicated_position(&self) -> Position {
         self.own
@@ -283,6 +277,16 @@ impl Facts {
     pub(crate) fn compared_with(&self, theirs: &Primary) -> Option<history::Comparison> {
         self.replicated_position().history()?;
         history::compare(&self.own.replication.track, &theirs.replication.track)
+    }
+
+    /// Whether an attach to this primary replaces all data.
+    pub(crate) fn needs_full_resync(&self, theirs: &Primary) -> bool {
+        let own = &self.own.replication.track;
+        // `PSYNC` offers only the present replication id, so a common earlier one does not help.
+        let may_continue = history::reach(&theirs.replication.track, &own.history)
+            .is_some_and(|end| own.offset <= end)
+            && theirs.replication.has_backlog_after(own.offset);
+        !may_continue || self.notes.rebuild.is_some()
     }
 
     pub(crate) fn takes_writes(&self) -> bool {

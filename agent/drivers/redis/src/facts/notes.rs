@@ -7,10 +7,9 @@ use tenure_agent::driver::history::PendingRejoin;
 use tenure_core::{Endpoint, Epoch};
 
 use super::Pause;
-use super::checkpoint::{Checkpoint, Loaded};
-use super::history::reach;
 use super::received::Received;
 use super::status::Status;
+use super::synced::SyncedRun;
 
 /// The parameters that the agent sets, with the defaults of Redis.
 pub(crate) const CHANGED: [(&str, &str); 8] = [
@@ -85,11 +84,11 @@ pub(crate) struct Notes {
     /// The highest id among the replicas' connections when the agent first listed them. An operator
     /// has set those up.
     pub(crate) adopted_up_to: Option<u64>,
-    /// The latest run that has had every write which the instance had acknowledged.
+    /// The run of the latest report.
+    #[serde(default)]
     pub(crate) reported_run: u64,
-    /// What may prove, after a restart, that nothing was lost.
-    pub(crate) checkpoint: Option<Checkpoint>,
-    pub(crate) loaded: Option<Loaded>,
+    /// The latest process, if it was a primary that synced each write.
+    pub(crate) synced: Option<SyncedRun>,
     pub(crate) rebuild: Option<Rebuild>,
     /// Redis's count of rejected commands when the latest rebuild began. Those concern the data
     /// before.
@@ -123,7 +122,7 @@ impl Notes {
     pub(crate) fn note_new_run(&mut self, run: &str) {
         self.run = Some(run.to_owned());
         self.fork = None;
-        (self.loaded, self.rejected_before) = (None, 0);
+        self.rejected_before = 0;
         // The new process numbers its connections from the start.
         self.adopted_up_to = self.adopted_up_to.map(|_| 0);
     }
@@ -148,7 +147,8 @@ impl Notes {
             received: self.received.clone(),
             former: self.former.clone(),
             adopted_up_to: self.adopted_up_to,
-            checkpoint: self.checkpoint.take(),
+            reported_run: self.reported_run,
+            synced: self.synced.take(),
             rejected_before: self.rejected_before,
             backlog_size: self.backlog_size,
             sync_delay: self.sync_delay.take(),
@@ -161,7 +161,7 @@ impl Notes {
     pub(crate) fn note_link(&mut self, own: &Status) {
         self.linked_history = Some(own.replication.track.history.clone());
         self.role = Some(Role::Replica);
-        (self.fork, self.loaded) = (None, None);
+        self.fork = None;
         if self
             .rebuild
             .take_if(|rebuild| matches!(rebuild, Rebuild::Begun(_)))
@@ -169,13 +169,6 @@ impl Notes {
         {
             self.forget_rejections();
         }
-    }
-
-    /// The checkpoint whose data the process has loaded, unless a resync has replaced them since.
-    pub(crate) fn continues(&self, own: &Status) -> Option<&Checkpoint> {
-        let loaded = self.loaded.as_ref()?;
-        reach(&own.replication.track, &loaded.history)?;
-        Some(&loaded.from)
     }
 
     /// Whether an operator has given up the instance's data in favour of this epoch's primary.

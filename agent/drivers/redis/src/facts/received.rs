@@ -1,9 +1,12 @@
-//! Notices that a replica has lost writes although its process was not restarted.
+//! Notices that an instance may have lost writes although its process was not restarted.
 //!
 //! The replica may have acknowledged these writes. If it still counted as complete, its answer
 //! could prove a failover that loses them. An interrupted full resync empties a replica.
 //! `REPLICAOF` by hand moves it to another history. So the agent compares each reading with what
 //! the replica has received from its present primary.
+//!
+//! A full resync counts as a loss from its beginning, while the primary still works. The leader can
+//! then replace the old identity of the data, which would otherwise count as missing in a failover.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +20,9 @@ pub(crate) struct Received {
     at: Option<(String, u64)>,
     /// How often the replica has lost writes.
     pub(crate) losses: u64,
+    /// Whether the present data have had a link or taken writes, and so may have acknowledged any.
+    #[serde(default)]
+    pub(crate) have_served: bool,
 }
 
 impl Received {
@@ -37,7 +43,7 @@ impl Received {
         };
         let counts = match &self.at {
             Some(at) if !holds(at) => {
-                self.losses = self.losses.wrapping_add(1);
+                self.count_loss();
                 false
             }
             Some(_) => true,
@@ -51,16 +57,21 @@ impl Received {
     /// show the step back.
     pub(crate) fn note_other_upstream(&mut self) {
         if self.at.take_if(|(_, offset)| *offset == 0).is_some() {
-            self.losses = self.losses.wrapping_add(1);
+            self.count_loss();
         }
     }
 
-    /// Counts the loss of all data ahead of a rebuild, while the replica is no member. Counted
-    /// during the copy, it would block a failover.
+    /// Counts a loss because a full resync is about to replace the data, unless those have
+    /// acknowledged nothing.
     pub(crate) fn give_up(&mut self) {
-        if self.at.take().is_some() {
-            self.losses = self.losses.wrapping_add(1);
+        if self.at.take().is_some() || self.have_served {
+            self.count_loss();
         }
+    }
+
+    fn count_loss(&mut self) {
+        self.losses = self.losses.wrapping_add(1);
+        self.have_served = false;
     }
 
     /// Forgets the previous reading. The writes of an earlier primary or process prove nothing any
@@ -143,6 +154,19 @@ mod tests {
         let mut restarted = received.without_offset();
         restarted.note_other_upstream();
         assert_eq!(restarted.losses, 1);
+    }
+
+    #[test]
+    fn a_full_resync_counts_once_and_only_for_data_that_have_served() {
+        for have_served in [false, true] {
+            let mut received = Received {
+                have_served,
+                ..Received::default()
+            };
+            received.give_up();
+            received.give_up();
+            assert_eq!(received.losses, u64::from(have_served));
+        }
     }
 
     #[test]

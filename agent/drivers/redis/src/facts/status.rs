@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenure_core::TestWrite;
+use tenure_core::store::Acks;
 
 use super::info::{Memory, Persistence, Process, Replication};
 use super::{CLOSED, FENCED};
@@ -49,6 +50,26 @@ impl Status {
 
     pub(crate) fn is_fenced(&self) -> bool {
         self.get("min-replicas-to-write") == FENCED
+    }
+
+    /// How many replicas Redis demands for a write, by an operator's settings.
+    pub(crate) fn min_replicas(&self) -> u32 {
+        let count = self.get("min-replicas-to-write").parse().unwrap_or(0);
+        // A larger number is the fence of an earlier agent.
+        let is_demanded =
+            count < Acks::RefuseWrites.replicas() && self.get("min-replicas-max-lag") != "0";
+        if is_demanded { count } else { 0 }
+    }
+
+    /// Whether Redis has neither save points nor an append-only file.
+    pub(crate) fn is_volatile(&self) -> bool {
+        !self.persistence.is_appending && self.config.get("save").is_some_and(String::is_empty)
+    }
+
+    pub(crate) fn syncs_each_write(&self) -> bool {
+        self.persistence.is_appending
+            && self.get("appendfsync") == "always"
+            && self.get("no-appendfsync-on-rewrite") == "no"
     }
 
     /// Whether this many replicas are attached.

@@ -109,11 +109,6 @@ fn keys(store: &Store, now: Moment) -> u64 {
 impl Server {
     pub(super) fn status(&self, world: &World, at: At) -> Status {
         let store = store_of(world, at);
-        let (host, port) = if self.is_announced {
-            address(at)
-        } else {
-            (String::new(), 0)
-        };
         Status {
             process: Process {
                 run: self.run.clone(),
@@ -137,8 +132,8 @@ impl Server {
                 ("masteruser", self.masteruser.clone()),
                 ("min-replicas-max-lag", self.max_lag.to_string()),
                 ("min-replicas-to-write", self.min_replicas.to_string()),
-                ("replica-announce-ip", host),
-                ("replica-announce-port", port.to_string()),
+                ("replica-announce-ip", self.announced_ip.clone()),
+                ("replica-announce-port", self.announced_port.to_string()),
                 ("replica-read-only", "yes".to_owned()),
             ]),
         }

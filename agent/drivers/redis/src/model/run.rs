@@ -18,7 +18,7 @@ use crate::facts::account::{account_of, replica_of};
 use crate::facts::members::{Admission, Members};
 use crate::facts::notes::Fork;
 use crate::facts::tail::{Counted, DataMatch, Tail};
-use crate::facts::{Facts, FormerPrimary, Pause};
+use crate::facts::{Facts, FormerPrimary, Pause, acks};
 use crate::plan::Step;
 use crate::run::relink::may_reconnect;
 
@@ -121,7 +121,7 @@ impl RedisModel {
             .note(compared.clone(), facts.was_primary());
         instance.count_replicas_again(world, at, facts);
         instance.server.masteruser = user;
-        instance.server.is_announced = true;
+        (instance.server.announced_ip, instance.server.announced_port) = address(at);
         instance.is_resync_journalled = instance.has_open_intent;
         let primary = node_of(primary);
         let attached = instance
@@ -214,6 +214,7 @@ impl Instance {
         self.notes.note_promotion(epoch, acks);
         // A history that begins now is that of the new epoch.
         world.store_at(at).epoch = epoch;
+        self.server.announced_ip = acks::shown(acks);
         self.server.require_replicas(world, at, acks, MAX_LAG);
         let promoted = self.server.replicate_from(world, at, Following::Nobody);
         if self.server.following == Following::Nobody {
@@ -259,7 +260,8 @@ impl Instance {
             "min-replicas-max-lag" => {
                 server.require_replicas(world, at, server.min_replicas, number())
             }
-            "replica-announce-ip" | "replica-announce-port" => server.is_announced = true,
+            "replica-announce-ip" => server.announced_ip = value.to_owned(),
+            "replica-announce-port" => server.announced_port = value.parse().expect("a port"),
             other => unreachable!("the model never changes {other}"),
         }
     }

@@ -40,7 +40,8 @@ pub(super) struct Server {
     pub(super) max_lag: u32,
     pub(super) is_paused_for_good: bool,
     pub(super) masteruser: String,
-    pub(super) is_announced: bool,
+    pub(super) announced_ip: String,
+    pub(super) announced_port: u16,
     /// The replicas' accounts, with the node that each is for.
     pub(super) accounts: BTreeMap<String, NodeId>,
     /// The offset at which the backlog was created. None without a backlog.
@@ -58,7 +59,8 @@ impl Default for Server {
             max_lag: MAX_LAG,
             is_paused_for_good: false,
             masteruser: String::new(),
-            is_announced: false,
+            announced_ip: String::new(),
+            announced_port: 0,
             accounts: BTreeMap::new(),
             backlog_since: None,
         }

@@ -15,7 +15,7 @@ use tenure_core::{Endpoint, Epoch, Millis};
 use crate::facts::members::{Admission, Members};
 use crate::facts::notes::Fork;
 use crate::facts::tail::DataPair;
-use crate::facts::{Facts, FormerPrimary, Found, MoreClients};
+use crate::facts::{Facts, FormerPrimary, Found, MoreClients, acks};
 use rejoin::as_replica;
 pub(crate) use repairs::repairs;
 
@@ -117,6 +117,7 @@ fn as_primary(facts: &Facts, goal: &PrimaryGoal, attempt: &Attempt<Step>) -> Nex
     if attempt.taken.is_empty()
         || own.replication.upstream.is_some()
         || own.get("min-replicas-to-write") != needed.to_string()
+        || own.get(acks::PARAMETER) != acks::shown(acks)
     {
         return Next::step(
             StepKind::Role,

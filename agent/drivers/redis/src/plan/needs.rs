@@ -10,7 +10,6 @@ use tenure_agent::driver::settings::OnDiverged;
 use tenure_core::Endpoint;
 use tenure_core::store::{Precondition, StoreVersion};
 
-use crate::facts::history::reach;
 use crate::facts::notes::Fork;
 use crate::facts::tail::SaveOutcome;
 use crate::facts::{Facts, Primary};
@@ -73,12 +72,7 @@ pub(super) fn of_save(facts: &Facts, fork: &Fork) -> Vec<Precondition> {
 
 /// What attaching to this primary needs. A partial resync needs nothing.
 pub(super) fn of_attach(facts: &Facts, primary: &Endpoint, theirs: &Primary) -> Vec<Precondition> {
-    let own = &facts.own.replication.track;
-    // `PSYNC` offers only the present replication id, so a common earlier one does not help.
-    let may_continue = reach(&theirs.replication.track, &own.history)
-        .is_some_and(|end| own.offset <= end)
-        && theirs.replication.has_backlog_after(own.offset);
-    if may_continue && facts.notes.rebuild.is_none() {
+    if !facts.needs_full_resync(theirs) {
         return Vec::new();
     }
     let mut needs = Vec::new();

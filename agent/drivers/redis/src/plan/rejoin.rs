@@ -4,10 +4,9 @@
 //! 1. It is made to refuse writes, and waits until the primary's agent has made an account for it.
 //! 2. Its replication history is compared with the primary's (`facts/history.rs`). If it has
 //!    nothing after the *fork*, the last offset that both share, it is attached at once.
-//! 3. Without a common history, as after a restart from an append-only file, a checkpoint may show
-//!    that the primary has all its data (`facts/checkpoint.rs`). Otherwise the keys themselves are
-//!    compared (`run/compare.rs`). If the primary has exactly the same ones, it is attached too. An
-//!    equal test write never counts, because any number of writes may follow it.
+//! 3. Without a common history, as after a restart from an append-only file, the keys themselves
+//!    are compared (`run/compare.rs`). If the primary has exactly the same ones, it is attached too.
+//!    An equal test write never counts, because any number of writes may follow it.
 //! 4. Otherwise its *tail*, the commands after the fork, is saved to a file in `save_dir`
 //!    (`run/tail.rs`). If the fork is unknown or older than the backlog, all its data are saved.
 //!    The step waits while there is no room (`needs.rs`). With `on_diverged = "block"` the commands
@@ -112,10 +111,7 @@ fn before_attach(
     };
     // Until Redis has loaded its first key it looks empty. It would be noted as a replica of this
     // primary, and its data would then be replaced without a save.
-    let checkpoint = facts.notes.checkpoint.as_ref();
-    let is_unchecked =
-        checkpoint.is_some_and(|checkpoint| checkpoint.run_id != facts.own.process.run);
-    if facts.own.persistence.loading || is_unchecked {
+    if facts.own.persistence.loading {
         return Next::NotYet(format!(
             "waiting to replicate from {primary} until Redis has loaded its data"
         ));
@@ -166,9 +162,6 @@ fn after_comparison(facts: &Facts, target: &Target<'_>) -> Next<Step> {
             return attach(found.rejoin, "it has no extra writes");
         }
         (None, None) if facts.own.is_empty() => return attach(Rejoin::Behind, "it has no data"),
-        (None, None) if target.has_all_of_checkpoint(facts) => {
-            return attach(Rejoin::Behind, "it had no extra writes when it stopped");
-        }
         (None, None) if target.is_source_of_data(facts) => {
             return attach(Rejoin::Behind, "it was a replica before");
         }
@@ -211,19 +204,6 @@ impl Target<'_> {
             && history
                 .as_ref()
                 .is_some_and(|history| reach(theirs, history).is_some())
-    }
-
-    /// Whether the instance has exactly the data with which it stopped, and the primary's history
-    /// includes those.
-    fn has_all_of_checkpoint(&self, facts: &Facts) -> bool {
-        let stopped = facts
-            .continues()
-            .filter(|checkpoint| checkpoint.is_exactly(&facts.own));
-        stopped.is_some_and(|checkpoint| {
-            checkpoint.offset > 1
-                && reach(&self.theirs.replication.track, &checkpoint.history)
-                    >= Some(checkpoint.offset)
-        })
     }
 
     fn attach(&self, facts: &Facts, kind: StepKind, compared: RejoinResult) -> Next<Step> {

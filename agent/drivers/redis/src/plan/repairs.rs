@@ -2,7 +2,7 @@
 
 use super::{Step, admission, tuning};
 use crate::facts::members::Members;
-use crate::facts::{FENCED, Facts, Found, Paused};
+use crate::facts::{FENCED, Facts, Found, Paused, acks};
 use tenure_core::store::{Planned, Repair, Repairs, StepKind};
 
 pub(crate) fn repairs(found: &Found) -> Repairs<Step> {
@@ -168,8 +168,10 @@ fn wanted_settings(facts: &Facts) -> Vec<(&'static str, String)> {
     if facts.own.replication.upstream.is_none() {
         // If an operator has fenced the primary by hand, only a new promotion by the agent lifts
         // that fence.
-        let acks = facts.notes.as_primary().filter(|_| !facts.own.is_fenced());
-        wanted.extend(acks.map(|(_, acks)| ("min-replicas-to-write", acks.to_string())));
+        if let Some((_, count)) = facts.notes.as_primary().filter(|_| !facts.own.is_fenced()) {
+            wanted.push(("min-replicas-to-write", count.to_string()));
+            wanted.push((acks::PARAMETER, acks::shown(count)));
+        }
         return wanted;
     }
     wanted.push(("min-replicas-to-write", FENCED.to_owned()));

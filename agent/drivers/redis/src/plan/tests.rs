@@ -44,6 +44,7 @@ fn facts() -> Facts {
         ("min-replicas-max-lag", "3"),
         ("replica-read-only", "yes"),
         ("masteruser", CLOSED),
+        ("replica-announce-ip", "tenure-acks-1"),
     ];
     Facts {
         own: Status {
@@ -502,6 +503,7 @@ fn settings_are_restored_and_no_repair_lifts_a_fence() {
         ("", |_| ()),
         (r#"Fence Set("min-replicas-to-write", "1")"#, |facts| set(facts, "min-replicas-to-write", "0")),
         (r#"Fence Set("min-replicas-max-lag", "3")"#, |facts| set(facts, "min-replicas-max-lag", "0")),
+        (r#"Routine Set("replica-announce-ip", "tenure-acks-1")"#, |facts| { set(facts, "min-replicas-to-write", "1"); set(facts, "replica-announce-ip", "own"); }),
         ("Fence Fence", |facts| { set(facts, "min-replicas-to-write", "0"); facts.is_fence_due = true; }),
         ("", |facts| { set(facts, "min-replicas-to-write", "0"); facts.is_managed = false; }),
         ("", as_linked_replica),

@@ -5,6 +5,9 @@
 //! write: Redis takes it while its memory or its disk is full, and reads go on. The same process
 //! with the same replication id has lost nothing.
 //!
+//! Each barrier also reads how many replicas must confirm it (`facts/acks.rs`). It reads that
+//! number after the answers that it covers, so it misses no rise that came before one of them.
+//!
 //! Most barriers are *quick*: they only check that the replicas' connections are those of the
 //! latest full barrier. Redis closes these connections whenever its replication id changes.
 
@@ -22,15 +25,16 @@ use tenure_agent::driver::{
     Announcement, Barrier, Barriers, DriverFuture, PortSet, Session, SettingsError, Unconfirmed,
 };
 use tenure_core::Endpoint;
+use tenure_core::store::Acks;
 use tokio::time::{sleep, timeout};
 
 use crate::commands::{self, PauseStage, Signal};
 use crate::connection::answer::{AnswerError, Answers};
 use crate::connection::resp::{strings, take_frame, take_number};
 use crate::connection::{Connector, Packed, RawConnection};
-use crate::facts::FENCED;
-use crate::facts::info::{HistoryPosition, Process};
+use crate::facts::info::{Process, Replication};
 use crate::facts::members::clients;
+use crate::facts::{FENCED, acks};
 use crate::read::acknowledgers::Acknowledgers;
 use crate::read::bypass::ProxyName;
 use crate::settings::{Renamed, login};
@@ -43,7 +47,8 @@ const CONNECT_WITHIN: Duration = Duration::from_millis(500);
 /// A subscriber sends nothing, so it would never notice that a partition has ended its connection.
 const SUBSCRIBED_FOR: Duration = Duration::from_secs(60);
 const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// The places of the answers. Those of `INFO` and of the listing follow the last wait.
+/// The places of the answers. The number of acknowledgements, `INFO` and the listing follow the
+/// last wait.
 const FENCE: usize = 0;
 const MESSAGE: usize = 1;
 const WAIT: usize = 2;
@@ -74,6 +79,7 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
                 .knowing(&renamed),
             warm: None,
             wait_aof,
+            acks: 0,
             bound_to: None,
             acknowledgers: Acknowledgers::new(shared_user.clone()),
             ports: None,
@@ -85,6 +91,8 @@ struct Message {
     connector: Connector,
     warm: Option<Warm>,
     wait_aof: bool,
+    /// How many replicas the primary demanded at the latest barrier.
+    acks: u32,
     /// The data of the confirmed barriers.
     bound_to: Option<Data>,
     acknowledgers: Acknowledgers,
@@ -100,6 +108,7 @@ struct Warm {
 struct Data {
     run: String,
     history: String,
+    has_backlog: bool,
 }
 
 /// A quick barrier, and what the full one before it has found.
@@ -107,18 +116,27 @@ struct Quick {
     signal: Packed,
     acks: u32,
     instances: Vec<Endpoint>,
-    /// How many replicas were attached. All were members, and online.
-    replicas: usize,
+    /// How many replicas were attached. All were members, and online. None if no reply needs one.
+    replicas: Option<usize>,
 }
 
 impl Barrier for Message {
     fn confirm<'a>(
         &'a mut self,
-        acks: u32,
         instances: &'a [Endpoint],
     ) -> DriverFuture<'a, Result<(), Unconfirmed>> {
         Box::pin(async move {
-            let sent = timeout(ANSWER_WITHIN, self.send(acks, instances)).await;
+            let sending = async {
+                let awaited = self.acks;
+                match self.send(instances).await {
+                    // This barrier has only found out that it must wait for more replicas.
+                    Err(Unconfirmed::Lagging(_)) if self.acks > awaited => {
+                        self.send(instances).await
+                    }
+                    result => result,
+                }
+            };
+            let sent = timeout(ANSWER_WITHIN, sending).await;
             sent.unwrap_or_else(|_| Err(unanswered(ConnectionError::Timeout(ANSWER_WITHIN))))
         })
     }
@@ -153,7 +171,7 @@ impl Barrier for Message {
 impl Message {
     /// The connection is kept only once all answers have arrived. The next barrier would take a
     /// late one for its own.
-    async fn send(&mut self, acks: u32, instances: &[Endpoint]) -> Result<(), Unconfirmed> {
+    async fn send(&mut self, instances: &[Endpoint]) -> Result<(), Unconfirmed> {
         let mut warm = match self.warm.take() {
             Some(warm) => warm,
             None => Warm {
@@ -163,9 +181,8 @@ impl Message {
                 quick: None,
             },
         };
-        warm.quick.take_if(|quick| {
-            self.ports.is_some() || quick.acks != acks || quick.instances != instances
-        });
+        warm.quick
+            .take_if(|quick| self.ports.is_some() || quick.instances != instances);
         if let Some(quick) = &warm.quick
             && let Some(have) = quick.confirmations(
                 warm.connection
@@ -174,12 +191,12 @@ impl Message {
                     .map_err(silent)?,
             )
         {
-            warm.quick.take_if(|_| have < acks);
+            warm.quick.take_if(|_| have < self.acks);
             self.warm = Some(warm);
-            return self.require(have, acks);
+            return self.require(have);
         }
         let mut full = self
-            .message_and_wait(acks)
+            .message_and_wait()
             .and(commands::info("replication"))
             .and(self.acknowledgers.listing())
             .and(commands::info("server"));
@@ -191,29 +208,39 @@ impl Message {
             full.push(commands::name_connection(&name.to_string()));
         }
         let answers = warm.connection.signal(&full).await.map_err(unanswered)?;
-        let result = self.judge(&answers, acks, instances);
-        let replicas = self
-            .acknowledgers
-            .online_members()
-            .filter(|_| result.is_ok() && !self.wait_aof);
-        warm.quick = replicas.map(|replicas| {
-            let signal = self
-                .message_and_wait(acks)
-                .and(commands::role())
-                .and(self.acknowledgers.listing());
-            Quick {
-                signal: warm.connection.pack(&signal),
-                acks,
-                instances: instances.to_vec(),
-                replicas,
-            }
-        });
+        let result = self.judge(&answers, instances);
+        warm.quick = match result {
+            Ok(()) if !self.wait_aof => self.quick(&warm.connection, instances),
+            Ok(()) | Err(_) => None,
+        };
         self.warm = Some(warm);
         result
     }
 
-    fn message_and_wait(&self, acks: u32) -> Signal {
-        let awaited = self.acknowledgers.awaited(acks);
+    /// The quick barrier after a confirmed full one. None while other replicas are attached than
+    /// members that are online.
+    fn quick(&self, connection: &RawConnection, instances: &[Endpoint]) -> Option<Quick> {
+        let mut signal = self.message_and_wait().and(commands::role());
+        let replicas = match self.acks {
+            0 => None,
+            1.. => {
+                signal.push(self.acknowledgers.listing());
+                Some(self.acknowledgers.online_members()?)
+            }
+        };
+        Some(Quick {
+            signal: connection.pack(&signal),
+            acks: self.acks,
+            instances: instances.to_vec(),
+            replicas,
+        })
+    }
+
+    fn message_and_wait(&self) -> Signal {
+        let awaited = match self.acks {
+            0 => 0,
+            acks => self.acknowledgers.awaited(acks),
+        };
         let mut signal = Signal::from(commands::get_parameter("min-replicas-to-write"))
             .and(commands::barrier())
             .and(commands::wait(awaited, WAIT_FOR));
@@ -222,22 +249,20 @@ impl Message {
         if self.wait_aof {
             signal.push(commands::wait_for_sync(awaited, WAIT_FOR));
         }
-        signal
+        signal.and(commands::get_parameter(acks::PARAMETER))
     }
 
-    fn judge(
-        &mut self,
-        answers: &Answers,
-        acks: u32,
-        instances: &[Endpoint],
-    ) -> Result<(), Unconfirmed> {
+    fn judge(&mut self, answers: &Answers, instances: &[Endpoint]) -> Result<(), Unconfirmed> {
         let wait = WAIT + usize::from(self.wait_aof);
-        let now = answers.replication(wait + 1).map_err(unusable)?;
-        let run = Process::read(&answers.text(wait + 3).map_err(unusable)?).run;
+        let now = answers.replication(wait + 2).map_err(unusable)?;
+        let run = Process::read(&answers.text(wait + 4).map_err(unusable)?).run;
+        let min_replicas = answers.parameter(FENCE).map_err(unusable)?;
+        let shown = answers.parameter(wait + 1).map_err(unusable)?;
+        let acks = acks::in_force(shown.as_bytes(), min_replicas.as_bytes());
         if self
             .bound_to
             .as_mut()
-            .is_some_and(|data| !data.follow(&run, &now.track))
+            .is_some_and(|data| !data.follow(&run, &now, acks))
         {
             return Err(Unconfirmed::Ended);
         }
@@ -251,10 +276,11 @@ impl Message {
         }
         // After a switchover, a replica without an agent may stay attached here while the successor
         // takes writes.
-        if answers.parameter(FENCE).map_err(unusable)? == FENCED {
+        if min_replicas == FENCED {
             return Err(refused("the instance is fenced"));
         }
         answers.get(MESSAGE).map_err(unusable)?;
+        self.acks = acks.ok_or_else(|| refused("the instance does not say what a write needs"))?;
         // `WAITAOF` counts the primary's own file first.
         let counts = answers.get(wait).map_err(unusable)?;
         let (&[Value::Int(have)] | &[Value::Int(1..), Value::Int(have)]) =
@@ -265,7 +291,7 @@ impl Message {
             ));
         };
         let have = u32::try_from(have).unwrap_or(0);
-        let listing = answers.text(wait + 2).map_err(unusable)?;
+        let listing = answers.text(wait + 3).map_err(unusable)?;
         let is_instance = |address: &str| {
             let mut addresses = instances.iter().map(host_and_port);
             addresses.any(|(host, port)| address == format!("{host}:{port}"))
@@ -273,33 +299,39 @@ impl Message {
         let have = self
             .acknowledgers
             .members_among(have, &listing, &now.attached, is_instance);
-        let have = have.ok_or_else(|| {
+        let have = have.or((self.acks == 0).then_some(0)).ok_or_else(|| {
             Unconfirmed::Lagging("the primary's replicas have changed".to_owned())
         })?;
-        self.require(have, acks)?;
+        self.require(have)?;
         // Redis counts its good replicas only once a second. After a stall it would refuse the
         // requests that have waited.
-        let info = answers.text(wait + 1).map_err(unusable)?;
+        let info = answers.text(wait + 2).map_err(unusable)?;
         let good = info.lines().find_map(|line| {
             line.strip_prefix("min_slaves_good_slaves:")?
                 .parse::<u32>()
                 .ok()
         });
-        if good.is_some_and(|good| good < acks) {
+        if good.is_some_and(|good| good < self.acks) {
             return Err(Unconfirmed::Lagging(
                 "the primary still counts its replicas as lagging".to_owned(),
             ));
         }
         self.bound_to = Some(Data {
             run,
+            has_backlog: now.backlog_from.is_some(),
             history: now.track.history,
         });
         Ok(())
     }
 
-    fn require(&self, have: u32, acks: u32) -> Result<(), Unconfirmed> {
-        if have >= acks {
+    fn require(&self, have: u32) -> Result<(), Unconfirmed> {
+        if have >= self.acks {
             return Ok(());
+        }
+        if self.acks == Acks::RefuseWrites.replicas() {
+            return Err(Unconfirmed::Lagging(
+                "the primary only passes its data on to its successor".to_owned(),
+            ));
         }
         let outsiders = match self.acknowledgers.outsiders() {
             0 => String::new(),
@@ -310,7 +342,7 @@ impl Message {
         };
         Err(Unconfirmed::Lagging(format!(
             "only {have} of {} acknowledged the write{outsiders}",
-            tenure_core::wording::counted(acks, "required replica")
+            tenure_core::wording::counted(self.acks, "required replica")
         )))
     }
 }
@@ -319,15 +351,19 @@ impl Data {
     /// Whether the instance still has these data. A primary that resumes after a fence takes a new
     /// replication id, and remembers the old one. A full resync, which alone discards data in a
     /// running process, makes it forget that.
-    fn follow(&mut self, run: &str, now: &HistoryPosition) -> bool {
-        let continues = now.history == self.history
-            || now
-                .before
-                .as_ref()
-                .is_some_and(|(history, _)| *history == self.history);
+    ///
+    /// Redis also takes a new id, and remembers none, when it makes a backlog for its first
+    /// replica, and when it drops the backlog long after its last one.
+    fn follow(&mut self, run: &str, now: &Replication, acks: Option<u32>) -> bool {
+        let continues = now.track.history == self.history
+            || match &now.track.before {
+                Some((history, _)) => *history == self.history,
+                None => now.upstream.is_none() && (!self.has_backlog || acks == Some(0)),
+            };
         let is_kept = continues && run == self.run;
         if is_kept {
-            self.history.clone_from(&now.history);
+            self.history.clone_from(&now.track.history);
+            self.has_backlog = now.backlog_from.is_some();
         }
         is_kept
     }
@@ -340,7 +376,14 @@ impl Quick {
         let fence = strings(take_frame(answers)?).nth(1)?;
         let _subscribers = take_number(answers, b':')?;
         let have = take_number(answers, b':')?;
+        let shown = strings(take_frame(answers)?).nth(1)?;
+        if fence == FENCED.as_bytes() || acks::in_force(shown, fence) != Some(self.acks) {
+            return None;
+        }
         let mut role = take_frame(answers)?.strip_prefix(b"*3\r\n$6\r\nmaster\r\n")?;
+        let Some(replicas) = self.replicas else {
+            return Some(0);
+        };
         let _offset = take_number(&mut role, b':')?;
         let online = take_number(&mut role, b'*')?;
         let length = take_number(answers, b'$')?;
@@ -348,8 +391,7 @@ impl Quick {
             .get(..length)?
             .split_inclusive(|byte| *byte == b'\n')
             .count();
-        let is_unchanged =
-            fence != FENCED.as_bytes() && online == self.replicas && listed == self.replicas;
+        let is_unchanged = online == replicas && listed == replicas;
         u32::try_from(have).ok().filter(|_| is_unchanged)
     }
 }

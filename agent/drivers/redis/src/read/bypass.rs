@@ -1,5 +1,5 @@
 //! Finds applications that write to a primary past the durable proxies, and do not send `WAIT`. A
-//! failover can lose their last writes.
+//! failover can lose the last ones.
 //!
 //! Redis does not say who has written. So the agent samples the latest command of each connection.
 //! For connections that are too short for that, it compares Redis's counts of commands with what
@@ -202,8 +202,8 @@ impl Bypass {
             hosts => format!(" at {}", hosts.join(", ")),
         };
         Some(format!(
-            "applications{place} write directly to Redis without WAIT, so loss=never does not cover them, and a failover \
-             can lose their last writes. Connect them to the durable proxy, whose address `tenure adopt` prints"
+            "applications{place} write directly to Redis without WAIT, so their writes wait for no replica, and a \
+             failover can lose their last writes. Connect them to the durable proxy, whose address `tenure adopt` prints"
         ))
     }
 }

@@ -4,7 +4,6 @@
 pub(crate) mod acknowledgers;
 pub(crate) mod bypass;
 pub(crate) mod capabilities;
-pub(crate) mod checkpoints;
 pub(crate) mod checks;
 pub(crate) mod config_file;
 mod exit;
@@ -37,8 +36,9 @@ use crate::facts::info::{Attached, Persistence, Process, keys};
 use crate::facts::members::{Attachments, Members, replicas};
 use crate::facts::notes::{CHANGED, Former, Notes};
 use crate::facts::status::Status;
+use crate::facts::synced::SyncedRun;
 use crate::facts::{
-    CLOSED, Chores, FENCED, Facts, Found, Pause, Paused, PlanSettings, Primary, Restart,
+    CLOSED, Chores, FENCED, Facts, Found, Pause, Paused, PlanSettings, Primary, Restart, acks,
 };
 use crate::settings::OnRestart;
 use checks::Checks;
@@ -76,6 +76,11 @@ impl Redis {
             }
             self.received.note(&own.replication);
         }
+        let upstream = own.replication.upstream.as_ref();
+        if upstream.is_some_and(|upstream| upstream.syncing) {
+            self.received.give_up();
+        }
+        self.received.have_served |= own.is_linked();
         let received = self.received.without_offset();
         self.journal.note(|notes| notes.received = received);
         Facts {
@@ -145,9 +150,6 @@ impl Redis {
             ..self.facts(own)
         };
         if let (Goal::Replica { epoch, primary, .. }, Aspect::Role) = (goal, aspect) {
-            // Only an instance that receives nothing is compared, so the latest observation still
-            // has its test write.
-            facts.own.test_write = self.checkpoints.test_write();
             facts.primary = self.read_primary_for(&facts, *epoch, primary).await?;
             self.read_costs(&mut facts).await;
         }
@@ -278,8 +280,9 @@ impl Redis {
         }
         let mut query = status::query();
         // The leader needs the test write only in a failover, and no candidate takes writes then.
+        // Only the note of a synced run needs it earlier.
         let needs_test_write =
-            !self.supervisor.is_writable() || self.checkpoints.needs_test_write();
+            !self.supervisor.is_writable() || self.needs_test_write != Some(false);
         if self.supervisor.managed && needs_test_write {
             query.push(commands::get_probe_key(&self.instance.service));
         }
@@ -291,9 +294,9 @@ impl Redis {
             Ok(own) => own,
             Err(error) => return self.unread(&error).await,
         };
-        // Under `replica-serve-stale-data no`, a restarted instance could otherwise never prove
-        // what it has loaded.
-        if answers.has("MASTERDOWN") && own.persistence.append_only.is_some() {
+        // An append-only file has no position, so only the test write shows how recent its data
+        // are. Under `replica-serve-stale-data no`, Redis refuses to read it.
+        if answers.has("MASTERDOWN") && own.persistence.is_appending {
             let query = commands::get_probe_key_despite_staleness(&self.instance.service);
             match self.connections.query(&query).await {
                 Ok(answers) => own.test_write = status::test_write(&answers, 1),
@@ -316,11 +319,11 @@ impl Redis {
             self.deposing.forget();
             self.received.forget();
             self.forget_tail();
-            self.checkpoints.note_exit(&mut self.journal);
-            if !self.checkpoints.has_recent_reading() {
+            self.received.have_served = false;
+            self.continued = None;
+            if self.needs_test_write.take().is_none() {
                 self.journal.note(Notes::note_unwatched_restart);
             }
-            self.checkpoints.forget();
             self.journal
                 .note(|notes| notes.note_new_run(&own.process.run));
         }
@@ -355,11 +358,10 @@ impl Redis {
             self.note_former().await;
         }
         let mut facts = self.facts(own);
-        if facts.is_managed {
-            let run = self.latest_run();
-            self.checkpoints
-                .note_reading(&facts.own, run, &mut self.journal);
-            facts.notes.loaded.clone_from(&self.journal.notes().loaded);
+        if facts.is_managed && !facts.own.persistence.loading {
+            self.needs_test_write =
+                Some(!facts.takes_writes() || facts.is_fence_due || facts.own.syncs_each_write());
+            self.note_synced_run(&facts.own);
         }
         if self.are_attachments_due(&facts) {
             // The next observation retries.
@@ -372,6 +374,22 @@ impl Redis {
             self.check(&facts).await;
         }
         facts
+    }
+
+    /// Finds out whether this process continues the one before, and notes whether the next may.
+    fn note_synced_run(&mut self, own: &Status) {
+        let (run, notes) = (self.latest_run(), self.journal.notes());
+        let mut noted = notes.synced.clone();
+        if let Some(earlier) = noted.take_if(|noted| noted.run_id != own.process.run)
+            && earlier.is_loaded_by(own)
+        {
+            self.continued = Some(earlier.run);
+            self.received.have_served = true;
+        }
+        let synced = notes
+            .as_primary()
+            .and_then(|_| SyncedRun::after(noted, own, run));
+        self.journal.note(|notes| notes.synced = synced);
     }
 
     /// Makes the checks that are due. They keep their results for the report.
@@ -493,7 +511,6 @@ impl Redis {
             .id
             .filter(|id| found.is_some() || is_local(*id, port, process.uptime_s));
         self.checks = Checks::of(local);
-        self.checkpoints.process = local.and_then(LocalProcess::open);
         self.config_file = config_file::FileWatch::default();
 
         self.supervisor.watch(found);
@@ -512,7 +529,9 @@ impl Redis {
         let found = BTreeMap::from_iter(CHANGED.into_iter().enumerate().filter_map(read));
         // An agent that has lost its journal finds the settings of an earlier agent.
         let is_ours = |value: &String| {
-            [FENCED, CLOSED].contains(&value.as_str()) || value.starts_with(PREFIX)
+            [FENCED, CLOSED].contains(&value.as_str())
+                || value.starts_with(PREFIX)
+                || acks::read(value.as_bytes()).is_some()
         };
         (!found.values().any(is_ours))
             .then(|| self.journal.note(|notes| notes.former = Former(found)))

@@ -39,11 +39,10 @@ impl Redis {
         {
             // The former primary may get its role back now.
             self.deposing.forget();
-            self.checkpoints.note_exit(&mut self.journal);
             return Found::Stopped(start);
         }
         if matches!(error, ConnectionError::Denied(_)) {
-            self.checkpoints.forget();
+            self.needs_test_write = None;
         }
         Found::Unanswered(Box::new(self.supervisor.unseen(self.latest_run(), &error)))
     }
@@ -154,12 +153,10 @@ impl Redis {
         } else {
             Health::Degraded
         };
-        let run = self.latest_run();
-        self.checkpoints.note_report(run);
         Observation {
             presence: Presence::Running,
-            run,
-            continues: facts.continues().map(|checkpoint| checkpoint.run),
+            run: self.latest_run(),
+            continues: self.continued,
             health,
             role: facts.role(),
             position: facts.position(),
@@ -221,9 +218,10 @@ fn instance_facts(facts: &Facts) -> InstanceFacts {
             is_reached: is_at_limit,
         }),
         test_write: own.test_write,
+        is_volatile: own.is_volatile(),
         ack_control: Some(AckControl::RefusesWrites),
         unmanaged: (!facts.is_managed).then(|| Unmanaged {
-            waits_for: 0,
+            waits_for: own.min_replicas(),
             // A Redis that never had a replica stays at offset 0, whatever it holds.
             has_data: own.keys > 0 || own.persistence.loading,
             attached: u32::try_from(own.replication.attached.len()).unwrap_or(u32::MAX),

@@ -36,7 +36,6 @@ use crate::facts::notes::{Fork, Rebuild};
 use crate::facts::tail::{DataPair, SaveOutcome, Tail};
 use crate::facts::{CLOSED, Facts, FormerPrimary, Found, MoreClients, Pause};
 use crate::plan::Step;
-use crate::read::checkpoints::Opening;
 use crate::read::report::COMPARING;
 use config_file::IncludeLine;
 use tail::TailSpec;
@@ -209,9 +208,6 @@ impl Redis {
         facts: &Facts,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        self.checkpoints
-            .before(Opening::Promotion, &mut self.journal)
-            .await?;
         // After each promotion, the agent gets a new list of members.
         self.members = None;
         self.old_clients = None;
@@ -222,17 +218,31 @@ impl Redis {
         }
         self.forget_tail();
         self.received.forget();
+        self.received.have_served = true;
         self.probe_acks.store(acks, Ordering::Relaxed);
         self.journal.note(|notes| notes.note_promotion(epoch, acks));
         self.paused = None;
-        let mut change =
-            commands::require_replicas(&acks.to_string(), self.settings.min_replicas_max_lag)
-                .and(commands::become_primary())
-                .and(commands::unpause());
-        if acks > 0 && is_replica {
+        let max_lag = self.settings.min_replicas_max_lag;
+        let mut change = commands::show_acks(acks)
+            .and(commands::require_replicas(&acks.to_string(), max_lag))
+            .and(commands::become_primary())
+            .and(commands::unpause());
+        let awaits_replicas = acks > 0 && is_replica;
+        if awaits_replicas {
             change.push(self.await_replicas(Pause::WaitingForReplicas));
         }
-        self.apply(&change, facts, access).await
+        self.apply(&change, facts, access).await?;
+        // After a restart, only the test write shows the epoch of an append-only file. If a client
+        // came first, an instance without its write could look just as recent.
+        if awaits_replicas && facts.own.persistence.is_appending {
+            let value = format!("{epoch}:{}", probe::wall_clock_ms());
+            let record = commands::record_epoch(&self.instance.service, &value);
+            let _refused_if_memory_is_full = self
+                .connections
+                .execute_in_run(&facts.own.process.run, &record, access)
+                .await?;
+        }
+        Ok(())
     }
 
     async fn admit(
@@ -315,9 +325,10 @@ impl Redis {
                 .await?
                 .all_done()?;
         }
-        self.checkpoints
-            .before(Opening::Attach, &mut self.journal)
-            .await?;
+        self.continued = None;
+        if facts.needs_full_resync(theirs) {
+            self.received.give_up();
+        }
         let (own_host, own_port) = host_and_port(&self.instance.endpoint);
         let mut change = commands::set_replication_login(user, &secret)
             .and(commands::set_parameter("replica-announce-ip", &own_host))

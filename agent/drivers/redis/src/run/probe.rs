@@ -114,11 +114,7 @@ impl ProbeWriter for KeyWriter {
         mut conn: Connection,
         epoch: Epoch,
     ) -> (ProbeOutcome, Option<Connection>) {
-        // With the clock, the numbers keep growing after a restart of the agent.
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        self.number = Millis::from(now).0.max(self.number.saturating_add(1));
+        self.number = wall_clock_ms().max(self.number.saturating_add(1));
         let write = commands::set_probe_key(&self.service, &format!("{epoch}:{}", self.number));
         self.sent.fetch_add(1, Relaxed);
         match conn.signal(&write, Duration::MAX).await {
@@ -161,6 +157,12 @@ impl ProbeWriter for KeyWriter {
     fn number(_conn: &Connection) -> Option<u32> {
         None
     }
+}
+
+/// Test writes are numbered by the clock, so the numbers keep growing after a restart of the agent.
+pub(super) fn wall_clock_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    Millis::from(now.unwrap_or_default()).0
 }
 
 /// Classifies the answer to a write. `Stuck` is only for faults that a failover would fix. A limit

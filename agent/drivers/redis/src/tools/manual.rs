@@ -6,10 +6,10 @@ use tenure_agent::driver::settings::{self, StoreSetting};
 
 #[rustfmt::skip]
 const SETTINGS: [(&str, Treatment, &str); 18] = [
-    ("min-replicas-to-write", Repaired, "On the primary it equals `write_acks` under the loss policy `never`. On other instances it is the fence."),
+    ("min-replicas-to-write", Repaired, "On the primary it is the number of replicas that a write waits for. On other instances it is the fence."),
     ("min-replicas-max-lag", Repaired, "With 0 Redis would ignore the fence."),
     ("replica-read-only", Repaired, "A replica takes no writes."),
-    ("replica-announce-ip", Repaired, "The primary's agent knows a replica by its endpoint."),
+    ("replica-announce-ip", Repaired, "The primary's agent knows a replica by its endpoint. On the primary, where Redis has no use for it, it tells the durable proxies how many replicas a write needs."),
     ("replica-announce-port", Repaired, "The agent needs it for the same reason as `replica-announce-ip`."),
     ("masteruser", Repaired, "A replica's login at its primary works only once, so that no replica copies a restarted primary by itself."),
     ("replicaof", Repaired, "The agent sets it at run time, and also keeps a `replicaof` line in the file that `redis.conf` includes, so that Redis always starts as a read-only replica."),
