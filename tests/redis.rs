@@ -4,6 +4,7 @@
 mod deployment;
 mod fenced;
 mod health;
+mod modes;
 mod operators;
 mod planted;
 mod power;

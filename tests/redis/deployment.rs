@@ -22,6 +22,8 @@ pub type Load = crate::stores::load::Load<Redis>;
 
 /// The data survive a restart.
 pub const DURABLE: &str = "appendonly yes";
+/// The data survive an orderly restart.
+pub const SNAPSHOTS: &str = "save 3600 1";
 
 pub fn service() -> ServiceName {
     ServiceName::new(Redis::SERVICE).expect("a name")

@@ -1,6 +1,8 @@
-//! All instances lose power at once, and restart from their disks.
+//! All instances stop at once, in order or by a loss of power, and restart from their disks.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use tenure_client::FailoverOptions;
 use tenure_client::ops::{End, Scoped};
@@ -8,9 +10,16 @@ use tenure_core::controller::BlockerKind;
 use tenure_core::{Completeness, Epoch, Mode, Note, Rejoin};
 use testkit::redis::link::Info;
 use testkit::store::Store as _;
+use testkit::wait::Wait;
 
-use super::deployment::node;
-use super::deployment::{DURABLE, Deployment, Plan, eventually, service};
+use super::deployment::{DURABLE, Deployment, Plan, SNAPSHOTS, ask, eventually, node, service};
+use crate::stores::deployment::ALL;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    Orderly,
+    Kill,
+}
 
 impl Deployment {
     /// Kills all stores at once. The primary dies last, so that no replica can take over.
@@ -41,6 +50,12 @@ impl Deployment {
         }
     }
 
+    /// The writers' keys in one store.
+    async fn keys(&self, id: u64) -> BTreeSet<String> {
+        let keys = ask(self.port(id), &["KEYS", "w*:*"]).await;
+        redis::from_redis_value(keys.expect("it answers")).expect("a list")
+    }
+
     /// Why a failover that an operator asked for was refused.
     async fn failover_refused(&self, accept_loss: bool) -> String {
         let options = FailoverOptions::default().with_accept_loss(accept_loss);
@@ -50,46 +65,94 @@ impl Deployment {
     }
 }
 
-/// The old primary returns with every acknowledged write. But Redis forgets its history, so nothing
-/// proves that. The primary resumes once loss is allowed.
+/// Restarts all stores and agents under load, and checks the receipt against what has survived.
+async fn restart_all(settings: &'static str, stop: Stop, expected: &Completeness) {
+    let mut deployment = Deployment::of(Plan::with(settings).production_timing()).await;
+    let mut load = deployment.busy().await;
+    deployment.is_stored().await;
+    // Each snapshot is later than the one before, and the primary's is not the last.
+    for id in ALL.into_iter().filter(|_| settings == SNAPSHOTS) {
+        ask(deployment.port(id), &["SAVE"]).await.expect("saved");
+        load.acknowledged(20).await;
+    }
+    deployment.settled().await;
+    let (primary, epoch) = deployment.primary().await;
+    ALL.iter().for_each(|id| deployment.drop_agent(*id));
+    match stop {
+        Stop::Kill => deployment.cut_power(primary),
+        Stop::Orderly => {
+            for id in ALL.into_iter().rev() {
+                deployment.store(id).shut_down().await;
+            }
+        }
+    }
+    let mut survived = BTreeSet::new();
+    for id in ALL {
+        deployment.start_store(id);
+        let is_up = deployment.store(id).wait_until_up(Wait::DEFAULT).await;
+        is_up.expect("it answers");
+        survived.extend(deployment.keys(id).await);
+    }
+    deployment.restart_agents(&ALL).await;
+    let returned = Instant::now();
+    let is_chosen = async || (deployment.assignment().await.epoch > epoch).then_some(());
+    deployment.until("a choice", is_chosen).await;
+    println!(
+        "{settings:?}, {stop:?}: chosen after {:.2?}",
+        returned.elapsed()
+    );
+
+    let (successor, next) = deployment.serves_after(epoch).await;
+    let receipt = deployment.receipt(next).await;
+    assert_eq!(receipt.account.completeness, *expected, "{receipt:?}");
+    assert!(deployment.keys(successor).await.is_superset(&survived));
+    load.acknowledged(100).await;
+    deployment.whole().await;
+    let has_lost_writes = settings.is_empty() || (settings == SNAPSHOTS && stop == Stop::Kill);
+    if has_lost_writes {
+        load.rest().await;
+        deployment.all_alike().await;
+        deployment.stop().await;
+    } else {
+        deployment.finish(load).await;
+    }
+}
+
+async fn needs_no_operator(settings: &'static str, expected: Completeness) {
+    for stop in [Stop::Orderly, Stop::Kill] {
+        restart_all(settings, stop, &expected).await;
+    }
+}
+
+fn best_survivor(has_all_that_survived: bool) -> Completeness {
+    Completeness::BestSurvivor {
+        has_all_that_survived,
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
-async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
-    let mut deployment = Deployment::of(Plan::with(DURABLE)).await;
-    let load = deployment.load().await;
-    load.acknowledged(500).await;
-    deployment.is_stored().await;
-    let (primary, epoch) = deployment.primary().await;
-    deployment.cut_power(primary);
-    for id in 1..=3 {
-        deployment.start_store(id);
-    }
-    let blocker = deployment
-        .blocked(|blocker| blocker.kind() == BlockerKind::NotProven)
-        .await;
-    println!("{blocker}");
-    assert!(blocker.why().contains("restarted"), "{blocker}");
-    let verb = "`tenure service reseed redis-server --from NODE`";
-    assert!(blocker.to_string().contains(verb), "{blocker}");
-    assert_eq!(
-        deployment.assignment().await.epoch,
-        epoch,
-        "nobody was promoted"
-    );
-    deployment
-        .policy(|policy| policy.mode = Mode::ASYNCHRONOUS)
-        .await;
-    load.acknowledged(200).await;
-    println!("{:?}, epoch {epoch} before", deployment.primary().await);
-    assert_eq!(
-        deployment.primary().await.0,
-        primary,
-        "the old primary has the most data"
-    );
-    deployment.policy(|policy| policy.mode = Mode::STRICT).await;
-    deployment.whole().await;
-    deployment.nothing_lost(load).await;
-    deployment.stop().await;
+async fn after_a_restart_of_all_the_latest_snapshot_is_chosen() {
+    needs_no_operator(SNAPSHOTS, best_survivor(true)).await;
+}
+
+/// An append-only file has no replication id, so no position shows that the others have less.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn after_a_restart_of_all_the_latest_append_only_file_is_chosen() {
+    needs_no_operator(DURABLE, best_survivor(false)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn after_a_restart_of_all_a_cache_starts_empty() {
+    needs_no_operator("", best_survivor(true)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn after_a_restart_of_all_a_primary_that_syncs_each_write_has_a_proof() {
+    needs_no_operator("appendonly yes\nappendfsync always", Completeness::Kept).await;
 }
 
 /// The old primary stays down. A replica takes over once an operator accepts the loss explicitly.

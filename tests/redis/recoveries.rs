@@ -1,6 +1,4 @@
 //! Outages that end by themselves (promise 12), and those that one command of an operator ends.
-//!
-//! The orderly restarts need Linux 6.15, which tells the agent the exit status of Redis.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -9,15 +7,15 @@ use std::path::PathBuf;
 use redis::Value;
 use tenure_client::ReseedOptions;
 use tenure_client::ops::{End, Scoped};
-use tenure_core::{Cause, Note};
+use tenure_core::decision::{Blocker, ProofGap};
+use tenure_core::{Cause, NodeId, Note};
 use testkit::redis::link::Info;
 use testkit::store::Store as _;
 use testkit::wait::Wait;
 
-use super::deployment::{Deployment, Plan, ask, ask_all, node, service};
+use super::deployment::{DURABLE, Deployment, Load, Plan, SNAPSHOTS, ask, ask_all, node, service};
 use crate::stores::deployment::ALL;
 
-const SNAPSHOTS: &str = "save 3600 1";
 /// The primary comes last, so that no replica can take over.
 const REPLICAS_FIRST: [u64; 3] = [3, 2, 1];
 
@@ -43,6 +41,27 @@ impl Deployment {
         ask(self.port(id), words).await.expect("it agrees")
     }
 
+    /// Kills the primary on node 1 while it sends all its data to node 3, and leaves it down.
+    async fn survives_a_kill_during_the_copy(mut self, load: Load) {
+        let (_, epoch) = self.primary().await;
+        let is_copying = async || {
+            let info = Info::of(self.address(3), "replication").await.ok()?;
+            let has_joined = self.assignment().await.syncing.contains(&NodeId(3));
+            (has_joined && info.get("master_sync_in_progress") == "1").then_some(())
+        };
+        self.until("the copy", is_copying).await;
+        self.kill(1);
+        self.moved(epoch, Cause::Exited).await;
+        load.acknowledged(100).await;
+        self.nothing_lost(load).await;
+        self.stop().await;
+    }
+
+    async fn slow_down_copies(&self) {
+        self.tell(1, &["CONFIG", "SET", "rdb-key-save-delay", "10000"])
+            .await;
+    }
+
     fn snapshot(&self, id: u64) -> PathBuf {
         self.directory.path().join(format!("store-{id}/dump.rdb"))
     }
@@ -50,18 +69,15 @@ impl Deployment {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
-async fn an_orderly_restart_of_all_from_snapshots_needs_no_operator() {
-    for order in [REPLICAS_FIRST, ALL] {
-        let mut deployment = Deployment::of(Plan::with(SNAPSHOTS)).await;
-        let load = deployment.busy().await;
-        deployment.settled().await;
-        deployment.shut_down(order).await;
-        deployment.start_stores();
-        load.acknowledged(100).await;
-        deployment.whole().await;
-        deployment.nothing_lost(load).await;
-        deployment.stop().await;
-    }
+async fn an_orderly_restart_that_begins_with_the_primary_needs_no_operator() {
+    let mut deployment = Deployment::of(Plan::with(SNAPSHOTS)).await;
+    let load = deployment.busy().await;
+    deployment.settled().await;
+    deployment.shut_down(ALL).await;
+    deployment.start_stores();
+    load.acknowledged(100).await;
+    deployment.whole().await;
+    deployment.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -105,25 +121,11 @@ async fn equal_snapshots_are_not_copied_after_a_restart_of_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
-async fn a_crash_of_all_needs_no_operator_if_each_write_was_synced() {
-    let mut deployment = Deployment::of(Plan::with("appendonly yes\nappendfsync always")).await;
-    let load = deployment.busy().await;
-    deployment.settled().await;
-    let (_, epoch) = deployment.primary().await;
-    ALL.iter().for_each(|id| deployment.drop_agent(*id));
-    REPLICAS_FIRST.iter().for_each(|id| deployment.kill(*id));
-    deployment.start_stores();
-    deployment.restart_agents(&ALL).await;
-    deployment.moved(epoch, Cause::Exited).await;
-    load.acknowledged(100).await;
-    deployment.whole().await;
-    deployment.finish(load).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs redis-server"]
-async fn a_restored_backup_counts_only_once_an_operator_says_so() {
+async fn without_a_best_survivor_a_restored_backup_counts_only_once_an_operator_says_so() {
     let mut deployment = Deployment::of(Plan::with(SNAPSHOTS)).await;
+    deployment
+        .policy(|policy| policy.best_survivor = false)
+        .await;
     deployment.tell(1, &["SET", "key", "of the backup"]).await;
     deployment.tell(1, &["SAVE"]).await;
     let backup = std::fs::read(deployment.snapshot(1)).expect("a snapshot");
@@ -134,7 +136,8 @@ async fn a_restored_backup_counts_only_once_an_operator_says_so() {
         std::fs::write(deployment.snapshot(id), &backup).expect("restored");
     }
     deployment.start_stores();
-    deployment.blocked_by_restart_of(2).await;
+    let is_left_to_operator = |blocker: &Blocker| matches!(blocker, Blocker::NotProven { gap, .. } if matches!(gap, ProofGap::Restarted { .. }));
+    deployment.blocked(is_left_to_operator).await;
 
     let admin = deployment.client.admin();
     let moved = admin
@@ -177,12 +180,9 @@ async fn a_replica_that_looks_healthy_is_rebuilt_on_an_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_primary_that_dies_during_a_rebuild_is_replaced() {
-    let mut deployment = Deployment::start().await;
+    let deployment = Deployment::start().await;
     let load = deployment.busy().await;
-    let (_, epoch) = deployment.primary().await;
-    deployment
-        .tell(1, &["CONFIG", "SET", "rdb-key-save-delay", "10000"])
-        .await;
+    deployment.slow_down_copies().await;
     let only = ReseedOptions::default().with_only(Some(node(3)));
     let ordered = deployment
         .client
@@ -190,16 +190,43 @@ async fn a_primary_that_dies_during_a_rebuild_is_replaced() {
         .reseed(&service(), &node(1), only)
         .await;
     ordered.expect("accepted");
-    let is_copying = async || {
-        let info = Info::of(deployment.address(3), "replication").await.ok()?;
-        (info.get("master_sync_in_progress") == "1").then_some(())
-    };
-    deployment.until("the copy", is_copying).await;
-    deployment.kill(1);
-    deployment.moved(epoch, Cause::Exited).await;
-    load.acknowledged(100).await;
-    deployment.nothing_lost(load).await;
-    deployment.stop().await;
+    deployment.survives_a_kill_during_the_copy(load).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_restarted_replica_that_is_being_copied_blocks_no_failover() {
+    for settings in ["", DURABLE] {
+        let mut deployment = Deployment::of(Plan::with(settings)).await;
+        let load = deployment.busy().await;
+        deployment.slow_down_copies().await;
+        deployment.store(3).shut_down().await;
+        // Without it, the replica could continue from the snapshot of its first resync.
+        let _absent_with_an_append_only_file = std::fs::remove_file(deployment.snapshot(3));
+        deployment.start_store(3);
+        deployment.survives_a_kill_during_the_copy(load).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_replica_that_is_being_copied_for_want_of_a_backlog_blocks_no_failover() {
+    let deployment = Deployment::of(Plan::with("repl-backlog-size 512kb")).await;
+    let load = deployment.busy().await;
+    deployment.slow_down_copies().await;
+    deployment.freeze(3);
+    let users = deployment.tell(1, &["ACL", "USERS"]).await;
+    let users: Vec<String> = redis::from_redis_value(users).expect("a list");
+    let own = format!("@{}/", deployment.address(3));
+    let account = users.iter().find(|user| user.contains(&own));
+    let cut = ["CLIENT", "KILL", "USER", account.expect("an account")];
+    deployment.tell(1, &cut).await;
+    for _ in 0..16 {
+        let large: [&[&str]; 2] = [&["SET", "large", &"x".repeat(1 << 17)], &["WAIT", "1", "0"]];
+        ask_all(deployment.port(1), &large).await.expect("written");
+    }
+    deployment.thaw(3);
+    deployment.survives_a_kill_during_the_copy(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
