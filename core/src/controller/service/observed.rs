@@ -76,8 +76,10 @@ impl Observed {
         if is_assigned {
             self.note_history(view, &status.report.position);
         }
+        // A program may give its first lease back before any heartbeat has confirmed it.
+        let has_ended = view.policy.stateless && status.presence == Presence::Exited;
         match status.primary_state {
-            PrimaryState::Idle(_) if is_assigned && is_adopting(view) => {}
+            PrimaryState::Idle(_) if is_assigned && is_adopting(view) && !has_ended => {}
             PrimaryState::Idle(_) => {
                 // An earlier leader's grant in answer to this heartbeat may still arrive. The
                 // member accepts it until it has heard of this leader.
