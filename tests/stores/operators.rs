@@ -105,7 +105,6 @@ impl Slip {
             },
             (Self::TooManyAcks, Policy::Primary(policy)) => {
                 let policy = Policy::Primary(PrimaryPolicy {
-                    replicas: 11,
                     mode: tenure_core::Mode::Strict { acks: 11 },
                     ..policy
                 });
