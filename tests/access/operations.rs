@@ -270,11 +270,12 @@ async fn a_rehearsal_measures_a_move_and_waits_while_anything_is_in_doubt() {
         exits(&mut deployment, 1, 0, "tenure rehearse cache --failover").await,
         "epoch 3",
     );
-    deployment.paste(
-        [1],
-        "tenure status --wait; tenure service set cache outage=60ms || true; tenure status --wait",
-    )
-    .await;
+    deployment
+        .paste(
+            [1],
+            "tenure status --wait; tenure service set cache outage=60ms || true",
+        )
+        .await;
     says(
         exits(&mut deployment, 1, 1, "tenure rehearse cache").await,
         "above the objective",

@@ -328,7 +328,13 @@ async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, Com
         facts.retain(|fact| matches!(fact, Fact::Objective { .. } | Fact::Lease { .. }));
         context.out.show(&facts, || lines(&facts))?;
         let is_missed = |fact: &Fact| matches!(fact, Fact::Objective { met: false, .. });
-        return Ok(Exit::ok_if(!facts.iter().any(is_missed)));
+        let is_met = !facts.iter().any(is_missed);
+        if !is_met {
+            remark(
+                "An objective changes no lease. Run `tenure status` to see which lease would meet it.",
+            );
+        }
+        return Ok(Exit::ok_if(is_met));
     }
     // The change is committed, so a leader that cannot answer must not make it look failed.
     remark(&format!(

@@ -49,8 +49,11 @@ pub struct MoveView {
 fn forbids_move(finding: &FindingView, service: &ServiceName) -> bool {
     let subject = &finding.subject.reason;
     let is_shared = matches!(subject, Subject::Servers | Subject::Server(_));
-    // A store's advice can last for months, and a switchover does not depend on it.
-    let is_advice = matches!(finding.what.reason, Problem::InstanceWarns { .. });
+    // Advice can last for months, and a switchover does not depend on it.
+    let is_advice = matches!(
+        finding.what.reason,
+        Problem::InstanceWarns { .. } | Problem::ObjectiveMissed { .. }
+    );
     (*subject == service.into() && !is_advice)
         || (is_shared && finding.severity > Severity::Warning)
 }

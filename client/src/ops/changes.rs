@@ -699,7 +699,10 @@ fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
     let is_own = *subject == service.into()
         && !matches!(
             what,
-            Problem::InstanceWarns { .. } | Problem::FailedOver { .. } | Problem::WritesLost { .. }
+            Problem::InstanceWarns { .. }
+                | Problem::FailedOver { .. }
+                | Problem::WritesLost { .. }
+                | Problem::ObjectiveMissed { .. }
         );
     let is_paused = *subject == Subject::Cluster && matches!(what, Problem::Paused { .. });
     is_own || is_paused || matches!(what, Problem::NoQuorum | Problem::Incomplete)

@@ -89,9 +89,9 @@ impl Ops {
     /// After a [`RehearsalKind::Failover`], this function acknowledges the failover if all went
     /// well. It never allows loss.
     ///
-    /// [`Error::Refused`] if the cluster has any finding that is not about access, or the primary
-    /// is pinned. Nothing has moved then. After any other error, look at the receipts before you
-    /// repeat the call.
+    /// [`Error::Refused`] if the cluster has any finding that is not about access or an objective,
+    /// or the primary is pinned. Nothing has moved then. After any other error, look at the
+    /// receipts before you repeat the call.
     pub async fn rehearse(
         &self,
         service: &str,
@@ -156,7 +156,10 @@ impl Ops {
             .await?;
         let forecasts = self.what_if_lost(&primary.node_id.into()).await?;
         for finding in self.status().await?.findings {
-            if !matches!(finding.what.reason, Problem::Access(_)) {
+            if !matches!(
+                finding.what.reason,
+                Problem::Access(_) | Problem::ObjectiveMissed { .. }
+            ) {
                 return Err(not_now(format!(
                     "It needs a healthy cluster. {}",
                     finding.what
