@@ -191,9 +191,11 @@ impl Instance {
             && self.has_chosen_data()
     }
 
+    /// Only an observation after the latest attach shows the link. Without one, an attach that takes
+    /// longer than the pause would be repeated for ever.
     fn is_unlinked_for_long(&self, now: Moment) -> bool {
         let linked = self.report.seen.role == Observed::Following { linked: true };
-        !linked && now.since(self.work.followed_at) >= RELINK_AFTER
+        !linked && !self.report.is_stale && now.since(self.work.followed_at) >= RELINK_AFTER
     }
 
     /// Whether a survey is open. A stale report must not answer it, because the answer would count

@@ -54,6 +54,14 @@ fn a_replica_says_that_it_reaches_a_successor_only_while_it_is_asked() {
 }
 
 #[test]
+fn a_slow_attach_is_not_repeated_before_an_observation_has_shown_the_link() {
+    let mut bench = Bench::new();
+    let (id, _) = one(&bench.direct(replica(1)));
+    bench.pass(600);
+    assert_eq!(requests(&bench.conclude(id, Ok(proof()))), []);
+}
+
+#[test]
 fn a_survey_interrupts_a_probe() {
     let mut bench = linked_replica();
     one(&bench.direct(probing()));
