@@ -295,7 +295,9 @@ impl Members {
     fn next_to_remove(&self, view: &View<'_>, leaving: &[NodeId]) -> Option<NodeId> {
         let grace = view.ctx.automation().replica_grace;
         let is_overdue = |node: &NodeId| {
+            // One that waits for its turn to be copied has no link, but still acknowledges.
             let unfit = self.unfit.get(node);
+            let unfit = unfit.filter(|_| !replicas::waits_for_copy(view, *node));
             leaving.contains(node)
                 || unfit.is_some_and(|unfit| view.now.since(unfit.since) >= grace)
         };

@@ -78,6 +78,14 @@ fn copy_need(view: &View<'_>, node: NodeId) -> Option<CopyNeed> {
     view.facts(node)?.needs_copy
 }
 
+/// Whether a running replica goes on acknowledging until the primary can do without it.
+pub(super) fn waits_for_copy(view: &View<'_>, node: NodeId) -> bool {
+    is_reader(view, node)
+        && view.is_running(node)
+        && copy_need(view, node) == Some(CopyNeed::Soon)
+        && opt_out(view, node).is_none()
+}
+
 /// The readers that are still members. Those that wait for a copy, and acknowledge writes
 /// meanwhile, go one at a time. Otherwise none of them would count as the replica that remains.
 pub(super) fn leaving_readers(view: &View<'_>) -> Vec<NodeId> {
@@ -85,9 +93,8 @@ pub(super) fn leaving_readers(view: &View<'_>) -> Vec<NodeId> {
         .assignment
         .acknowledgers()
         .filter(|node| is_reader(view, *node));
-    let (waiting, mut leaving): (Vec<NodeId>, Vec<NodeId>) = readers.partition(|node| {
-        copy_need(view, *node) == Some(CopyNeed::Soon) && opt_out(view, *node).is_none()
-    });
+    let (waiting, mut leaving): (Vec<NodeId>, Vec<NodeId>) =
+        readers.partition(|node| waits_for_copy(view, *node));
     leaving.extend(waiting.first());
     leaving
 }

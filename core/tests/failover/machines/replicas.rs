@@ -169,6 +169,7 @@ fn of_two_replicas_that_need_a_copy_one_stays_a_member_and_the_other_copies_afte
     let mut status = following();
     status.report.facts.ack_control = Some(AckControl::PerReplica);
     status.report.facts.needs_copy = Some(CopyNeed::Soon);
+    status.linked = false;
     let readers = |scene: &mut Scene| {
         [2, 3].map(|node| {
             matches!(
@@ -181,6 +182,8 @@ fn of_two_replicas_that_need_a_copy_one_stays_a_member_and_the_other_copies_afte
         })
     };
     assert_eq!(readers(&mut scene), [false, false]);
+    // Both are without a link for longer than the grace before the primary gives a barrier.
+    scene.run(6_000);
     for _ in 0..3 {
         scene.run(100);
         scene.answer(0);

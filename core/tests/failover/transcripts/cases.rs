@@ -3,7 +3,7 @@
 use super::Case;
 use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
-    Automation, Command, ControlLoss, Lifecycle, Mode, Millis, NodeId, NodeRef, Note,
+    Automation, Command, ControlLoss, Lifecycle, Millis, Mode, NodeId, NodeRef, Note,
     agent::AgentInput,
 };
 
