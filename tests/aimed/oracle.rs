@@ -17,8 +17,8 @@ use super::{Run, WAIT, stores::Target};
 /// How long the leader may take to decide on the second fault, before the killed processes return.
 const DECISION_WAIT: Wait = Wait::seconds(3).every_ms(50);
 /// A failover counts as blocked for good once it has lacked its proof for this long, with all
-/// stores running.
-const BLOCKED_AFTER: Duration = Duration::from_secs(1);
+/// stores running. The best survivor is chosen only once the restarted agents have answered too.
+const BLOCKED_AFTER: Duration = Duration::from_secs(10);
 
 /// A writer's index, and the number of one of its writes.
 type Write = (usize, u64);
