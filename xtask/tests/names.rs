@@ -26,6 +26,20 @@ const RETIRED: &[(&str, &str)] = &[
     ("verdict", "health"),
 ];
 
+/// The names of mechanisms that are gone, each with what has replaced it. They count as written.
+const REMOVED: &[(&str, &str)] = &[
+    ("LossPolicy", "Mode"),
+    ("RestartRecovery", "DataId"),
+    ("TENURE_STRICT", "TENURE_WRITE_ACKS"),
+    ("loss policy", "mode"),
+    ("loss=available", "mode=asynchronous"),
+    ("loss=bounded", "mode=asynchronous:LOSS"),
+    ("loss=never", "mode=strict"),
+    ("loss_bound", "mode=asynchronous:LOSS"),
+    ("write_acks=", "mode="),
+    ("write_acks`", "mode"),
+];
+
 /// Each crate has its own `Error`, as is usual in Rust.
 const MAY_BE_SHARED: &[&str] = &["Error"];
 
@@ -45,12 +59,16 @@ pub fn retired_word(text: &str) -> Option<(&'static str, &'static str)> {
         ending.is_some_and(|ending| ["", "s", "ed", "ing", "n"].contains(&ending))
     };
     let mut words = spaced.split(|c: char| !c.is_ascii_alphabetic());
-    words.find_map(|word| {
-        RETIRED
-            .iter()
-            .copied()
-            .find(|(stem, _)| is_form_of(word, stem))
-    })
+    let retired = words.find_map(|word| RETIRED.iter().find(|(stem, _)| is_form_of(word, stem)));
+    let removed = || REMOVED.iter().find(|(name, _)| has_name(text, name));
+    retired.or_else(removed).copied()
+}
+
+/// Whether `name` is in the text, and does not only end a longer name.
+fn has_name(text: &str, name: &str) -> bool {
+    let is_in_name = |c: char| c.is_alphanumeric() || c == '_';
+    text.match_indices(name)
+        .any(|(at, _)| !text[..at].ends_with(is_in_name))
 }
 
 #[test]
@@ -60,6 +78,8 @@ fn no_file_uses_a_retired_word() {
         Some(("folder", "directory"))
     );
     assert_eq!(retired_word("recommended, amended, foreign"), None);
+    assert_eq!(retired_word("write_acks=1"), Some(("write_acks=", "mode=")));
+    assert_eq!(retired_word("`no_write_acks`"), None);
     // These must name the old words.
     let exempt = [
         "CHANGELOG.md",

@@ -258,7 +258,7 @@ impl World {
         self.note(&what.chars().take(400).collect::<String>());
     }
 
-    /// Whether the service has the loss policy `never`.
+    /// Whether the mode of the service asks for acknowledgements.
     pub(super) fn is_strict_of(&self, service: &tenure_core::ServiceName) -> bool {
         let of = self.state.services().get(service);
         of.is_some_and(
