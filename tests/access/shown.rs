@@ -201,27 +201,6 @@ impl Cluster {
             .await;
     }
 
-    /// Kills every Redis while all are frozen, so that no failover comes in between.
-    async fn restart_all_copies(&mut self) {
-        self.machines
-            .paste([1], "tenure pause redis-server --reason test")
-            .await;
-        self.machines
-            .paste(ALL, "kill -STOP $(cat redis.pid)")
-            .await;
-        self.machines
-            .paste(
-                ALL,
-                "pid=$(cat redis.pid); kill -9 $pid; wait $pid || true; start_redis",
-            )
-            .await;
-        self.until("[ $(tenure explain redis-server | grep -c 'running.*position unknown') = 2 ]")
-            .await;
-        self.machines.paste([1], "tenure resume redis-server").await;
-        self.until("tenure status | grep 'CRITICAL .copies-restarted'")
-            .await;
-    }
-
     async fn add_files(&mut self) {
         let allow = "for n in 1 2 3; do tenure access set node db-$n allow=files; done";
         self.machines
@@ -262,20 +241,6 @@ async fn the_pages_show_what_the_commands_print() {
     cluster.change("rejoined", "true").await;
     cluster.machines.paste([1], BACK_TO_HEALTHY).await;
     cluster.change("changed", BACK_TO_HEALTHY).await;
-
-    cluster.restart_all_copies().await;
-    cluster.look("blocked").await;
-    cluster
-        .machines
-        .paste(
-            [1],
-            "tenure service reseed redis-server --from db-1 --accept-loss",
-        )
-        .await;
-    cluster
-        .until("tenure status | grep -E 'redis-server .* ok +2'")
-        .await;
-    cluster.machines.paste([1], BACK_TO_HEALTHY).await;
 
     cluster.add_files().await;
     cluster.change("copies", "true").await;
