@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use redis::Value;
 use tenure_client::ReseedOptions;
 use tenure_client::ops::{End, Scoped};
-use tenure_core::decision::{Blocker, ProofGap};
-use tenure_core::{Cause, NodeId, Note};
+use tenure_core::decision::{Blocker, Fact, ProofGap};
+use tenure_core::{Cause, Health, Note};
 use testkit::redis::link::Info;
 use testkit::store::Store as _;
 use testkit::wait::Wait;
@@ -44,10 +44,15 @@ impl Deployment {
     /// Kills the primary on node 1 while it sends all its data to node 3, and leaves it down.
     async fn survives_a_kill_during_the_copy(mut self, load: Load) {
         let (_, epoch) = self.primary().await;
+        // The leader needs a few heartbeats to replace the identity of the replica's data.
         let is_copying = async || {
+            let explained = self.explained().await;
+            let is_known = explained.facts.iter().any(
+                |fact| matches!(fact, Fact::Instance { health, .. } if *health == Health::Starting),
+            );
+            let is_guarded = matches!(explained.decision, Err(Blocker::Serving));
             let info = Info::of(self.address(3), "replication").await.ok()?;
-            let has_joined = self.assignment().await.syncing.contains(&NodeId(3));
-            (has_joined && info.get("master_sync_in_progress") == "1").then_some(())
+            (is_known && is_guarded && info.get("master_sync_in_progress") == "1").then_some(())
         };
         self.until("the copy", is_copying).await;
         self.kill(1);
