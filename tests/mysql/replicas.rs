@@ -64,7 +64,8 @@ pub async fn two_replicas_with_errant_transactions_are_rebuilt_one_at_a_time(dia
         Dialect::MariaDb => "CREATE USER exporter",
         Dialect::MySql => "SET GLOBAL super_read_only = 0; CREATE USER exporter",
     };
-    for replica in [2, 3] {
+    // In this order the replica that the leader would prefer asks last.
+    for replica in [3, 2] {
         deployment.tell(replica, &[errant]).await;
     }
     let clients = format!("STATUS LIKE '{}'", dialect.semi_sync("clients"));

@@ -2,12 +2,12 @@
 
 use tenure_core::{Cause, Mode};
 use testkit::failover::moment::Moment;
-use testkit::mariadb::config::WRITER;
+use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::dialect::Dialect;
+use testkit::mariadb::link;
 
 use super::deployment::{Deployment, Plan, rounds};
 use super::sessions::Session;
-use super::setup::shown;
 
 impl Deployment {
     /// Waits until a fact of `explain` contains `what`.
@@ -20,9 +20,12 @@ impl Deployment {
         .await
     }
 
-    async fn waits(&self, primary: u64) -> bool {
-        let status = format!("STATUS LIKE '{}'", self.plan.dialect.semi_sync("status"));
-        shown(self, primary, &status).await == "ON"
+    /// None without an answer. MySQL accepts no connection while it turns the wait off.
+    async fn waits(&self, primary: u64) -> Option<bool> {
+        let status = self.plan.dialect.semi_sync("status");
+        let query = format!("SHOW GLOBAL STATUS LIKE '{status}'");
+        let shown = link::shown(self.address(primary), OPERATOR, &query).await;
+        Some(shown.ok()? == "ON")
     }
 
     /// Sets the mode, and waits until the log and the primary have followed it.
@@ -30,10 +33,10 @@ impl Deployment {
         self.policy(|policy| policy.mode = mode).await;
         self.counts_on(mode.acks()).await;
         assert!(
-            mode.acks() == 0 || self.waits(1).await,
+            mode.acks() == 0 || self.waits(1).await == Some(true),
             "the log is ahead of the primary"
         );
-        let has_followed = async || (self.waits(1).await == (mode.acks() > 0)).then_some(());
+        let has_followed = async || (self.waits(1).await? == (mode.acks() > 0)).then_some(());
         self.until("the primary follows the mode", has_followed)
             .await;
     }

@@ -288,7 +288,7 @@ impl ServiceState {
             Assessment::AgentGrace(blocker) => self.blocked = Some((blocker, view.now)),
             Assessment::Fine => {
                 let leaving = self.rebuilds.iter().filter(|rebuild| rebuild.must_leave);
-                let readers = replicas::leaving_readers(view);
+                let readers = replicas::leaving_readers(view, self.members.detached);
                 let leaving = Vec::from_iter(leaving.map(|rebuild| rebuild.replica).chain(readers));
                 self.members.step(view, &leaving, effects);
                 if may_retry && !self.would_pause_in_vain(view) {

@@ -88,14 +88,16 @@ pub(super) fn waits_for_copy(view: &View<'_>, node: NodeId) -> bool {
 
 /// The readers that are still members. Those that wait for a copy, and acknowledge writes
 /// meanwhile, go one at a time. Otherwise none of them would count as the replica that remains.
-pub(super) fn leaving_readers(view: &View<'_>) -> Vec<NodeId> {
+/// One that is `detached` keeps its turn, or both would be away until it has reconnected.
+pub(super) fn leaving_readers(view: &View<'_>, detached: Option<NodeId>) -> Vec<NodeId> {
     let readers = view
         .assignment
         .acknowledgers()
         .filter(|node| is_reader(view, *node));
     let (waiting, mut leaving): (Vec<NodeId>, Vec<NodeId>) =
         readers.partition(|node| waits_for_copy(view, *node));
-    leaving.extend(waiting.first());
+    let has_turn = detached.filter(|node| waiting.contains(node));
+    leaving.extend(has_turn.or(waiting.first().copied()));
     leaving
 }
 

@@ -164,6 +164,21 @@ fn acks_fall_neither_in_the_strict_mode_nor_while_writes_succeed() {
 }
 
 #[test]
+fn a_replica_that_is_detached_for_its_copy_keeps_its_turn() {
+    let mut scene = Scene::steady(&strict());
+    let mut status = following();
+    status.report.facts.ack_control = Some(AckControl::PerReplica);
+    status.report.facts.needs_copy = Some(CopyNeed::Soon);
+    for node in [3, 2] {
+        scene.says(node, status.clone());
+        scene.run(100);
+    }
+    scene.answer(0);
+    scene.settle();
+    assert_eq!(scene.bench.state.assignment().in_sync, nodes(&[1, 2]));
+}
+
+#[test]
 fn of_two_replicas_that_need_a_copy_one_stays_a_member_and_the_other_copies_after_its_removal() {
     let mut scene = Scene::steady(&strict());
     let mut status = following();

@@ -673,8 +673,12 @@ impl Facts {
     }
 
     /// Whether the instance receives from this primary as a member, and so acknowledges its commits.
+    /// One that waits for its copy also counts while it reconnects, or any broken link would let
+    /// the copy begin.
     pub(crate) fn acknowledges_to(&self, primary: &Endpoint) -> bool {
-        !self.is_reader() && self.attached_to(primary).is_some_and(Replica::receives)
+        let is_waiting = self.notes.needs_copy == Some(CopyNeed::Soon);
+        let receives = |link: &Replica| link.receives() || (is_waiting && link.has_receiver());
+        !self.is_reader() && self.attached_to(primary).is_some_and(receives)
     }
 
     /// Whether only attaching again repairs how the replica follows. One that does not acknowledge

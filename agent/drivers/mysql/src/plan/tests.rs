@@ -625,7 +625,8 @@ fn a_member_asks_for_its_copy_and_only_a_reader_begins_it() {
     let cases: &[Case] = &[
         ("it still acknowledges", |_| (), "Step(AskForCopy(Soon)) as Routine"),
         ("it has asked", |facts| facts.notes.needs_copy = Some(CopyNeed::Soon), "NotYet … can do without"),
-        ("it has lost its link since", |facts| { facts.notes.needs_copy = Some(CopyNeed::Soon); stop_receiver(facts); }, "Step(AskForCopy(ToFollow)"),
+        ("it reconnects", |facts| { facts.notes.needs_copy = Some(CopyNeed::Soon); link(facts).receiving = "Connecting".to_owned(); }, "NotYet … can do without"),
+        ("its receiver has stopped since", |facts| { facts.notes.needs_copy = Some(CopyNeed::Soon); stop_receiver(facts); }, "Step(AskForCopy(ToFollow)"),
         ("an operator has ordered it", |facts| facts.notes.order_rebuild(Epoch(2)), "NotYet … can do without"),
         ("the copy could not begin", |facts| facts.room.for_copy = full_disk(), "Unmet … /full"),
         ("it is a reader", as_reader, "Destroy … Copy("),

@@ -30,6 +30,8 @@ use crate::plan::Step;
 use crate::sql::{self, Change};
 use replica::REPLICA_HELD_UP_AFTER;
 
+/// To turn semi-synchronous replication off, MySQL waits this long for a thread that polls.
+const ACK_THREAD_ENDS_WITHIN: Duration = Duration::from_secs(1);
 /// How long a killed process may take to exit.
 const KILLED_WITHIN: Duration = Duration::from_secs(2);
 
@@ -204,7 +206,9 @@ impl Mysql {
             ),
             Step::WaitForReplicas(acks) => {
                 let change = sql::wait_for_replicas(dialect, own.semi.plugins, *acks);
-                return self.change(step, &change, access).await;
+                let within = self.connections.within + ACK_THREAD_ENDS_WITHIN;
+                let done = self.connections.execute_once(&change, within, access).await;
+                return done.map_err(|error| self.connections.about(&step.to_string(), error));
             }
             Step::CommitOnceMore(epoch) => (
                 "a commit to release waiting commits",
