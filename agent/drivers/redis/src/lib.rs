@@ -58,7 +58,7 @@ mod test_server;
 mod tools;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenure_agent::driver::process::Supervisor;
@@ -72,6 +72,7 @@ use tokio::time::Instant;
 
 use connection::Connector;
 use connection::connections::Connections;
+use facts::info::Process;
 use facts::members::Members;
 use facts::notes::{Fork, Notes, Rebuild};
 use facts::received::Received;
@@ -117,6 +118,8 @@ struct Redis {
     probe_acks: Arc<AtomicU32>,
     /// How many writes the probe has sent.
     test_writes: Arc<AtomicU64>,
+    /// The only process to which the probe writes.
+    probed_process: Arc<AtomicU64>,
     received: Received,
     saving: LongStep<Fork, SaveOutcome>,
     comparing: LongStep<DataPair, DataMatch>,
@@ -173,7 +176,10 @@ impl Redis {
             &settings,
             probe_acks.clone(),
         );
-        let test_writes = writer.sent.clone();
+        let (test_writes, probed_process) = (writer.sent.clone(), writer.process.clone());
+        if let Some(run) = notes.as_primary().and(notes.run.as_deref()) {
+            probed_process.store(Process::number(run), Ordering::Relaxed);
+        }
         let mut supervisor = Supervisor::new(
             &instance,
             settings.endpoint.clone(),
@@ -189,6 +195,7 @@ impl Redis {
             members: None,
             probe_acks,
             test_writes,
+            probed_process,
             received: notes.received.clone(),
             saving: LongStep::new(Duration::from_secs(1), Duration::from_secs(60)),
             comparing: LongStep::new(Duration::from_secs(1), Duration::from_secs(60)),

@@ -31,6 +31,7 @@ use crate::commands::{self, Change, ENDLESS};
 use crate::connection::answer::AnswerError;
 use crate::connection::connections::Connections;
 use crate::facts::account::account_of;
+use crate::facts::info::Process;
 use crate::facts::members::Admission;
 use crate::facts::notes::{Fork, Rebuild};
 use crate::facts::tail::{DataPair, SaveOutcome, Tail};
@@ -220,6 +221,8 @@ impl Redis {
         self.received.forget();
         self.received.have_served = true;
         self.probe_acks.store(acks, Ordering::Relaxed);
+        let process = Process::number(&facts.own.process.run);
+        self.probed_process.store(process, Ordering::Relaxed);
         self.journal.note(|notes| notes.note_promotion(epoch, acks));
         self.paused = None;
         let max_lag = self.settings.min_replicas_max_lag;

@@ -12,6 +12,7 @@ use tenure_core::{Epoch, Millis, ServiceName};
 use crate::commands::{self, PROBE_NAME};
 use crate::connection::answer::Refusal;
 use crate::connection::{Connection, Connector};
+use crate::facts::info::Process;
 use crate::read::acknowledgers::Acknowledgers;
 use crate::settings::Settings;
 
@@ -30,6 +31,8 @@ pub(crate) struct KeyWriter {
     acks: Arc<AtomicU32>,
     /// How many writes were sent.
     pub(crate) sent: Arc<AtomicU64>,
+    /// The number of the process that was promoted last; 0 while that is unknown.
+    pub(crate) process: Arc<AtomicU64>,
 }
 
 impl KeyWriter {
@@ -46,6 +49,7 @@ impl KeyWriter {
             acknowledgers: Acknowledgers::new(settings.replication.username.clone()),
             acks,
             sent: Arc::default(),
+            process: Arc::default(),
         }
     }
 
@@ -101,11 +105,15 @@ impl ProbeWriter for KeyWriter {
 
     async fn connect(&self) -> Result<Connection, ConnectionError> {
         let mut conn = self.connector.open().await?;
-        conn.query(
-            &commands::name_connection(PROBE_NAME),
-            self.connector.within,
-        )
-        .await?;
+        let query = commands::name_connection(PROBE_NAME).and(commands::info("server"));
+        let answers = conn.query(&query, self.connector.within).await?;
+        // A test write would make the data of a restarted primary look like the most recent ones.
+        let promoted = self.process.load(Relaxed);
+        let is_another = |server: String| Process::number(&Process::read(&server).run) != promoted;
+        if promoted != 0 && answers.text(1).is_ok_and(is_another) {
+            let why = "Redis was restarted".to_owned();
+            return Err(ConnectionError::Unreachable(why));
+        }
         Ok(conn)
     }
 
