@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use redis::Value;
 use tenure_client::ReseedOptions;
 use tenure_client::ops::{End, Scoped};
-use tenure_core::decision::{Blocker, Fact, ProofGap};
-use tenure_core::{Cause, Health, Note};
+use tenure_core::decision::{Blocker, ProofGap};
+use tenure_core::{Cause, DataId, NodeId, Note};
 use testkit::redis::link::Info;
 use testkit::store::Store as _;
 use testkit::wait::Wait;
@@ -42,17 +42,13 @@ impl Deployment {
     }
 
     /// Kills the primary on node 1 while it sends all its data to node 3, and leaves it down.
-    async fn survives_a_kill_during_the_copy(mut self, load: Load) {
+    async fn survives_a_kill_during_the_copy(mut self, load: Load, old: DataId) {
         let (_, epoch) = self.primary().await;
         // The leader needs a few heartbeats to replace the identity of the replica's data.
         let is_copying = async || {
-            let explained = self.explained().await;
-            let is_known = explained.facts.iter().any(
-                |fact| matches!(fact, Fact::Instance { health, .. } if *health == Health::Starting),
-            );
-            let is_guarded = matches!(explained.decision, Err(Blocker::Serving));
+            let has_joined = self.logged_data(3).await.is_some_and(|data| data != old);
             let info = Info::of(self.address(3), "replication").await.ok()?;
-            (is_known && is_guarded && info.get("master_sync_in_progress") == "1").then_some(())
+            (has_joined && info.get("master_sync_in_progress") == "1").then_some(())
         };
         self.until("the copy", is_copying).await;
         self.kill(1);
@@ -62,9 +58,15 @@ impl Deployment {
         self.stop().await;
     }
 
-    async fn slow_down_copies(&self) {
+    async fn logged_data(&self, id: u64) -> Option<DataId> {
+        Some(self.assignment().await.identities.get(&NodeId(id))?.data)
+    }
+
+    /// Returns the identity of the data on node 3, which a copy will replace.
+    async fn slow_down_copies(&self) -> DataId {
         self.tell(1, &["CONFIG", "SET", "rdb-key-save-delay", "10000"])
             .await;
+        self.logged_data(3).await.expect("a member")
     }
 
     fn snapshot(&self, id: u64) -> PathBuf {
@@ -187,7 +189,7 @@ async fn a_replica_that_looks_healthy_is_rebuilt_on_an_order() {
 async fn a_primary_that_dies_during_a_rebuild_is_replaced() {
     let deployment = Deployment::start().await;
     let load = deployment.busy().await;
-    deployment.slow_down_copies().await;
+    let old = deployment.slow_down_copies().await;
     let only = ReseedOptions::default().with_only(Some(node(3)));
     let ordered = deployment
         .client
@@ -195,7 +197,7 @@ async fn a_primary_that_dies_during_a_rebuild_is_replaced() {
         .reseed(&service(), &node(1), only)
         .await;
     ordered.expect("accepted");
-    deployment.survives_a_kill_during_the_copy(load).await;
+    deployment.survives_a_kill_during_the_copy(load, old).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -204,12 +206,12 @@ async fn a_restarted_replica_that_is_being_copied_blocks_no_failover() {
     for settings in ["", DURABLE] {
         let mut deployment = Deployment::of(Plan::with(settings)).await;
         let load = deployment.busy().await;
-        deployment.slow_down_copies().await;
+        let old = deployment.slow_down_copies().await;
         deployment.store(3).shut_down().await;
         // Without it, the replica could continue from the snapshot of its first resync.
         let _absent_with_an_append_only_file = std::fs::remove_file(deployment.snapshot(3));
         deployment.start_store(3);
-        deployment.survives_a_kill_during_the_copy(load).await;
+        deployment.survives_a_kill_during_the_copy(load, old).await;
     }
 }
 
@@ -218,7 +220,7 @@ async fn a_restarted_replica_that_is_being_copied_blocks_no_failover() {
 async fn a_replica_that_is_being_copied_for_want_of_a_backlog_blocks_no_failover() {
     let deployment = Deployment::of(Plan::with("repl-backlog-size 512kb")).await;
     let load = deployment.busy().await;
-    deployment.slow_down_copies().await;
+    let old = deployment.slow_down_copies().await;
     deployment.freeze(3);
     let users = deployment.tell(1, &["ACL", "USERS"]).await;
     let users: Vec<String> = redis::from_redis_value(users).expect("a list");
@@ -231,7 +233,7 @@ async fn a_replica_that_is_being_copied_for_want_of_a_backlog_blocks_no_failover
         ask_all(deployment.port(1), &large).await.expect("written");
     }
     deployment.thaw(3);
-    deployment.survives_a_kill_during_the_copy(load).await;
+    deployment.survives_a_kill_during_the_copy(load, old).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
