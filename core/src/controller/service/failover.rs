@@ -253,7 +253,11 @@ impl Failover {
             false => replicas::opt_out(view, decision.to).is_some(),
         };
         let interim = is_interim.then_some(Evidence::Interim);
-        let behind = |node: &NodeId| is_surveyed(view, *node) && !decision.equals.contains(node);
+        // P2: a silent member still follows the old primary, and could acknowledge its writes
+        // again.
+        let goes_on = decision.to == self.change.primary.node && !view.policy.stateless;
+        let stays = |node| is_surveyed(view, node) || (goes_on && view.assignment.is_member(node));
+        let behind = |node: &NodeId| stays(*node) && !decision.equals.contains(node);
         let promotion = Promotion {
             to,
             syncing: view.candidates().filter(behind).collect(),

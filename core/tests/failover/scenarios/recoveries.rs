@@ -3,7 +3,7 @@
 use super::{begun, done, world};
 use crate::failover::world::{Setup, World, policy};
 use tenure_core::decision::Blocker;
-use tenure_core::{Cause, Completeness, FenceProof, Millis, Mode, PrimaryPolicy};
+use tenure_core::{Cause, Completeness, FenceProof, Millis, Mode, NodeId, PrimaryPolicy};
 
 /// The primary comes last, so that no replica can take over.
 const REPLICAS_FIRST: [u64; 3] = [3, 2, 1];
@@ -50,6 +50,22 @@ fn a_primary_that_has_kept_its_data_goes_on_after_a_reboot_of_all_machines() {
     });
     world.run_until(Millis(4_000), works_again);
     assert_eq!(world.receipt().account.completeness, Completeness::Kept);
+    done(world);
+}
+
+#[test]
+fn a_primary_that_goes_on_drops_no_member_without_detaching_it() {
+    let mut world = world(6);
+    world.kill_agent(3);
+    world.run(Millis(1_500));
+    world.stop_store(1);
+    world.restart_store(1);
+    world.run_until(Millis(3_000), |world| world.epoch() == 2);
+    assert_eq!(world.receipt().account.completeness, Completeness::Kept);
+    assert!(world.assignment().is_member(NodeId(3)));
+    world.run_until(Millis(10_000), |world| {
+        !world.assignment().is_member(NodeId(3))
+    });
     done(world);
 }
 
