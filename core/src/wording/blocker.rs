@@ -509,7 +509,8 @@ fn after_gap(service: &ServiceName, gap: &ProofGap) -> String {
     let first = if matches!(gap, ProofGap::ReturnedEmpty { .. }) {
         "Check that their disks are mounted, and that each database uses its usual directory."
     } else if matches!(gap, ProofGap::Restarted { .. }) {
-        "Compare the data of the instances, or set best_survivor=true."
+        "Compare the data of the instances. With best_survivor=true, the one with the most data takes over once \
+         all members are back."
     } else if code == RunbookCode::CopiesRestarted {
         "Start the old primary and its agent. Once all members are back, the one with the most data takes over."
     } else if matches!(gap, ProofGap::NoWriteAcks | ProofGap::OnlyPrimaryInSync) {

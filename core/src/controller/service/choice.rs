@@ -44,7 +44,7 @@ pub(super) fn choose_automatically(
     }
     let mut decision = choose_or_interim(view, &input);
     if let Err(Blocker::NotProven { storm, .. }) = &mut decision {
-        *storm = input.permission != view.policy.mode.permission();
+        *storm = view.is_storm() && view.policy.mode.permission() != Permission::None;
     }
     decision
 }
