@@ -2,8 +2,8 @@
 
 use crate::recovery::Signature;
 use crate::{
-    Epoch, HistoryId, Loss, Member, MembershipRecord, Millis, NodeId, Note, Position, Revision,
-    ServiceName,
+    DataId, Epoch, HistoryId, Loss, Member, MembershipRecord, Millis, NodeId, Note, Position,
+    Revision, ServiceName,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -44,16 +44,6 @@ pub struct Assignment {
     /// The acknowledgements in force: the primary waits for at least this many replicas.
     #[n(11)] pub acks: u32,
 }
-
-/// Names the data of one instance for as long as they have every write that they ever acknowledged.
-/// The instance's agent makes a new one whenever that is in doubt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[derive(Serialize, Deserialize, Encode, Decode)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(transparent)]
-#[cbor(transparent)]
-#[rustfmt::skip]
-pub struct DataId(#[n(0)] pub u64);
 
 /// What the log knows about the data of one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]

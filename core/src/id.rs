@@ -94,3 +94,13 @@ impl fmt::Display for Member {
         write!(f, "node {} (incarnation {})", self.node, self.incarnation)
     }
 }
+
+/// Names the data of one instance for as long as they have every write that they ever acknowledged.
+/// The instance's agent makes a new one whenever that is in doubt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, Deserialize, Encode, Decode)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(transparent)]
+#[cbor(transparent)]
+#[rustfmt::skip]
+pub struct DataId(#[n(0)] pub u64);

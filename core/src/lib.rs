@@ -79,7 +79,7 @@ mod watch;
 pub mod wording;
 
 pub use apply::{Restore, RestoredIdentities};
-pub use assignment::{Assignment, DataId, Identity, LeaseLimit, Membership};
+pub use assignment::{Assignment, Identity, LeaseLimit, Membership};
 pub use automation::{Automation, ControlLoss};
 pub use cause::Cause;
 pub use client::{ClientRecord, RequestId};
@@ -89,7 +89,9 @@ pub use digest::Digest;
 pub use era::Era;
 pub use event::{Applied, Event};
 pub use history::{HistoryEntry, HistoryEvent};
-pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};
+pub use id::{
+    ClientId, DataId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId,
+};
 pub use instance::{Health, Instance, InstanceRole, Report};
 pub use instance_facts::{
     AckControl, AgentFacts, BarrierKind, CopyNeed, InstanceFacts, MemoryLimit, OptOut,
@@ -124,11 +126,12 @@ pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use session::{
     DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence,
-    PrimaryState, RebuildAnswer, Rejoin, ReplicaKind, Returned, Surveyed, Writes,
+    PrimaryState, RebuildAnswer, Rejoin, Returned, Surveyed, Writes,
 };
 pub use settings::{Settings, SharedTable, SharedTables};
 pub use state::State;
 pub use status::{DiskUsage, Finding, LogState, Problem, Severity};
+pub use store::ReplicaKind;
 pub use subject::Subject;
 pub use text::{Attributes, Endpoint, Note, TextError};
 pub use time::{Millis, Moment, Period, PeriodError, Timestamp};

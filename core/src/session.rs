@@ -11,7 +11,7 @@
 //! partition between only a node and the leader does no harm.
 
 use crate::recovery::LeaderContact;
-use crate::store::Acks;
+use crate::store::{Acks, ReplicaKind};
 use crate::{
     ControlLoss, CopyOrder, DataId, Endpoint, Epoch, HighWaterMark, Incarnation, InstanceRole,
     Lifecycle, Member, MembershipRecord, Millis, NodeId, Note, Position, Report, SelfTests,
@@ -341,16 +341,6 @@ pub enum DesiredRole {
     Standby,
     /// Serve as one of equals.
     Peer,
-}
-
-/// Whether a replica acknowledges writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReplicaKind {
-    /// It acknowledges writes, and the assignment names it.
-    Member,
-    /// It must acknowledge nothing, and the primary does not list it. Only a store that reports
-    /// [`AckControl::PerReplica`](crate::AckControl::PerReplica) is asked for this.
-    Reader,
 }
 
 /// A member that could be promoted in the primary's place. The primary asks it for pledges.

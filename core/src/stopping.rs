@@ -181,8 +181,8 @@ fn of_service(
             .filter(|other| **other != id),
     );
     let need = match policy {
-        // The number falls at once for a member that has stopped, but only after a grace for one that
-        // runs and acknowledges nothing.
+        // The number falls at once for a member that has stopped, but only after a grace for one
+        // that runs and acknowledges nothing.
         Policy::Primary(policy) if policy.mode.goes_on_alone() => {
             state.assignment(&service).map_or(1, |assignment| {
                 let replicas = count(assignment.acknowledgers());

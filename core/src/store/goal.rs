@@ -1,6 +1,6 @@
 //! What an instance should be.
 
-use crate::{Endpoint, Epoch, Millis, NodeId, ReplicaKind};
+use crate::{Endpoint, Epoch, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -53,6 +53,16 @@ pub struct PrimaryGoal {
     /// During a switchover: it holds new writes back for at most this long. Acknowledged writes
     /// stay.
     pub pause: Option<Millis>,
+}
+
+/// Whether a replica acknowledges writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplicaKind {
+    /// It acknowledges writes, and the assignment names it.
+    Member,
+    /// It must acknowledge nothing, and the primary does not list it. Only a store that reports
+    /// [`AckControl::PerReplica`](crate::AckControl::PerReplica) is asked for this.
+    Reader,
 }
 
 /// How a primary waits for its replicas.

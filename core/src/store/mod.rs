@@ -20,7 +20,7 @@ mod precondition;
 mod proven;
 mod report;
 
-pub use goal::{Acks, Aspect, FenceKind, Goal, PrimaryGoal, StoreRequest};
+pub use goal::{Acks, Aspect, FenceKind, Goal, PrimaryGoal, ReplicaKind, StoreRequest};
 pub use intents::{Admitted, Intent, Intents, LOST_JOURNAL, Withheld};
 pub use observation::{Observation, Observed, Shape};
 pub use plan::{

@@ -414,8 +414,8 @@ impl Store {
         self.spans.iter().any(|span| span.epoch == epoch)
     }
 
-    /// Says that the store has synced each write before it acknowledged it. An SQL replica may still
-    /// lose what is only in its relay log.
+    /// Says that the store has synced each write before it acknowledged it. An SQL replica may
+    /// still lose what is only in its relay log.
     pub fn have_synced(&mut self) {
         let keeps_all = self.flavor != Flavor::Sql || self.writable || self.continues.is_some();
         self.is_synced |= self.process == Process::Running && keeps_all;

@@ -123,8 +123,8 @@ impl<'a> View<'a> {
             .with_drift(self.assignment.lease_limit.own.max(clusters))
     }
 
-    /// The longer of the service's lease and the cluster's. A short lease hastens only the verdict
-    /// on the primary's silence.
+    /// The longer of the service's lease and the cluster's. A short lease only shortens how
+    /// long the primary may be silent.
     pub fn silence_limit(&self) -> Millis {
         self.primary_lease().max(self.ctx.primary_lease())
     }

@@ -19,7 +19,8 @@ pub enum Excuse {
     RollCall,
     /// An operator has paused automation, or has pinned the primary.
     HeldByOperator,
-    /// The working instances are too few for the acknowledgements in force, or do not all reach each other.
+    /// The working instances are too few for the acknowledgements in force, or do not all reach
+    /// each other.
     TooFewInstances,
     /// An acknowledged write may be only on instances that are away, or that have crashed since.
     NotProvable,
