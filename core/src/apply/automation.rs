@@ -94,6 +94,15 @@ fn release(change: &mut Change<'_>, name: &ServiceName, wanted: &NodeRef) -> App
     Ok(None)
 }
 
+/// Takes back the mark of a released primary when the role moves to another node, which has not
+/// been given back yet.
+pub(super) fn on_primary_moved(change: &mut Change<'_>, name: &ServiceName) {
+    let order = change.state.pauses.get(&Scope::Service(name.clone()));
+    if order.is_some_and(|order| order.kind == PauseKind::PrimaryReleased) {
+        put_order(change, name, PauseKind::Leaving);
+    }
+}
+
 fn put_order(change: &mut Change<'_>, name: &ServiceName, kind: PauseKind) {
     change.put(Record::Pause(Arc::new(Pause {
         scope: Scope::Service(name.clone()),

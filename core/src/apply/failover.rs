@@ -116,6 +116,9 @@ fn promote(
         amended: false,
     })));
     drop_oldest(change, name);
+    if now.primary.is_some_and(|old| old.node != to.node) {
+        super::automation::on_primary_moved(change, name);
+    }
     Ok(Some(Created::Epoch(epoch)))
 }
 

@@ -227,8 +227,10 @@ fn ground<'a>(
     };
     let best_survivor = || {
         let best = old_primary.and(each().next())?;
-        let mut positions = answers.iter().filter(|other| other.candidate.is_back());
-        let has_all_that_survived = positions.all(|other| best.position.covers(&other.position));
+        let has_all_that_survived = input.candidates.iter().all(Candidate::is_back)
+            && answers
+                .iter()
+                .all(|other| best.position.covers(&other.position));
         restarted::obstacle(input, answers, best)
             .is_none()
             .then_some((

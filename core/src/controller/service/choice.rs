@@ -68,8 +68,9 @@ fn choose_old_primary(input: FailoverInput<'_>) -> Result<FailoverDecision, Bloc
 /// As [`choose_automatically`], for a primary that has failed.
 ///
 /// After a power cut, the machines come back one by one, and the first may have the oldest data. So
-/// unless a replica in sync has kept its data, the mode's permission waits for the members in sync
-/// to answer. It waits longer for a store that is starting than for a machine.
+/// a choice without a proof waits a while for those that may have more. The best survivor waits for
+/// the instances that are no members. A permission waits for the members in sync, unless one of
+/// them has kept its data.
 pub(super) fn choose_after_failure(
     view: &View<'_>,
     observed: &Observed,
@@ -80,10 +81,12 @@ pub(super) fn choose_after_failure(
     let decision = choose_automatically(view, input)?;
     let (best, in_sync) = (decision.to, &view.assignment.in_sync);
     let is_current = |node: &NodeId| in_sync.contains(node) && view.has_logged_data(*node);
-    let is_recent = is_current(&best) || are_back.iter().any(is_current);
-    if decision.completeness.ground() != Ground::Permission || is_recent {
-        return Ok(decision);
-    }
+    let others = match decision.completeness.ground() {
+        Ground::Proof => Vec::new(),
+        Ground::BestSurvivor => Vec::from_iter(view.others()),
+        Ground::Permission if is_current(&best) || are_back.iter().any(is_current) => Vec::new(),
+        Ground::Permission => Vec::from_iter(in_sync.iter().copied()),
+    };
     let started = view
         .heard(best)
         .and_then(|known| known.running_since(view.name));
@@ -98,7 +101,7 @@ pub(super) fn choose_after_failure(
     let is_awaited = |node: &NodeId| {
         *node != best && !are_back.contains(node) && view.now.since(since) < longest_wait(*node)
     };
-    let awaited = in_sync.iter().copied().filter(is_awaited);
+    let awaited = others.into_iter().filter(is_awaited);
     let awaited = view.names(awaited.take(CONSIDERED_MAX));
     if awaited.is_empty() {
         return Ok(decision);

@@ -139,7 +139,9 @@ impl ServiceState {
         if let Err(blocker) = self.advance(view, effects) {
             self.blocker(view.name, view.now, blocker, effects);
         }
-        let heard = view.nodes().filter_map(|node| view.heard(node));
+        // P1: that includes instances that have left, whose last directive may be a primary's.
+        let instances = view.ctx.state.instances(view.name);
+        let heard = instances.filter_map(|instance| view.heard(instance.node));
         let changed = heard.filter(|known| self.update_directive(view, known.member));
         changed.map(|known| known.member.node).collect()
     }

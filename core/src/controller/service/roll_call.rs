@@ -148,12 +148,12 @@ pub(super) fn result(view: &View<'_>, absent: Absent) -> Result<MembershipRecord
                 .primary
                 .is_some_and(|primary| view.instance(primary.node).is_some());
             if is_placed && knows_latest_primary {
-                // Only the primary itself may have heard that it went on alone.
-                let has_answered = latest
+                // Only the primary itself may have heard that it went on alone. The restored mode
+                // does not rule that out, because it may have changed since the backup.
+                let own = latest
                     .primary
                     .and_then(|primary| answer(view, primary.node));
-                let may_be_alone = view.policy.mode.goes_on_alone() && has_answered.is_none();
-                let acks = if may_be_alone { 0 } else { latest.acks };
+                let acks = own.map_or(0, |_| latest.acks);
                 return Ok(MembershipRecord { acks, ..latest });
             }
             // A node that does not answer may know any epoch of the earlier eras.

@@ -100,8 +100,13 @@ pub(super) fn obstacle(
     if count(nodes.iter()) > assignment.acks {
         return Some(ProofGap::ReturnedEmpty { nodes });
     }
-    let mut are_back = answers.iter().filter(|other| other.candidate.is_back());
-    if let Some(ahead) = are_back.find(|other| other.data > best.data) {
+    // A replica with a proof has every acknowledged write, even if it may not take over now.
+    let is_ahead = |other: &&Answer<'_>| {
+        let is_proven = super::proof(input, answers, other).is_some();
+        (other.candidate.is_back() && other.data > best.data)
+            || (is_proven && !best.position.covers(&other.position))
+    };
+    if let Some(ahead) = answers.iter().find(is_ahead) {
         return Some(ProofGap::AheadButUnfit {
             node: ahead.candidate.name.clone(),
             best: name,

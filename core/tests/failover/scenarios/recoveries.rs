@@ -1,9 +1,10 @@
 //! Outages that end by themselves (promise 12), and those that one command of an operator ends.
 
-use super::{begun, done, world};
+use super::{begun, done, pin, world};
+use crate::failover::store::Flavor;
 use crate::failover::world::{Setup, World, policy};
 use tenure_core::decision::Blocker;
-use tenure_core::{Cause, Completeness, FenceProof, Millis, Mode, NodeId, PrimaryPolicy};
+use tenure_core::{Command, NodeRef, PauseKind, PinKind, Cause, Completeness, FenceProof, Millis, Mode, NodeId, PrimaryPolicy};
 
 /// The primary comes last, so that no replica can take over.
 const REPLICAS_FIRST: [u64; 3] = [3, 2, 1];
@@ -85,6 +86,110 @@ fn after_a_crash_of_all_the_best_survivor_takes_over_and_the_receipt_stays_open(
         assert_eq!(world.receipt().account.completeness, survivor);
         assert_eq!((world.primary(), world.assignment().loss.0), (most, 1));
     }
+}
+
+#[test]
+fn the_best_survivor_waits_a_while_for_a_dropped_replica_and_claims_nothing_about_it() {
+    let mut world = begun(&Setup::of(7, 2, pair()));
+    world.stop_store(2);
+    world.power_off(2);
+    world.run_until(Millis(8_000), |world| world.assignment().in_sync.len() == 1);
+    let lost = world.store(1).log.len() - 20;
+    world.store_mut(1).restart(lost);
+    world.run(Millis(5_000));
+    assert!(matches!(world.blocked(), Some(Blocker::MayHaveMore { .. })));
+
+    let mut stays_away = world.clone();
+    stays_away.run_until(Millis(6_000), |world| world.moved_to(2));
+    let unknown = Completeness::BestSurvivor {
+        has_all_that_survived: false,
+    };
+    assert_eq!(stays_away.receipt().account.completeness, unknown);
+
+    world.power_on(2).expect("it joins");
+    world.run_until(Millis(3_000), |world| world.moved_to(2));
+    assert_eq!(world.primary(), 2);
+}
+
+/// Redis forgets its position when it restarts from its append-only file.
+#[test]
+fn no_survivor_is_preferred_to_a_replica_that_has_a_proof_but_may_not_take_over() {
+    for seed in 0..10 {
+        let mut world = begun(&Setup {
+            flavor: Flavor::Redis,
+            ..Setup::new(seed, Mode::STRICT)
+        });
+        for node in [2, 3] {
+            world.must(pin(node, PinKind::Down));
+            world.store_mut(node).lag = Millis(40);
+        }
+        world.run(Millis(500 + 13 * seed));
+        world.kill_store(1);
+        world.run(Millis(500));
+        let last = world.acked().last().expect("a write").at;
+        let lost = world.store(1).log.len() + 1 - last;
+        world.store_mut(1).restart(lost);
+        world.store_mut(1).forget_history(1_000);
+        world.run(Millis(3_000));
+        assert_eq!(world.epoch(), 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_restored_mode_proves_nothing_about_a_primary_that_is_away() {
+    let mut world = world(12);
+    let backup = world.state.clone();
+    (2..=3).for_each(|node| world.isolate(node));
+    world.set_mode(Mode::SYNCHRONOUS);
+    world.run_until(Millis(9_000), |world| world.assignment().acks == 0);
+    world.run(Millis(500));
+    world.power_off(1);
+    world.restore(backup);
+    world.heal();
+    world.run(Millis(5_000));
+    let ask = world.failover(None, false, true);
+    let blocker = world.answer(ask, Millis(9_000)).unwrap_err();
+    assert!(matches!(blocker, Blocker::NotProven { .. }), "{blocker}");
+}
+
+#[test]
+fn a_former_holder_that_says_it_has_left_gets_no_lease() {
+    let mut world = World::new(&Setup::of(1, 3, PrimaryPolicy::stateless()));
+    world.run_until(Millis(3_000), World::is_whole);
+    world.run(Millis(300));
+    let (service, node) = (world.services[0].clone(), NodeId(world.primary()));
+    world.isolate(node.0);
+    world.run_until(Millis(5_000), |world| world.moved_to(2));
+    world.run(Millis(500));
+    let instance = world.state.instance(&service, node).expect("it has one");
+    let mut report = instance.report.clone();
+    (report.facts.ended, report.facts.resigned) = (true, true);
+    world.must(Command::ReportInstance {
+        service,
+        member: world.state.nodes()[&node].member(),
+        expected: None,
+        report,
+    });
+    world.heal();
+    world.run(Millis(2_000));
+    assert_eq!(world.believes(node.0, 0), None);
+}
+
+#[test]
+fn a_failover_ends_the_mark_of_a_released_primary() {
+    let mut world = world(13);
+    let service = world.services[0].clone();
+    world.must(Command::OrderToLeave {
+        service: service.clone(),
+    });
+    let node = NodeRef::Id(NodeId(1));
+    world.must(Command::ReleaseInstance { service, node });
+    world.power_off(1);
+    world.run(Millis(2_000));
+    let ask = world.failover(None, false, true);
+    world.answer(ask, Millis(9_000)).expect("accepted");
+    let kinds = world.state.pauses().values().map(|pause| pause.kind);
+    assert_eq!(Vec::from_iter(kinds), [PauseKind::Leaving]);
 }
 
 #[test]
