@@ -5,7 +5,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 use tenure_client::store::{
-    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, Purpose, Store,
+    Attempt, Facts, FenceKind, FenceResult, Goal, InstanceMode, Next, Observation, Purpose, Store,
     StoreError, Validity, WriteAccess,
 };
 use tenure_client::{Client, Endpoint, Epoch};
@@ -103,13 +103,13 @@ impl Store for Words {
     async fn read(&mut self, _: Purpose<'_>) -> Result<Facts, StoreError> {
         let state = self.0.lock().await;
         let mode = match state.role {
-            Role::Primary { write_acks, .. } => Mode::Primary {
+            Role::Primary { write_acks, .. } => InstanceMode::Primary {
                 confirms: state.acks >= write_acks,
             },
-            Role::Replica { copied, .. } => Mode::Replica {
+            Role::Replica { copied, .. } => InstanceMode::Replica {
                 linked: copied.is_some_and(|at| at.elapsed() < 5 * WITHIN),
             },
-            Role::Idle => Mode::Idle,
+            Role::Idle => InstanceMode::Idle,
         };
         Ok(match state.history {
             0 => Facts::new(mode).empty(),

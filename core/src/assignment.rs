@@ -40,7 +40,7 @@ pub struct Assignment {
     #[n(9)] pub lease_limit: LeaseLimit,
     /// The data with which each member has joined. A member that reports other data, or has no
     /// entry here, counts as missing in a proof. Empty for a service without data.
-    #[n(10)] pub identities: BTreeMap<NodeId, Identity>,
+    #[n(10)] pub identities: BTreeMap<NodeId, DataIdentity>,
     /// The acknowledgements in force: the primary waits for at least this many replicas.
     #[n(11)] pub acks: u32,
 }
@@ -48,7 +48,7 @@ pub struct Assignment {
 /// What the log knows about the data of one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
-pub struct Identity {
+pub struct DataIdentity {
     /// The identity that the member's agent has reported.
     #[n(0)] pub data: DataId,
     /// The history in which the data joined, if they had none in common with the primary. Until a
@@ -56,7 +56,7 @@ pub struct Identity {
     #[n(1)] pub foreign: Option<HistoryId>,
 }
 
-impl Identity {
+impl DataIdentity {
     /// The identity of data at `position` that are about to follow a primary.
     #[must_use]
     pub fn joining(data: DataId, position: &Position, primary: &Position) -> Self {
@@ -71,7 +71,7 @@ impl Identity {
     }
 }
 
-impl From<DataId> for Identity {
+impl From<DataId> for DataIdentity {
     fn from(data: DataId) -> Self {
         Self {
             data,
@@ -87,7 +87,7 @@ impl From<DataId> for Identity {
 pub struct Membership {
     #[n(0)] pub in_sync: BTreeSet<NodeId>,
     #[n(1)] pub syncing: BTreeSet<NodeId>,
-    #[n(2)] pub identities: BTreeMap<NodeId, Identity>,
+    #[n(2)] pub identities: BTreeMap<NodeId, DataIdentity>,
     #[n(3)] pub acks: u32,
 }
 

@@ -79,7 +79,7 @@ mod watch;
 pub mod wording;
 
 pub use apply::{Restore, RestoredIdentities};
-pub use assignment::{Assignment, Identity, LeaseLimit, Membership};
+pub use assignment::{Assignment, DataIdentity, LeaseLimit, Membership};
 pub use automation::{Automation, ControlLoss};
 pub use cause::Cause;
 pub use client::{ClientRecord, RequestId};

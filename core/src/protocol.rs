@@ -6,4 +6,4 @@
 pub use crate::agent::{KnownData, pledges::Pledges};
 pub use crate::controller::leases::OutstandingLeases;
 pub use crate::planner::failover::{Candidate, FailoverDecision, FailoverInput, choose};
-pub use crate::planner::members::{Barrier, Changes, Heard, Premise};
+pub use crate::planner::members::{Heard, MemberBarrier, MemberChanges, Premise};

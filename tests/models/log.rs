@@ -5,10 +5,10 @@ use crate::rules::{Rule, Rules};
 use crate::set::{Element, Node, PerNode, Set};
 use std::{collections::BTreeSet, fmt, sync::Arc};
 use tenure_core::{
-    Account, Assignment, Attributes, Cause, Command, DataId, Endpoint, Envelope, Epoch, FenceProof,
-    HistoryId, Identity, Incarnation, LeaseLimit, Member, Membership, Millis, NodeId, NodeName,
-    NodeRef, Note, Outcome, Policy, Position, PrimaryPolicy, Record, ServiceName, State, Timeline,
-    Timestamp,
+    Account, Assignment, Attributes, Cause, Command, DataId, DataIdentity, Endpoint, Envelope,
+    Epoch, FenceProof, HistoryId, Incarnation, LeaseLimit, Member, Membership, Millis, NodeId,
+    NodeName, NodeRef, Note, Outcome, Policy, Position, PrimaryPolicy, Record, ServiceName, State,
+    Timeline, Timestamp,
     protocol::{Candidate, FailoverDecision, FailoverInput},
 };
 
@@ -21,7 +21,7 @@ pub struct Log {
     pub in_sync: Set<Node>,
     pub syncing: Set<Node>,
     pub identities: PerNode<Option<u8>>,
-    /// For each member, the epoch whose history is its [`Identity::foreign`].
+    /// For each member, the epoch whose history is its [`DataIdentity::foreign`].
     pub foreign: PerNode<Option<u8>>,
     pub acks: u8,
     /// In seconds.
@@ -140,7 +140,7 @@ impl Cluster {
         let identity = |node: Node| {
             let data = DataId(log.identities[node]?.into());
             let foreign = log.foreign[node].map(history);
-            Some((id(node), Identity { data, foreign }))
+            Some((id(node), DataIdentity { data, foreign }))
         };
         Assignment {
             primary: Some(member(log.primary)),

@@ -5,8 +5,8 @@
 //! leaves reports that it has ended, and that report is a fence proof too.
 
 use crate::store::{
-    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, PrimaryGoal, Purpose,
-    Store, StoreError, Validity, WriteAccess,
+    Attempt, Facts, FenceKind, FenceResult, Goal, InstanceMode, Next, Observation, PrimaryGoal,
+    Purpose, Store, StoreError, Validity, WriteAccess,
 };
 use std::{ops::Deref, time::Duration};
 use tenure_core::{Endpoint, Millis, Note, ProgramLease, Writes};
@@ -283,17 +283,17 @@ impl Store for Program {
         let mode = match (&slot.offer, &slot.lease_state) {
             (_, LeaseState::Withdrawn) => {
                 error = error.or(Some("the program has given up the role"));
-                Mode::Gone
+                InstanceMode::Gone
             }
             (Offer::Primary(lease), _) => {
                 error = error.or((!slot.is_taken)
                     .then_some("your program was made primary but does not ask for its lease, so it does no work. Its code must call `Node::next_lease`"));
-                Mode::Primary {
+                InstanceMode::Primary {
                     confirms: lease.is_valid(),
                 }
             }
-            (Offer::Replica(_), _) => Mode::Replica { linked: true },
-            (Offer::Idle | Offer::Peer, _) => Mode::Idle,
+            (Offer::Replica(_), _) => InstanceMode::Replica { linked: true },
+            (Offer::Idle | Offer::Peer, _) => InstanceMode::Idle,
         };
         let facts = Facts::new(mode)
             .in_run(slot.leases_ended + 1)

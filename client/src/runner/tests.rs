@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use super::slot::Order;
 use super::*;
 use crate::store::{
-    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Proof, Purpose, Store, StoreError,
-    Validity, WriteAccess,
+    Attempt, Facts, FenceKind, FenceResult, Goal, InstanceMode, Next, Proof, Purpose, Store,
+    StoreError, Validity, WriteAccess,
 };
 
 const BOUND: Duration = Duration::from_secs(30);
@@ -61,8 +61,8 @@ impl Store for Obedient {
 
     async fn read(&mut self, _: Purpose<'_>) -> Result<Facts, StoreError> {
         let mode = match self.0.borrow().lease {
-            Some(_) => Mode::Primary { confirms: true },
-            None => Mode::Idle,
+            Some(_) => InstanceMode::Primary { confirms: true },
+            None => InstanceMode::Idle,
         };
         Ok(Facts::new(mode).empty())
     }

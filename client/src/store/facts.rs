@@ -8,7 +8,7 @@ use tenure_core::{
 /// What an instance is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Mode {
+pub enum InstanceMode {
     /// It is primary, paused or not.
     Primary {
         /// Whether enough replicas confirm writes now. `tenure status` says that the service serves
@@ -31,7 +31,7 @@ pub enum Mode {
 /// [`Goal`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    mode: Mode,
+    mode: InstanceMode,
     position: Position,
     run: u64,
     error: Option<String>,
@@ -43,7 +43,7 @@ impl Facts {
     /// The facts of a healthy instance that cannot tell its position. It counts in no proof that a
     /// failover loses nothing until [`Self::at`] or [`Self::empty`] says more.
     #[must_use]
-    pub fn new(mode: Mode) -> Self {
+    pub fn new(mode: InstanceMode) -> Self {
         Self {
             mode,
             position: Position::Unknown,
@@ -100,7 +100,7 @@ impl Facts {
     }
 
     /// The body of [`Store::plan`](super::Store::plan): run the goal once, and then check the
-    /// [`Mode`].
+    /// [`InstanceMode`].
     #[must_use]
     pub fn plan(&self, goal: &Goal, attempt: &Attempt<Goal>) -> Next<Goal> {
         let proof = Proof {
@@ -113,7 +113,7 @@ impl Facts {
     /// The body of [`Store::report`](super::Store::report).
     #[must_use]
     pub fn report(self) -> Observation {
-        let is_gone = self.mode == Mode::Gone;
+        let is_gone = self.mode == InstanceMode::Gone;
         Observation {
             presence: if is_gone {
                 Presence::Exited
@@ -128,9 +128,11 @@ impl Facts {
             },
             role: self.role(),
             writes: match self.mode {
-                Mode::Primary { confirms: true } => Writes::Confirmed,
-                Mode::Primary { confirms: false } => Writes::Failing,
-                Mode::Replica { .. } | Mode::Idle | Mode::Gone => Writes::Unknown,
+                InstanceMode::Primary { confirms: true } => Writes::Confirmed,
+                InstanceMode::Primary { confirms: false } => Writes::Failing,
+                InstanceMode::Replica { .. } | InstanceMode::Idle | InstanceMode::Gone => {
+                    Writes::Unknown
+                }
             },
             note: Note::truncated(self.error.as_deref().unwrap_or_default()),
             facts: InstanceFacts {
@@ -150,10 +152,10 @@ impl Facts {
 
     fn role(&self) -> Observed {
         match self.mode {
-            Mode::Primary { .. } => Observed::Writable,
-            Mode::Replica { linked } => Observed::Following { linked },
-            Mode::Idle => Observed::Fenced,
-            Mode::Gone => Observed::Nothing,
+            InstanceMode::Primary { .. } => Observed::Writable,
+            InstanceMode::Replica { linked } => Observed::Following { linked },
+            InstanceMode::Idle => Observed::Fenced,
+            InstanceMode::Gone => Observed::Nothing,
         }
     }
 }

@@ -20,7 +20,7 @@ mod reconciler;
 pub mod test_lease;
 
 pub use error::{StoreCause, StoreError};
-pub use facts::{Facts, Mode};
+pub use facts::{Facts, InstanceMode};
 pub use lease::Validity;
 pub use presence::{PresenceSender, PresenceWatch};
 pub use reconciler::{IntentLog, Reconciler, warn};

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 use tenure_client::Epoch;
 use tenure_client::store::{
-    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, PrimaryGoal, Purpose,
-    Store, StoreError, Validity, WriteAccess,
+    Attempt, Facts, FenceKind, FenceResult, Goal, InstanceMode, Next, Observation, PrimaryGoal,
+    Purpose, Store, StoreError, Validity, WriteAccess,
 };
 use tenure_test_support::{ConformanceError, check_store};
 
@@ -19,7 +19,7 @@ enum Ignores {
 }
 
 struct State {
-    mode: Mode,
+    mode: InstanceMode,
     primary: Option<(PrimaryGoal, Validity)>,
     history: Epoch,
     writes: u64,
@@ -74,17 +74,17 @@ impl Store for Counter {
             Goal::Primary(goal) => {
                 state.history = goal.epoch;
                 state.primary = Some((goal.clone(), access.lease().unwrap().clone()));
-                Mode::Primary { confirms: true }
+                InstanceMode::Primary { confirms: true }
             }
-            Goal::Replica { .. } => Mode::Replica { linked: false },
-            Goal::Idle => Mode::Idle,
+            Goal::Replica { .. } => InstanceMode::Replica { linked: false },
+            Goal::Idle => InstanceMode::Idle,
         };
         Ok(())
     }
 
     async fn fence(&mut self, _: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
         let mut state = self.state.lock().unwrap();
-        state.mode = Mode::Idle;
+        state.mode = InstanceMode::Idle;
         if self.heeds(Ignores::Fence) {
             state.primary = None;
         }
@@ -102,7 +102,7 @@ impl Store for Counter {
 
 async fn check(flaw: Option<Ignores>) -> Result<(), ConformanceError> {
     let state = Arc::new(Mutex::new(State {
-        mode: Mode::Idle,
+        mode: InstanceMode::Idle,
         primary: None,
         history: Epoch(0),
         writes: 0,

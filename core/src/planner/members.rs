@@ -2,7 +2,7 @@
 //! P3 of `docs/concepts/protocol.md`. The leader decides when a step is due
 //! (`core/src/controller/service/membership.rs`).
 
-use crate::{Assignment, DataId, Identity, Membership, NodeId, Position, Revision};
+use crate::{Assignment, DataId, DataIdentity, Membership, NodeId, Position, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the leader has heard of an instance.
@@ -36,7 +36,7 @@ pub struct Premise {
 /// A position that the primary has read while a premise was in force. It covers every write that
 /// was acknowledged under other orders, or by data that are gone.
 #[derive(Debug, Clone, Copy)]
-pub struct Barrier<'a> {
+pub struct MemberBarrier<'a> {
     /// What was in force.
     pub premise: &'a Premise,
     /// The primary's position.
@@ -46,14 +46,14 @@ pub struct Barrier<'a> {
 /// The changes that are possible for one assignment. Each step returns the next membership, or None
 /// if it does not apply.
 #[derive(Debug, Clone)]
-pub struct Changes<'a> {
+pub struct MemberChanges<'a> {
     /// The present assignment. It has a primary.
     pub assignment: &'a Assignment,
     /// The instances that the leader hears, without the primary.
     pub heard: BTreeMap<NodeId, Heard>,
 }
 
-impl Changes<'_> {
+impl MemberChanges<'_> {
     /// The premise of a barrier for a primary that has these orders.
     #[must_use]
     pub fn premise(&self, acks: u32, detached: Option<NodeId>) -> Premise {
@@ -86,7 +86,7 @@ impl Changes<'_> {
 
     /// The members that follow the primary, and have reached a barrier.
     #[must_use]
-    pub fn caught_up(&self, barrier: Barrier<'_>) -> BTreeSet<NodeId> {
+    pub fn caught_up(&self, barrier: MemberBarrier<'_>) -> BTreeSet<NodeId> {
         let following = barrier.premise.following.iter().copied();
         following
             .filter(|node| self.has_reached(*node, barrier))
@@ -97,7 +97,7 @@ impl Changes<'_> {
     /// which the primary waits. Both happen in one entry, so that no replica looks in sync while
     /// the service is still unprotected.
     #[must_use]
-    pub fn confirm(&self, barrier: Barrier<'_>) -> Option<Membership> {
+    pub fn confirm(&self, barrier: MemberBarrier<'_>) -> Option<Membership> {
         let (caught_up, mut next) = (self.caught_up(barrier), self.assignment.membership());
         if barrier.premise.acks > next.acks {
             // P3: the writes from before the barrier may be on fewer replicas.
@@ -118,7 +118,7 @@ impl Changes<'_> {
     /// Lets the members whose data have a new identity join like newcomers. The old identities then
     /// no longer count as missing.
     #[must_use]
-    pub fn replace(&self, barrier: Barrier<'_>) -> Option<Membership> {
+    pub fn replace(&self, barrier: MemberBarrier<'_>) -> Option<Membership> {
         let replaced = &barrier.premise.replaced;
         let mut next = self.assignment.membership();
         for node in replaced.keys() {
@@ -132,7 +132,7 @@ impl Changes<'_> {
 
     /// Takes out the member that the primary has detached.
     #[must_use]
-    pub fn remove(&self, barrier: Barrier<'_>) -> Option<Membership> {
+    pub fn remove(&self, barrier: MemberBarrier<'_>) -> Option<Membership> {
         let mut next = self.assignment.membership();
         next.remove(barrier.premise.detached?);
         self.if_held(next, barrier)
@@ -150,13 +150,13 @@ impl Changes<'_> {
         let identity = self
             .heard
             .get(&node)
-            .and_then(|heard| Some(Identity::joining(heard.data?, &heard.position, primary)));
+            .and_then(|heard| Some(DataIdentity::joining(heard.data?, &heard.position, primary)));
         next.identities
             .extend(identity.map(|identity| (node, identity)));
     }
 
     /// P3: a write that a departing member has acknowledged must be on all that stay in sync.
-    fn if_held(&self, next: Membership, barrier: Barrier<'_>) -> Option<Membership> {
+    fn if_held(&self, next: Membership, barrier: MemberBarrier<'_>) -> Option<Membership> {
         let is_held = self
             .in_sync_replicas(&next)
             .all(|node| self.has_reached(node, barrier));
@@ -170,7 +170,7 @@ impl Changes<'_> {
 
     /// Data that have appeared after the barrier was asked for may lack what their predecessors
     /// have acknowledged since.
-    fn has_reached(&self, node: NodeId, barrier: Barrier<'_>) -> bool {
+    fn has_reached(&self, node: NodeId, barrier: MemberBarrier<'_>) -> bool {
         let logged = self.assignment.identities.get(&node);
         let replaced = barrier.premise.replaced.get(&node).copied();
         let expected = replaced.or(logged.map(|identity| identity.data));

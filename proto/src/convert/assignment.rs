@@ -4,8 +4,8 @@ use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    Assignment, DataId, Epoch, Identity, LeaseLimit, Loss, MembershipRecord, Millis, NodeId, Pin,
-    PinKind, Revision, Timestamp, limits::IN_SYNC_MAX,
+    Assignment, DataId, DataIdentity, Epoch, LeaseLimit, Loss, MembershipRecord, Millis, NodeId,
+    Pin, PinKind, Revision, Timestamp, limits::IN_SYNC_MAX,
 };
 
 /// The nodes of an in-sync set, or of another set of a service's members.
@@ -28,17 +28,17 @@ fn identities<W, T>(
     Ok(parsed.into_iter().collect())
 }
 
-fn identity(wire: v1::assignment::Identity) -> Result<Identity, ParseError> {
+fn identity(wire: v1::assignment::Identity) -> Result<DataIdentity, ParseError> {
     let foreign = wire
         .foreign
         .map(|name| field::history_id(".foreign", &name));
-    Ok(Identity {
+    Ok(DataIdentity {
         data: DataId(wire.data),
         foreign: foreign.transpose()?,
     })
 }
 
-fn identity_to_wire((node, identity): (&NodeId, &Identity)) -> (u64, v1::assignment::Identity) {
+fn identity_to_wire((node, identity): (&NodeId, &DataIdentity)) -> (u64, v1::assignment::Identity) {
     let foreign = identity.foreign.as_ref();
     let wire = v1::assignment::Identity {
         data: identity.data.0,

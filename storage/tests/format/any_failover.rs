@@ -201,7 +201,7 @@ fn command_on_automation() -> impl Strategy<Value = Command> {
 }
 
 fn members() -> impl Strategy<Value = Membership> {
-    let identity = (any::<u64>(), option::of(epoch())).prop_map(|(data, epoch)| Identity {
+    let identity = (any::<u64>(), option::of(epoch())).prop_map(|(data, epoch)| DataIdentity {
         data: DataId(data),
         foreign: epoch.map(HistoryId::of_epoch),
     });

@@ -40,7 +40,7 @@ fn automation(modified: Revision) -> Automation {
 }
 
 fn members() -> Membership {
-    let foreign = Identity {
+    let foreign = DataIdentity {
         data: DataId(11),
         foreign: Some(HistoryId::of_epoch(Epoch(3))),
     };

@@ -1,4 +1,4 @@
-//! What a leader may propose. The product's `Changes` and `choose` decide that, and its `apply`
+//! What a leader may propose. The product's `MemberChanges` and `choose` decide that, and its `apply`
 //! checks it. Timers and preferences only select among these proposals, so the model tries all.
 
 use super::data::{Data, Instance, Origins};
@@ -6,8 +6,8 @@ use super::{Barrier, Survey};
 use crate::log::{Cluster, Log, Proposal, candidate, id, ids};
 use crate::rules::{Rule, Rules};
 use crate::set::{Element, Node, PerNode, Set};
-use tenure_core::protocol::{self, Changes, FailoverDecision, FailoverInput, Heard, choose};
-use tenure_core::{Completeness, DataId, FenceProof, Ground, Identity, Membership, Position};
+use tenure_core::protocol::{self, FailoverDecision, FailoverInput, Heard, MemberChanges, choose};
+use tenure_core::{Completeness, DataId, DataIdentity, FenceProof, Ground, Membership, Position};
 
 /// The steps that change the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -33,7 +33,7 @@ impl Reports {
     pub fn changes(&self, cluster: &Cluster, rules: Rules) -> Vec<(Change, Proposal)> {
         let assignment = cluster.assignment(&self.log);
         let others = self.nodes - Set::of(self.log.primary);
-        let changes = |heard: &dyn Fn(Node) -> Heard| Changes {
+        let changes = |heard: &dyn Fn(Node) -> Heard| MemberChanges {
             assignment: &assignment,
             heard: others.iter().map(|node| (id(node), heard(node))).collect(),
         };
@@ -67,8 +67,8 @@ impl Reports {
     fn after(
         &self,
         barrier: &Barrier,
-        asked: &Changes<'_>,
-        now: &Changes<'_>,
+        asked: &MemberChanges<'_>,
+        now: &MemberChanges<'_>,
         rules: Rules,
     ) -> Vec<(Change, Option<Membership>)> {
         let (acks, detached) = (barrier.acks.into(), barrier.detached.map(id));
@@ -77,7 +77,7 @@ impl Reports {
             return Vec::new();
         }
         let position = barrier.position.position(&self.origins);
-        let unless = |rule| protocol::Barrier {
+        let unless = |rule| protocol::MemberBarrier {
             premise: &premise,
             // Every instance has reached the empty position.
             position: match rules.have(rule) {
@@ -218,7 +218,7 @@ fn members_after(input: &FailoverInput<'_>, decision: &FailoverDecision) -> Memb
             true => data.into(),
             false => {
                 members.syncing.insert(candidate.node);
-                Identity::joining(data, &candidate.position, chosen)
+                DataIdentity::joining(data, &candidate.position, chosen)
             }
         };
         members.identities.insert(candidate.node, identity);

@@ -4,7 +4,7 @@
 use crate::line::{Answer, StoreConnection};
 use std::{future::pending, io, time::Duration};
 use tenure_client::store::{
-    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, Purpose, Store,
+    Attempt, Facts, FenceKind, FenceResult, Goal, InstanceMode, Next, Observation, Purpose, Store,
     StoreError, WriteAccess,
 };
 use tenure_client::{Endpoint, Epoch, Rejoin};
@@ -67,7 +67,7 @@ impl Store for StandIn {
         }
         let reply = match reply {
             Err(why) if why.kind() == io::ErrorKind::ConnectionRefused => {
-                return Ok(Facts::new(Mode::Gone).in_run(0).failing(why));
+                return Ok(Facts::new(InstanceMode::Gone).in_run(0).failing(why));
             }
             reply => reply?,
         };
@@ -143,13 +143,13 @@ fn facts(reply: &str) -> Option<Facts> {
         return None;
     };
     let mode = match role {
-        "primary" | "lonely" => Mode::Primary {
+        "primary" | "lonely" => InstanceMode::Primary {
             confirms: role == "primary",
         },
-        "linked" | "replica" => Mode::Replica {
+        "linked" | "replica" => InstanceMode::Replica {
             linked: role == "linked",
         },
-        "fenced" => Mode::Idle,
+        "fenced" => InstanceMode::Idle,
         _ => return None,
     };
     let mut facts = Facts::new(mode).in_run(run.parse().ok()?);

@@ -7,7 +7,7 @@ use crate::controller::Moved;
 use crate::controller::effects::{Effects, Proposal};
 use crate::status::count;
 use crate::{
-    Account, Cause, Command, Completeness, Considered, Epoch, FenceProof, Identity, Member,
+    Account, Cause, Command, Completeness, Considered, DataIdentity, Epoch, FenceProof, Member,
     Membership, Millis, Moment, NodeId, Note, Phase, Position, ProgramLease, Receipt, Timeline,
     decision::Evidence,
 };
@@ -136,13 +136,13 @@ impl Change {
             let identity = match view.data(node).zip(view.status(node)) {
                 // Its position is from the fence, and it may have restarted since.
                 _ if promotion.completeness == Completeness::Equal && node == self.primary.node => {
-                    logged.map(Identity::from)
+                    logged.map(DataIdentity::from)
                 }
                 Some((data, _)) if members.in_sync.contains(&node) => Some(data.into()),
                 Some((data, status)) => {
-                    Some(Identity::joining(data, &status.report.position, chosen))
+                    Some(DataIdentity::joining(data, &status.report.position, chosen))
                 }
-                None => logged.map(Identity::from),
+                None => logged.map(DataIdentity::from),
             };
             members
                 .identities

@@ -8,7 +8,7 @@
 use super::proposal::{Fate, OpenProposal};
 use super::{View, cut_off, replicas};
 use crate::controller::effects::Effects;
-use crate::planner::members::{Barrier, Changes, Heard, Premise};
+use crate::planner::members::{Heard, MemberBarrier, MemberChanges, Premise};
 use crate::status::count;
 use crate::{
     Command, Epoch, Health, InstanceRole, Membership, Millis, Moment, NodeId, Outcome, Position,
@@ -144,7 +144,7 @@ impl Members {
     fn after_barrier(
         &mut self,
         view: &View<'_>,
-        changes: &Changes<'_>,
+        changes: &MemberChanges<'_>,
         able: u32,
         effects: &mut Effects,
     ) -> Option<Membership> {
@@ -159,7 +159,7 @@ impl Members {
             return None;
         }
         let position = self.barrier_position(view, &premise, effects)?;
-        let barrier = Barrier {
+        let barrier = MemberBarrier {
             premise: &premise,
             position: &position,
         };
@@ -339,7 +339,7 @@ impl Members {
     }
 }
 
-fn changes<'a>(view: &View<'a>) -> Changes<'a> {
+fn changes<'a>(view: &View<'a>) -> MemberChanges<'a> {
     let heard = |node| {
         let status = view.status(node)?;
         let role = Some((InstanceRole::Replica, view.assignment.epoch));
@@ -350,7 +350,7 @@ fn changes<'a>(view: &View<'a>) -> Changes<'a> {
         };
         Some((node, heard))
     };
-    Changes {
+    MemberChanges {
         assignment: view.assignment,
         heard: view.others().filter_map(heard).collect(),
     }

@@ -33,7 +33,7 @@ fn assignment(members: Membership) -> Assignment {
 }
 
 /// n2 and n3 follow the primary, with these data and positions.
-fn changes<'a>(assignment: &'a Assignment, replicas: [(DataId, &str); 2]) -> Changes<'a> {
+fn changes<'a>(assignment: &'a Assignment, replicas: [(DataId, &str); 2]) -> MemberChanges<'a> {
     let heard = |(node, (data, at))| {
         (
             NodeId(node),
@@ -44,19 +44,19 @@ fn changes<'a>(assignment: &'a Assignment, replicas: [(DataId, &str); 2]) -> Cha
             },
         )
     };
-    Changes {
+    MemberChanges {
         assignment,
         heard: (2..).zip(replicas).map(heard).collect(),
     }
 }
 
 fn after_barrier<'a>(
-    changes: &Changes<'a>,
+    changes: &MemberChanges<'a>,
     premise: &Premise,
-    step: fn(&Changes<'a>, Barrier<'_>) -> Option<Membership>,
+    step: fn(&MemberChanges<'a>, MemberBarrier<'_>) -> Option<Membership>,
 ) -> Option<Membership> {
     let position = &position("h:100");
-    step(changes, Barrier { premise, position })
+    step(changes, MemberBarrier { premise, position })
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn a_newcomer_is_admitted_with_its_data_and_with_its_history_if_that_is_foreign(
     let foreign = position("x:5").history().cloned();
     expected.identities.insert(
         NodeId(3),
-        Identity {
+        DataIdentity {
             data: OTHER_DATA,
             foreign,
         },
@@ -93,7 +93,7 @@ fn acks_rise_only_with_as_many_members_at_the_barrier_and_in_the_entry_that_conf
         let changes = changes(&now, [(DATA, n2), (DATA, n3)]);
         let premise = changes.premise(waits_for, None);
         assert_eq!(
-            after_barrier(&changes, &premise, Changes::confirm),
+            after_barrier(&changes, &premise, MemberChanges::confirm),
             expected,
             "{waits_for} {n2} {n3}"
         );
@@ -105,7 +105,10 @@ fn a_member_that_is_being_detached_is_not_confirmed() {
     let now = assignment(members(&[1, 2], &[3], 1));
     let changes = changes(&now, [(DATA, "h:100"), (DATA, "h:100")]);
     let premise = changes.premise(1, Some(NodeId(3)));
-    assert_eq!(after_barrier(&changes, &premise, Changes::confirm), None);
+    assert_eq!(
+        after_barrier(&changes, &premise, MemberChanges::confirm),
+        None
+    );
 }
 
 /// The data before them may have acknowledged writes beyond an earlier barrier.
@@ -114,8 +117,11 @@ fn new_data_are_confirmed_only_by_a_barrier_that_was_asked_for_after_they_appear
     let now = assignment(members(&[1, 2, 3], &[], 1));
     let earlier = changes(&now, [(DATA, "h:100"), (DATA, "h:100")]).premise(1, None);
     let changes = changes(&now, [(DATA, "h:100"), (OTHER_DATA, "h:100")]);
-    assert_eq!(after_barrier(&changes, &earlier, Changes::confirm), None);
-    let confirmed = after_barrier(&changes, &changes.premise(1, None), Changes::confirm);
+    assert_eq!(
+        after_barrier(&changes, &earlier, MemberChanges::confirm),
+        None
+    );
+    let confirmed = after_barrier(&changes, &changes.premise(1, None), MemberChanges::confirm);
     assert_eq!(confirmed, Some(with_other_data(now.membership(), 3)));
 }
 
@@ -132,7 +138,7 @@ fn an_old_identity_is_replaced_only_once_another_replica_in_sync_has_reached_the
         let changes = changes(&now, [n2, (OTHER_DATA, "empty")]);
         let premise = changes.premise(1, None);
         assert_eq!(
-            after_barrier(&changes, &premise, Changes::replace),
+            after_barrier(&changes, &premise, MemberChanges::replace),
             expected,
             "{now:?} {n2:?}"
         );
@@ -150,7 +156,7 @@ fn a_member_is_removed_only_after_its_detach_and_once_the_others_have_reached_th
         let changes = changes(&now, [(DATA, n2), (DATA, "h:50")]);
         let premise = changes.premise(1, detached);
         assert_eq!(
-            after_barrier(&changes, &premise, Changes::remove),
+            after_barrier(&changes, &premise, MemberChanges::remove),
             expected,
             "{detached:?} {n2}"
         );

@@ -4,7 +4,10 @@ use super::{begun, done, pin, world};
 use crate::failover::store::Flavor;
 use crate::failover::world::{Setup, World, policy};
 use tenure_core::decision::Blocker;
-use tenure_core::{Command, NodeRef, PauseKind, PinKind, Cause, Completeness, FenceProof, Millis, Mode, NodeId, PrimaryPolicy};
+use tenure_core::{
+    Cause, Command, Completeness, FenceProof, Millis, Mode, NodeId, NodeRef, PauseKind, PinKind,
+    PrimaryPolicy,
+};
 
 /// The primary comes last, so that no replica can take over.
 const REPLICAS_FIRST: [u64; 3] = [3, 2, 1];

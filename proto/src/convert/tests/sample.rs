@@ -4,7 +4,7 @@ use super::automation;
 use std::{collections::BTreeMap, sync::Arc};
 use tenure_core::{
     AgentFacts, Assignment, Attributes, BarrierKind, ClientId, Command, CopiesPolicy, DataId,
-    Endpoint, Epoch, Health, HistoryEntry, HistoryEvent, HistoryId, Identity, Incarnation,
+    DataIdentity, Endpoint, Epoch, Health, HistoryEntry, HistoryEvent, HistoryId, Incarnation,
     Instance, InstanceFacts, InstanceRole, LeaseLimit, Lifecycle, Loss, Member, MemoryLimit,
     Millis, Mode, NodeId, NodeName, NodeRecord, NodeRef, Note, Pin, PinKind, Policy, Position,
     PrimaryPolicy, Record, Report, Revision, ServerId, ServerRecord, ServerStatus, Service,
@@ -160,7 +160,7 @@ pub(super) fn assignments() -> Vec<Assignment> {
             (NodeId(7), DataId(70).into()),
             (
                 NodeId(9),
-                Identity {
+                DataIdentity {
                     data: DataId(90),
                     foreign: Some(HistoryId::of_epoch(Epoch(3))),
                 },

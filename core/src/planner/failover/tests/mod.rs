@@ -566,7 +566,7 @@ fn after_a_removal_without_a_barrier_no_replica_is_proven_complete() {
 fn a_newcomer_that_is_still_in_the_history_in_which_it_joined_blocks_no_proof() {
     for (joined_in, is_proven) in [("x:5", true), ("y:5", false), ("h:5", false)] {
         let mut message = changed(|message| message.assignment = assignment(&[2, 3], &[4]));
-        let identity = crate::Identity::joining(DATA, &position(joined_in), &message.primary);
+        let identity = crate::DataIdentity::joining(DATA, &position(joined_in), &message.primary);
         message.assignment.identities.insert(NodeId(4), identity);
         message.of(4).position = at("x", 9);
         assert_eq!(message.choose().is_ok(), is_proven, "{joined_in}");
