@@ -75,7 +75,16 @@ impl Bench {
 
     /// Names a primary by hand, and records the identity of its data as a leader would.
     pub fn name_primary(&mut self, node: u64) {
-        let epoch = self.state.assignment().epoch;
+        let now = self.state.assignment().clone();
+        let (epoch, mut members) = (now.epoch, now.membership());
+        // The log rejects a manual change while it has identities, which only agents report.
+        members.identities.clear();
+        self.commit(Command::SetMembers {
+            service: service(),
+            epoch,
+            expected: now.modified,
+            members,
+        });
         self.commit(crate::fixture::set_primary(
             service().as_str(),
             node,
