@@ -76,6 +76,8 @@ pub struct InstanceFacts {
     /// Whether a full copy must replace the replica's data. Only a store with
     /// [`AckControl::PerReplica`] says so, and it begins the copy only as a reader.
     #[n(25)] pub needs_copy: Option<CopyNeed>,
+    /// For how many replicas the store can wait at most. None if there is no such limit.
+    #[n(26)] pub acks_max: Option<u32>,
 }
 
 /// How urgently a replica needs a full copy.

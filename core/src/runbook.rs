@@ -170,6 +170,7 @@ impl Problem {
             Self::SuccessorLags { .. } | Self::ReplicaLags { .. } => Code::ReplicationLag,
             Self::InstanceUnhealthy { .. } | Self::MoreInstances(_) => Code::InstanceUnhealthy,
             Self::ObjectiveMissed { .. } => Code::ObjectiveMissed,
+            Self::ModeUnsupported { .. } => Code::NoWriteAcks,
             Self::InstanceWarns { .. } => Code::InstanceWarning,
             Self::FailedOver { .. } => Code::FailoverUnacknowledged,
             Self::WritesLost { .. } | Self::NotCompared { .. } => Code::WritesLost,

@@ -135,6 +135,8 @@ pub enum Problem {
         expected: Millis,
         lease: Option<Millis>,
     },
+    /// The mode asks for more replicas than the `most` for which the primary's store can wait.
+    ModeUnsupported { mode: crate::Mode, most: u32 },
     /// A replica is further behind than `limit`, the policy `max_lag`.
     ReplicaLags {
         node: NodeName,

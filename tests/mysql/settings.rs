@@ -86,7 +86,7 @@ async fn mariadb_refuses_to_wait_for_two_replicas_and_goes_on_with_one() {
     deployment
         .policy(|policy| policy.mode = Mode::Strict { acks: 2 })
         .await;
-    deployment.names(1, "can wait for only one").await;
+    deployment.named("can wait for only 1 replica").await;
     load.acknowledged(200).await;
     assert_eq!(deployment.assignment().await.acks, 1);
     assert_eq!(

@@ -67,6 +67,12 @@ impl Display for Finding {
                  missing, and bring it back.",
                 counted(have, "replica")
             ),
+            Problem::ModeUnsupported { mode, most } => write!(
+                f,
+                "{name} has the mode {mode}, but its database can wait for only {}, and does so. Choose a mode \
+                 with that number, as in `tenure service set {name} mode=strict:{most}`.",
+                counted(most, "replica")
+            ),
             Problem::ObjectiveMissed {
                 objective,
                 expected,

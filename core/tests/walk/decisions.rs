@@ -70,8 +70,10 @@ impl Generator<'_> {
             Some(_) | None => u32::from(self.dice.percent(50)),
         };
         let identities = in_sync.union(&syncing).map(|node| (*node, DATA.into()));
+        // Without any, the primary can still be changed by hand.
+        let has_identities = self.dice.percent(80);
         Membership {
-            identities: identities.collect(),
+            identities: identities.filter(|_| has_identities).collect(),
             in_sync,
             syncing,
             acks,

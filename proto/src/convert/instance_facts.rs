@@ -57,6 +57,7 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             resigned: facts.resigned,
             from_agent: facts.from_agent,
             is_volatile: facts.is_volatile,
+            acks_max: facts.acks_max,
             opt_out: facts.opt_out.map(|opt_out| match opt_out {
                 wire::OptOut::PriorityZero(_) => OptOut::PriorityZero,
                 wire::OptOut::DelayMs(delay) => OptOut::Delayed(Millis(delay)),
@@ -138,6 +139,7 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             resigned: facts.resigned,
             from_agent: facts.from_agent,
             is_volatile: facts.is_volatile,
+            acks_max: facts.acks_max,
             opt_out: facts.opt_out.map(|opt_out| match opt_out {
                 OptOut::PriorityZero => wire::OptOut::PriorityZero(true),
                 OptOut::Delayed(delay) => wire::OptOut::DelayMs(delay.0),

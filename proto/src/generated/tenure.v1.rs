@@ -265,6 +265,9 @@ pub struct InstanceFacts {
     /// Whether a full copy must replace the replica's data.
     #[prost(enumeration = "instance_facts::CopyNeed", tag = "28")]
     pub needs_copy: i32,
+    /// For how many replicas the store can wait at most. Absent if there is no such limit.
+    #[prost(uint32, optional, tag = "29")]
+    pub acks_max: ::core::option::Option<u32>,
     /// The setting behind never_primary. Absent if the instance's data are the reason.
     #[prost(oneof = "instance_facts::OptOut", tags = "20, 21")]
     pub opt_out: ::core::option::Option<instance_facts::OptOut>,

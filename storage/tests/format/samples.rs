@@ -87,6 +87,7 @@ pub fn report() -> Report {
             from_agent: true,
             is_volatile: true,
             needs_copy: Some(tenure_core::CopyNeed::Soon),
+            acks_max: Some(1),
             agent: Some(AgentFacts {
                 version: note("0.2.0"),
                 feature_level: 1,

@@ -167,6 +167,10 @@ impl ServiceState {
             problems.extend(readers(view));
         }
         problems.extend(stranding(view).chain(missed_objective(view)));
+        let (mode, most) = (view.policy.mode, view.attainable_acks());
+        if most < view.policy.wanted_acks() {
+            problems.push(Problem::ModeUnsupported { mode, most });
+        }
         problems.into_iter()
     }
 

@@ -109,7 +109,7 @@ impl Members {
 
     /// For how many replicas the primary is told to wait. That is never less than the log says.
     pub fn acks(&self, view: &View<'_>) -> u32 {
-        let raising = self.raising.min(view.policy.wanted_acks());
+        let raising = self.raising.min(view.attainable_acks());
         view.assignment.acks.max(raising)
     }
 
@@ -149,7 +149,7 @@ impl Members {
         effects: &mut Effects,
     ) -> Option<Membership> {
         let premise = changes.premise(self.acks(view), self.detached);
-        let most = view.policy.wanted_acks().min(able);
+        let most = view.attainable_acks().min(able);
         let is_needed = premise.detached.is_some()
             || !premise.replaced.is_empty()
             || !premise.following.is_subset(&view.assignment.in_sync)

@@ -222,6 +222,13 @@ impl<'a> View<'a> {
             .min(self.policy.wanted_acks())
     }
 
+    /// For how many replicas the primary should wait: the mode's number, if its store can do that.
+    pub fn attainable_acks(&self) -> u32 {
+        let facts = self.primary_node().and_then(|node| self.facts(node));
+        let most = facts.and_then(|facts| facts.acks_max);
+        self.policy.wanted_acks().min(most.unwrap_or(u32::MAX))
+    }
+
     /// Whether the primary takes no writes, and has other data than those for which it was chosen.
     pub fn has_primary_lost_data(&self) -> bool {
         let status = self.primary_node().zip(self.primary_status());

@@ -78,13 +78,14 @@ impl Bench {
         let now = self.state.assignment().clone();
         let (epoch, mut members) = (now.epoch, now.membership());
         // The log rejects a manual change while it has identities, which only agents report.
-        members.identities.clear();
-        self.commit(Command::SetMembers {
-            service: service(),
-            epoch,
-            expected: now.modified,
-            members,
-        });
+        if !std::mem::take(&mut members.identities).is_empty() {
+            self.commit(Command::SetMembers {
+                service: service(),
+                epoch,
+                expected: now.modified,
+                members,
+            });
+        }
         self.commit(crate::fixture::set_primary(
             service().as_str(),
             node,

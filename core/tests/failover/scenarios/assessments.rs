@@ -439,7 +439,6 @@ fn one_wrong_value_stops_no_primary() {
         Policy::default_for(ServiceKind::Primary),
         &[1, 2],
     ));
-    let known = world.state.services()[&service()].clone();
     let endpoint = Endpoint::new("n1:1").unwrap();
     let (node, other) = (NodeRef::Id(NodeId(3)), world.services[1].clone());
     let expected = world

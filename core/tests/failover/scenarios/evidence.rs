@@ -7,7 +7,7 @@ use tenure_core::controller::BlockerKind;
 use tenure_core::decision::Blocker;
 use tenure_core::{
     Cause, Completeness, Epoch, FenceProof, Health, InstanceRole, Millis, Mode, NodeId, Phase,
-    PrimaryPolicy, Severity,
+    Severity,
 };
 
 #[test]

@@ -2,8 +2,6 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, World, policy, service};
-use crate::fixture::node_name;
-use tenure_core::decision::Fact;
 use tenure_core::{
     Command, ControlLoss, Epoch, Millis, Mode, Policy, PrimaryPolicy, ServiceName, Severity,
 };

@@ -415,6 +415,7 @@ fn a_successor_that_loses_its_data_before_it_serves_gets_another_receipt() {
     world.store_mut(3).wipe();
     world.run(Millis(50));
     world.heal();
-    world.run_until(Millis(10_000), |world| world.store(3).is_open());
+    // The empty successor first waits for the other instances, for the agent's grace.
+    world.run_until(Millis(12_000), |world| world.store(3).is_open());
     assert_eq!(world.store(3).epoch.0, 3);
 }

@@ -232,9 +232,17 @@ fn a_missing_answer_is_a_blocker_under_every_policy() {
         };
         assert_eq!(missing, [crate::fixture::node_name("n2")]);
         let ask = world.failover(None, loss != Mode::STRICT, true);
-        let moved = world
-            .answer(ask, Millis(10_000))
-            .expect("it is vouched for");
+        let mut moved = world.answer(ask, Millis(10_000));
+        if loss == Mode::STRICT {
+            // The primary may have gone on alone since the backup.
+            assert!(matches!(moved, Err(Blocker::NotProven { .. })), "{moved:?}");
+            let most = [1, 3]
+                .into_iter()
+                .max_by_key(|node| world.store(*node).log.len());
+            let ask = world.reseed(most.expect("two nodes"));
+            moved = world.answer(ask, Millis(10_000));
+        }
+        let moved = moved.expect("it is vouched for");
         assert_eq!(moved.epoch, Epoch(Era(1).floor()));
         world.run_until(Millis(10_000), |world| world.moved_to(Era(1).floor()));
         done(world);

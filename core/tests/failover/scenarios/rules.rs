@@ -4,7 +4,7 @@
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, service};
 use tenure_core::controller::BlockerKind;
-use tenure_core::{Command, Health, Millis, Mode, NodeId, NodeRef, Policy, PrimaryPolicy};
+use tenure_core::{Command, Health, Millis, Mode, NodeId, NodeRef};
 
 fn require(world: &mut World, acks: u32) {
     world.set_mode(Mode::Strict { acks });

@@ -68,8 +68,12 @@ impl World {
         let primary = self.primary();
         let mut others = self.node_ids().filter(|node| *node != primary);
         let replicas = u32::try_from(now.acknowledgers().count()).expect("in range");
+        let wanted = || {
+            let most = self.store(primary).facts.acks_max.unwrap_or(u32::MAX);
+            self.first_policy().1.wanted_acks().min(most)
+        };
         self.serves()
-            && now.acks >= self.first_policy().1.wanted_acks().min(replicas)
+            && now.acks >= wanted().min(replicas)
             && others.all(|node| {
                 self.store_of(node, 0).is_none_or(|store| {
                     store.linked

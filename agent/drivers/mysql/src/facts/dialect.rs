@@ -10,6 +10,11 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
+    /// For how many replicas semi-synchronous replication can wait at most.
+    pub(crate) fn acks_max(self) -> Option<u32> {
+        (self == Self::MariaDb).then_some(1)
+    }
+
     /// Recognises the dialect by the version that an instance reports.
     pub(crate) fn of(version: &str, comment: &str) -> Self {
         let said = format!("{version} {comment}").to_lowercase();

@@ -541,6 +541,7 @@ impl Sql {
     pub(super) fn observation(&mut self, world: &mut World, node: u64) -> Observation {
         let now = world.now;
         let store = world.store_at(self.at(node));
+        store.facts.acks_max = self.dialect().acks_max();
         let mut seen = store.observe(now);
         let driver = self.driver(node);
         seen.facts.needs_copy = driver.notes.needs_copy;

@@ -17,7 +17,6 @@ use tenure_core::{Epoch, Position};
 
 use super::repairs::ending_non_members;
 use super::{Step, await_applied, fence, reset, still_applying, take};
-use crate::facts::dialect::Dialect;
 use crate::facts::{Facts, PrimaryRole, Suspicion};
 
 /// How long the agent holds writes back until a replica acknowledges. Commits would wait for that
@@ -33,8 +32,8 @@ pub(super) fn as_primary(
     attempt: &Attempt<Step>,
 ) -> Next<Step> {
     let own = &facts.own;
-    if own.dialect == Dialect::MariaDb && acks > 1 {
-        // The log counts the number only once it is proven, so the primary may go on as it is.
+    if own.dialect.acks_max().is_some_and(|most| acks > most) {
+        // The leader asks for this only if the log has the number from another kind of store.
         return Next::Blocked(format!(
             "the mode asks for {acks} replicas, but MariaDB's semi-synchronous replication can wait for only one. Set \
              the mode to `strict` or `synchronous`, without a number"

@@ -421,6 +421,7 @@ impl Mysql {
         let mut seen = self.health(&facts);
         self.add_lasting_facts(&mut seen.facts);
         seen.facts.test_write = self.checks.test_write;
+        seen.facts.acks_max = facts.own.dialect.acks_max();
         let run = facts.notes.run;
         self.journal.note(|notes| notes.reported_run = run);
         if seen.role == (Observed::Following { linked: true }) && seen.health.serves() {
