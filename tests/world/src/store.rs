@@ -127,6 +127,8 @@ pub struct Store {
     /// Writes get stuck: a full disk, a lock.
     pub jammed: bool,
     pub jammed_since: Moment,
+    /// A restarted Redis may have its link a moment before it has ended its resynchronisation.
+    resyncs_until: Moment,
     /// The replicas that may attach. None allows all.
     pub permits: Option<Vec<NodeId>>,
     /// How much each replica has acknowledged.
@@ -194,6 +196,7 @@ impl Store {
             barred: false,
             jammed: false,
             jammed_since: Moment(0),
+            resyncs_until: Moment(0),
             permits: None,
             acks: BTreeMap::new(),
             acked_at: BTreeMap::new(),
@@ -285,7 +288,8 @@ impl Store {
 
     fn reported_health(&self, now: Moment) -> Health {
         let has_applied_nothing = self.flavor == Flavor::Sql && self.linked && self.log.is_empty();
-        if now < self.loads_until || self.copying_since.is_some() || has_applied_nothing {
+        let is_resyncing = self.copying_since.is_some() || now < self.resyncs_until;
+        if now < self.loads_until || is_resyncing || has_applied_nothing {
             return Health::Starting;
         }
         if self.is_broken && (self.fenced || !self.writable) {
@@ -513,6 +517,9 @@ impl Store {
         self.spans.clone_from(&primary.spans);
         (self.linked, self.received_in) = (true, Some(primary.epoch));
         self.in_transit = InTransit::default();
+        if self.flavor == Flavor::Redis && self.is_fresh && self.restarts > 0 {
+            self.resyncs_until = now.after(Millis(20));
+        }
         self.is_fresh = false;
     }
 
