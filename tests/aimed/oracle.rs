@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tenure_client::ReseedOptions;
 use tenure_core::controller::{Blocker, BlockerKind};
-use tenure_core::{Completeness, Epoch, NodeRef, Receipt};
+use tenure_core::{Epoch, Ground, NodeRef, Receipt};
 use testkit::deployment::{NODES, config::node_name, operator};
 use testkit::failover::writer::Protocol;
 use testkit::store::Store;
@@ -77,10 +77,10 @@ impl<S: Target> Run<S> {
             std::array::from_fn(|writer| self.writers[writer].seen()[0].1.acks.len());
         self.check_on_every_store(&self.writes_since(checked)).await;
         for receipt in self.new_receipts().await {
-            let ground = match receipt.account.completeness {
-                Completeness::BestSurvivor { .. } => "receipts of a best survivor",
-                proven if proven.is_lossless() => "receipts without loss",
-                _ => "receipts that admit a loss",
+            let ground = match receipt.account.completeness.ground() {
+                Ground::Proof => "receipts without loss",
+                Ground::BestSurvivor => "receipts of a best survivor",
+                Ground::Permission => "receipts that admit a loss",
             };
             self.count(ground, 1);
         }

@@ -1,4 +1,8 @@
 //! All instances stop at once, in order or by a loss of power, and restart from their disks.
+#![allow(
+    clippy::print_stdout,
+    reason = "the tests show how long the choice took"
+)]
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -18,7 +18,8 @@ pub trait Barrier: Send {
     /// before this call. And they still followed it after this call began.
     ///
     /// Promise 3: that number must come from the primary, after this call began. A proxy that is
-    /// cut off from the servers would otherwise go on with a lower number than a failover counts on.
+    /// cut off from the servers would otherwise go on with a lower number than a failover counts
+    /// on.
     ///
     /// # Errors
     /// [`Unconfirmed`] says whether a retry can help. A retry is always safe.

@@ -156,10 +156,8 @@ impl Ops {
             .await?;
         let forecasts = self.what_if_lost(&primary.node_id.into()).await?;
         for finding in self.status().await?.findings {
-            if !matches!(
-                finding.what.reason,
-                Problem::Access(_) | Problem::ObjectiveMissed { .. }
-            ) {
+            let what = &finding.what.reason;
+            if !matches!(what, Problem::Access(_) | Problem::ObjectiveMissed { .. }) {
                 return Err(not_now(format!(
                     "It needs a healthy cluster. {}",
                     finding.what

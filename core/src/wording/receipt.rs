@@ -8,6 +8,7 @@ use crate::{
 use std::fmt::{self, Display, Formatter};
 
 const INTERIM: &str = "the new primary takes no writes, and only passes its data on to an instance that may be primary";
+const RESEEDED: &str = "an operator chose the new primary's data, and gave up all others";
 
 impl Display for Evidence {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -16,10 +17,7 @@ impl Display for Evidence {
             Self::NoPrimaryYet => write!(f, "the service had no primary yet"),
             Self::OperatorAsked => write!(f, "an operator asked for it"),
             Self::Interim => f.write_str(INTERIM),
-            Self::Reseeded => write!(
-                f,
-                "an operator chose the new primary's data, and gave up all others"
-            ),
+            Self::Reseeded => f.write_str(RESEEDED),
             Self::CutOff { node, lasted } => write!(
                 f,
                 "{node} could not replicate its writes for {lasted}, while its replicas could reach each other"
@@ -43,11 +41,8 @@ impl Display for Evidence {
                 write!(f, "the program on {node} has failed ({note})")
             }
             Self::NotPromoted { node, lasted, note } => {
-                write!(
-                    f,
-                    "the promotion of {node} kept failing for {lasted}{}",
-                    aside(note)
-                )
+                let note = aside(note);
+                write!(f, "the promotion of {node} kept failing for {lasted}{note}")
             }
             Self::Resigned { node } => write!(f, "the program on {node} has given up the role"),
             Self::Restarted { service, node } => {
@@ -75,13 +70,11 @@ impl Display for Evidence {
                 f,
                 "no heartbeat of {node} reached the leader or a majority of the servers for {silent}"
             ),
-            Self::Covered { node, within } => {
-                write!(
-                    f,
-                    "the new primary has every write that {node} took until {} before it stopped",
-                    within.rounded_up()
-                )
-            }
+            Self::Covered { node, within } => write!(
+                f,
+                "the new primary has every write that {node} took until {} before it stopped",
+                within.rounded_up()
+            ),
             Self::DoesNotAnswer { replicas } => {
                 write!(f, "{} could not reach the old primary", listed(replicas))
             }

@@ -1,5 +1,6 @@
-//! What a leader may propose. The product's `MemberChanges` and `choose` decide that, and its `apply`
-//! checks it. Timers and preferences only select among these proposals, so the model tries all.
+//! What a leader may propose. The product's `MemberChanges` and `choose` decide that, and its
+//! `apply` checks it. Timers and preferences only select among these proposals, so the model tries
+//! all.
 
 use super::data::{Data, Instance, Origins};
 use super::{Barrier, Survey};

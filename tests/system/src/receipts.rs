@@ -40,7 +40,12 @@ impl Committed {
             }
             // It may lack only what the restarts have lost.
             Completeness::BestSurvivor { .. } => !lost.had_survived,
-            _ => false,
+            Completeness::First
+            | Completeness::Equal
+            | Completeness::Proven { .. }
+            | Completeness::Bounded { .. }
+            | Completeness::Stateless
+            | Completeness::Kept => false,
         };
         self.policies.iter().any(allows)
     }

@@ -328,11 +328,7 @@ async fn read(
             .map(|row| format!("server_id {}", row.text("server_id"))),
     );
     found.follows = own.upstream().and_then(|replica| replica.primary());
-    // Semi-synchronous replication goes on without replicas after its timeout.
-    let acks = u32::try_from(own.semi.count)
-        .ok()
-        .filter(|_| own.semi.enabled);
-    found.mode = acks.map(|acks| tenure_core::Mode::Synchronous { acks });
+    found.mode = mode_of(&own);
     if !is_own {
         return Ok(found);
     }
@@ -368,10 +364,16 @@ async fn read(
     }
     let mut checks = Checks::default();
     checks.read_log_filter(connections, &own).await;
-    found
-        .lacks
-        .extend(checks.log_filter.flatten().map(InspectionFinding::critical));
+    let filter = checks.log_filter.flatten();
+    found.lacks.extend(filter.map(InspectionFinding::critical));
     Ok(found)
+}
+
+/// The mode to which the server's settings amount. Semi-synchronous replication goes on without
+/// replicas after its timeout.
+fn mode_of(own: &Status) -> Option<tenure_core::Mode> {
+    let acks = u32::try_from(own.semi.count).ok()?;
+    (own.semi.enabled).then_some(tenure_core::Mode::Synchronous { acks })
 }
 
 /// The further right that the agent needs if the server has scheduled events.

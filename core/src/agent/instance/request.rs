@@ -191,8 +191,8 @@ impl Instance {
             && self.has_chosen_data()
     }
 
-    /// Only an observation after the latest attach shows the link. Without one, an attach that takes
-    /// longer than the pause would be repeated for ever.
+    /// Only an observation after the latest attach shows the link. Without one, an attach that
+    /// takes longer than the pause would be repeated for ever.
     fn is_unlinked_for_long(&self, now: Moment) -> bool {
         let linked = self.report.seen.role == Observed::Following { linked: true };
         !linked && !self.report.is_stale && now.since(self.work.followed_at) >= RELINK_AFTER

@@ -116,9 +116,9 @@ impl Change {
             syncing: promotion.syncing.clone(),
             ..Membership::default()
         };
-        let replicas = &(&promotion.in_sync | &promotion.syncing) - &BTreeSet::from([to]);
+        let replicas = promotion.in_sync.union(&promotion.syncing).copied();
         let (readers, others): (Vec<NodeId>, Vec<NodeId>) = replicas
-            .into_iter()
+            .filter(|node| *node != to)
             .partition(|node| super::replicas::is_reader(view, *node));
         // A planned change must not stop the writes. Readers that stay for now are removed once
         // writes can do without them.

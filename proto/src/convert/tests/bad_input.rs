@@ -120,7 +120,7 @@ fn nodes_and_names() -> Vec<(Asked, &'static str)> {
     ]
 }
 
-fn services_and_reports() -> Vec<(Asked, &'static str)> {
+fn policies() -> Vec<(Asked, &'static str)> {
     vec![
         (add_service(None), "add_service.policy.kind"),
         (
@@ -135,6 +135,11 @@ fn services_and_reports() -> Vec<(Asked, &'static str)> {
             primary(|p| p.mode = Some(tenure_core::Mode::Strict { acks: 9 }.into())),
             "add_service.policy",
         ),
+    ]
+}
+
+fn reports_and_assignments() -> Vec<(Asked, &'static str)> {
+    vec![
         (report(|m, _| m.member = None), "report_instance.member"),
         (
             report(|m, _| m.member = Some(v1::Member::default())),
@@ -199,7 +204,8 @@ fn services_and_reports() -> Vec<(Asked, &'static str)> {
 #[test]
 fn bad_commands_are_refused_with_the_field() {
     let mut table = nodes_and_names();
-    table.extend(services_and_reports());
+    table.extend(policies());
+    table.extend(reports_and_assignments());
     for (kind, field) in table {
         let bad = v1::Command { kind: Some(kind) };
         let batch = v1::Batch {

@@ -165,7 +165,8 @@ pub(crate) struct Notes {
     /// Whether the commits of the process were crash-safe at the latest observation.
     #[serde(default)]
     pub(crate) is_durable: bool,
-    /// The run before this one, if it was a primary's and all its commits have survived the restart.
+    /// The run before this one, if it was a primary's and all its commits have survived the
+    /// restart.
     pub(crate) continues: Option<u64>,
     /// Whether the server has restarted since it was last attached or promoted. It may have come
     /// back with other tables.
@@ -247,8 +248,8 @@ impl Notes {
         }
     }
 
-    /// Notes that the instance attaches. Its tables must be compared again if its data may be others
-    /// than those that have passed.
+    /// Notes that the instance attaches. Its tables must be compared again if its data may be
+    /// others than those that have passed.
     pub(crate) fn note_attach(&mut self, own: &Status) {
         let may_differ = std::mem::take(&mut self.has_restarted) || own.lineage.epoch().is_none();
         if may_differ && self.tables == TableCheck::Passed {
@@ -672,9 +673,9 @@ impl Facts {
         self.settings.account == accounts::READER
     }
 
-    /// Whether the instance receives from this primary as a member, and so acknowledges its commits.
-    /// One that waits for its copy also counts while it reconnects, or any broken link would let
-    /// the copy begin.
+    /// Whether the instance receives from this primary as a member, and so acknowledges its
+    /// commits. One that waits for its copy also counts while it reconnects, or any broken link
+    /// would let the copy begin.
     pub(crate) fn acknowledges_to(&self, primary: &Endpoint) -> bool {
         let is_waiting = self.notes.needs_copy == Some(CopyNeed::Soon);
         let receives = |link: &Replica| link.receives() || (is_waiting && link.has_receiver());

@@ -232,7 +232,8 @@ fn idle(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
         return take(Step::StopReceiver);
     }
     if facts.position() == Position::Unknown && own.replication.unapplied().is_some() {
-        // A restarted MySQL keeps its relay log, but only applying it shows to which epoch it belongs.
+        // A restarted MySQL keeps its relay log, but only applying it shows to which epoch it
+        // belongs.
         if own
             .replica()
             .is_some_and(|replica| replica.can_resume(own.dialect))

@@ -19,8 +19,8 @@
 //!    its logs no longer have all those transactions and a copy would not keep the old data.
 //!    Promise 11: nothing is destroyed on a guess.
 //!
-//! A copy begins only at a reader. A member asks the leader first ([`Step::AskForCopy`]), and goes on
-//! acknowledging if it can, until the primary can do without it.
+//! A copy begins only at a reader. A member asks the leader first ([`Step::AskForCopy`]), and goes
+//! on acknowledging if it can, until the primary can do without it.
 //!
 //! The agent also copies all data to an instance whose GTIDs do not describe its data
 //! ([`Suspicion`]), that is empty, or that needs logs which the primary has purged. The rewind and

@@ -210,8 +210,8 @@ impl Choice<'_> {
             (Some(replica), Some(_)) if is_shared => linking(facts, replica, self.attempt),
             // MySQL names each transaction, so the replica can go on while the agent examines them.
             (Some(_), found) if is_mysql => self.with_own_transactions(found),
-            // Writes may depend on this replica, so it goes on receiving. Its relay log is from this
-            // primary.
+            // Writes may depend on this replica, so it goes on receiving. Its relay log is from
+            // this primary.
             (Some(replica), found) if facts.acknowledges_to(primary) => match replica.applies {
                 true => take(Step::HoldApplier),
                 false => self.at_rest(found),

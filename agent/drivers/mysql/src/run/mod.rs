@@ -240,9 +240,9 @@ impl Mysql {
                 self.connections.stop_receiver(dialect, access).await,
             ),
             Step::StopApplier | Step::HoldApplier => {
-                let stop = match step {
-                    Step::HoldApplier => sql::stop_applier(dialect),
-                    _ => sql::stop_replication(dialect),
+                let stop = match matches!(step, Step::HoldApplier) {
+                    true => sql::stop_applier(dialect),
+                    false => sql::stop_replication(dialect),
                 };
                 let stopping = self.connections.send_despite_locks(
                     &stop,

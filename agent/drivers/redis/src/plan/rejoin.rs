@@ -5,8 +5,8 @@
 //! 2. Its replication history is compared with the primary's (`facts/history.rs`). If it has
 //!    nothing after the *fork*, the last offset that both share, it is attached at once.
 //! 3. Without a common history, as after a restart from an append-only file, the keys themselves
-//!    are compared (`run/compare.rs`). If the primary has exactly the same ones, it is attached too.
-//!    An equal test write never counts, because any number of writes may follow it.
+//!    are compared (`run/compare.rs`). If the primary has exactly the same ones, it is attached
+//!    too. An equal test write never counts, because any number of writes may follow it.
 //! 4. Otherwise its *tail*, the commands after the fork, is saved to a file in `save_dir`
 //!    (`run/tail.rs`). If the fork is unknown or older than the backlog, all its data are saved.
 //!    The step waits while there is no room (`needs.rs`). With `on_diverged = "block"` the commands

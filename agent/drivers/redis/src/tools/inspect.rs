@@ -57,10 +57,8 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
         lacks.push(without_rights(error, grants));
     }
     lacks.extend(of_info(&info, &process, release));
-    if answers
-        .parameter(RIGHTS_TRIED + 1)
-        .is_ok_and(|value| value == "0")
-    {
+    let number = |at| answers.parameter(RIGHTS_TRIED + at).ok()?.parse().ok();
+    if number(1) == Some(0) {
         let allowing = vec!["CONFIG SET replica-priority 100".to_owned()];
         lacks.push(
             InspectionFinding::warning("replica-priority is 0, so this instance is never promoted")
@@ -87,7 +85,6 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     let attached = replication
         .iter()
         .flat_map(|replication| &replication.attached);
-    let number = |at| answers.parameter(RIGHTS_TRIED + at).ok()?.parse().ok();
     Inspection {
         mode: mode_of(&info, number(2), number(3)),
         version: Some(process.version),
