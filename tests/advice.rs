@@ -166,6 +166,11 @@ async fn on_redis_the_advice_leads_through_failures() {
     let primary = operator.deployment.replicating().await.expect("replicas");
     operator.follow(RunbookCode::WritesLost).await;
 
+    // Otherwise the restart of all would need no operator.
+    let service = operator.deployment.service();
+    operator
+        .run(&format!("service set {service} best_survivor=false"))
+        .expect("done");
     for node in 0..NODES {
         operator.deployment.store(node).freeze().expect("frozen");
     }

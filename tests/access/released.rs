@@ -122,11 +122,12 @@ async fn thaw(release: &Path) -> Deployment {
 #[tokio::test]
 #[ignore = "needs redis-server, git, curl"]
 async fn a_server_an_agent_and_its_storage_nodes_go_on_with_released_files() {
-    // Without a server, only the saved routes lead the proxy to Redis.
+    // Without a server, only the saved routes lead the proxy to Redis. That is fenced for want of a
+    // lease, so it confirms no barrier, and the proxy names it in its log.
     let agent_alone = r#"redis-server --bind 10.0.0.1 > redis.log &
         tenure agent --config "$FROZEN/agent.toml" --check
         tenure agent > agent.log 2>&1 &
-        until redis-cli -h 10.0.0.1 -p 6380 PING 2>&1 | grep PONG; do sleep 0.05; done"#;
+        until grep '10.0.0.1:6379: the instance is a replica' agent.log; do redis-cli -h 10.0.0.1 -p 6380 PING || sleep 0.05; done"#;
     // The weight is in the log alone, and the rest is in the image.
     let with_server = r#"tenure server --accept-directory moved
         tenure server > server.log 2>&1 &
