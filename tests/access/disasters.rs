@@ -198,11 +198,14 @@ async fn an_operator_ends_a_roll_call_whose_primary_is_gone() {
             "until tenure explain redis-server | grep 'primary, and db-2 has not answered'; do sleep 0.1; done",
         )
         .await;
-    deployment.paste(
-        [1],
-        "tenure failover redis-server --fenced; redis-cli -h 10.0.0.1 -p 6380 GET last | grep word",
-    )
-    .await;
+    deployment
+        .paste(
+            [1],
+            "{ tenure failover redis-server --fenced 2>&1 || true; } | grep no-write-acks
+        tenure service reseed redis-server --from db-1 --accept-loss --fenced
+        redis-cli -h 10.0.0.1 -p 6380 GET last | grep word",
+        )
+        .await;
 }
 
 #[tokio::test]

@@ -13,8 +13,8 @@ const EXCUSED_IN_FIRST_SEEDS: Share = Share {
 };
 /// The same in the further seeds of the full tier.
 const EXCUSED_IN_FURTHER_SEEDS: Share = Share {
-    excused: 130,
-    outages: 337,
+    excused: 131,
+    outages: 334,
 };
 
 /// A new excuse can make any failure of the availability oracle go away, but it raises this share.

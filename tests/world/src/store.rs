@@ -104,6 +104,8 @@ pub struct Store {
     pub compares_for: u32,
     /// The store cannot tell its position.
     pub is_mute: bool,
+    /// Its real driver reports no position, because it does not trust the data.
+    pub hides_position: bool,
     /// The store needs an operator before it can take over. It says so unless it takes writes.
     pub is_broken: bool,
     /// The agent cannot see the store's process, so it cannot tell whether a store that does not
@@ -181,6 +183,7 @@ impl Store {
             loads_until: Moment(0),
             compares_for: 0,
             is_mute: false,
+            hides_position: false,
             is_broken: false,
             is_remote: false,
             received_in: None,

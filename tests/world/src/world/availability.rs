@@ -167,7 +167,10 @@ impl World {
         let mut members = self
             .node_ids()
             .filter(|node| awaits_all || assignment.is_member(NodeId(*node)));
-        let has_position = |node: u64| self.store(node).position(self.now) != Position::Unknown;
+        let has_position = |node: u64| {
+            let store = self.store(node);
+            !store.hides_position && store.position(self.now) != Position::Unknown
+        };
         if self.store(primary).writable
             || !members.all(|node| usable.contains(&node) && has_position(node))
         {

@@ -563,6 +563,7 @@ impl Sql {
         // Only the world knows whether the commits were on disk.
         seen.continues = seen.continues.and(facts.notes.continues);
         seen.position = facts.position();
+        world.store_at(self.at(node)).hides_position = seen.position == Position::Unknown;
         seen.facts.never_primary |= facts.notes.unverified_copy.is_some();
         // The world drops the requests of a dead agent for a run that was not reported.
         world.store_at(self.at(node)).run = seen.run;
