@@ -9,6 +9,7 @@ pub use control::Request;
 
 use crate::daemon::{self, DaemonArgs};
 use crate::{
+    drivers::STORES,
     exit::{CommandError, Exit},
     home::{ConfigArgs, Home},
     signals,
@@ -62,17 +63,9 @@ pub struct AgentArgs {
     daemon: DaemonArgs,
 }
 
-/// The stores that this program can manage.
-pub const STORES: [tenure_agent::driver::DriverKind; 4] = [
-    tenure_mysql::KIND,
-    tenure_redis::KIND,
-    tenure_copies::FILES,
-    tenure_copies::GIT,
-];
-
 /// Reads an agent's file, with the drivers of all stores.
 pub fn load(file: &Path) -> Result<AgentConfig, AgentConfigError> {
-    AgentConfig::load(file)?.with_stores(&STORES)
+    AgentConfig::load(file)?.with_stores(STORES)
 }
 
 pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, CommandError> {

@@ -1,12 +1,10 @@
 //! Changes `agent.toml`, and keeps the operator's comments.
 
+use crate::drivers::{self, Database};
 use crate::exit::CommandError;
 use std::path::{Path, PathBuf};
 use tenure_core::ServiceName;
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, value};
-
-/// The drivers whose stores `tenure adopt` takes over, and `tenure service leave` gives back.
-const DATABASES: [&str; 2] = ["redis", "mysql"];
 
 pub struct AgentFile {
     path: PathBuf,
@@ -16,7 +14,7 @@ pub struct AgentFile {
 
 /// How this machine reaches its instance of a database.
 pub struct DatabaseAddress<'a> {
-    pub driver: &'a str,
+    pub database: Database,
     pub endpoint: &'a str,
 }
 
@@ -81,11 +79,11 @@ impl AgentFile {
         entry.as_array_of_tables_mut().map(change);
     }
 
-    /// The services whose store is Redis, MariaDB or MySQL.
+    /// The services whose store is a database.
     pub fn databases(&self) -> Vec<ServiceName> {
-        let all = self.tables("services").filter(|table| {
-            text(table, "driver").is_some_and(|driver| DATABASES.contains(&driver))
-        });
+        let all = self
+            .tables("services")
+            .filter(|table| text(table, "driver").and_then(drivers::database).is_some());
         all.filter_map(|table| text(table, "name")?.parse().ok())
             .collect()
     }
@@ -95,10 +93,10 @@ impl AgentFile {
         let own = self
             .tables("services")
             .find(|table| text(table, "name") == Some(service.as_str()))?;
-        let driver = text(own, "driver").filter(|driver| DATABASES.contains(driver))?;
+        let database = drivers::database(text(own, "driver")?)?;
         let setting = || own.get("settings")?.get("endpoint")?.as_str();
         let endpoint = setting().or_else(|| text(own, "endpoint"))?;
-        Some(DatabaseAddress { driver, endpoint })
+        Some(DatabaseAddress { database, endpoint })
     }
 
     pub fn add_service(&mut self, service: &ServiceName, driver: &str, endpoint: &str) {

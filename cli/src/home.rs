@@ -117,7 +117,9 @@ impl Home {
             if path == self.server() || path == self.agent() || is_password {
                 return Some((path, ConfigUse::Units));
             }
-            let is_roots = name == crate::adoption::FILE || ends(&[".helper.toml", ".stop.cnf"]);
+            let is_of_helper =
+                crate::drivers::root_files().any(|ending| ends(&[&format!(".{ending}")]));
+            let is_roots = name == crate::adoption::FILE || is_of_helper;
             is_roots.then_some((path, ConfigUse::Root))
         };
         if self.config == self.data {

@@ -11,6 +11,7 @@ mod commands;
 mod context;
 mod daemon;
 mod dev;
+mod drivers;
 mod exit;
 mod home;
 mod listener;

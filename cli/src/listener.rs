@@ -6,6 +6,7 @@
 use crate::{
     adoption::AdoptionRecord,
     agent_file::{AgentFile, DatabaseAddress},
+    drivers::Database,
 };
 use std::{
     fs,
@@ -33,21 +34,16 @@ pub enum Untrusted {
 
 /// Who may run a database, besides root and the user of this command.
 #[derive(Debug, Clone, Copy)]
-pub struct TrustedUsers<'a> {
-    /// The database's driver. The user of one kind of database must not get the password of
-    /// another.
-    pub driver: &'a str,
+pub struct TrustedUsers {
+    /// The user of one kind of database must not get the password of another.
+    pub database: Database,
     /// A user whom the operator has named.
     pub accepted: Option<u32>,
 }
 
-impl TrustedUsers<'_> {
+impl TrustedUsers {
     fn ids(self) -> Vec<u32> {
-        let usual: &[&str] = match self.driver {
-            "redis" => &["redis", "valkey"],
-            "mysql" => &["mysql", "mariadb"],
-            _ => &[],
-        };
+        let usual = self.database.machine.users;
         let known = [0, rustix::process::geteuid().as_raw()]
             .into_iter()
             .chain(self.accepted);
@@ -61,7 +57,7 @@ impl TrustedUsers<'_> {
 /// machine.
 pub async fn trusted_user(
     address: SocketAddr,
-    trust: TrustedUsers<'_>,
+    trust: TrustedUsers,
 ) -> Result<Option<u32>, Untrusted> {
     if UdpSocket::bind((address.ip(), 0)).is_err() {
         return Ok(None);
@@ -85,15 +81,15 @@ pub async fn check_service(
     record: &AdoptionRecord,
     service: &ServiceName,
 ) -> Result<(), Untrusted> {
-    let Some(DatabaseAddress { driver, endpoint }) = file.login(service) else {
+    let Some(DatabaseAddress { database, endpoint }) = file.login(service) else {
         return Ok(());
     };
     let accepted = record.user_of(service);
-    check(endpoint, TrustedUsers { driver, accepted }).await
+    check(endpoint, TrustedUsers { database, accepted }).await
 }
 
 /// As [`trusted_user`], for each address of `HOST:PORT`.
-pub async fn check(endpoint: &str, trust: TrustedUsers<'_>) -> Result<(), Untrusted> {
+pub async fn check(endpoint: &str, trust: TrustedUsers) -> Result<(), Untrusted> {
     let mut outcome = None;
     // The login reports a name that cannot be resolved.
     for address in tokio::net::lookup_host(endpoint)

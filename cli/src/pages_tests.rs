@@ -80,7 +80,7 @@ fn server_error(text: &str) -> Option<String> {
 
 fn agent_error(text: &str) -> Option<String> {
     let parsed = tenure_agent::AgentConfig::parse(Path::new("agent.toml"), text)
-        .and_then(|config| config.with_stores(&crate::agent::STORES));
+        .and_then(|config| config.with_stores(crate::drivers::STORES));
     parsed.err().map(|error| error.to_string())
 }
 

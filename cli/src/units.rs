@@ -3,6 +3,7 @@
 
 use crate::own_file::{PRIVATE, PUBLIC, write_own};
 use crate::{
+    drivers::{self, HELPER_FILE},
     exit::CommandError,
     home::{Home, SYSTEM_CONFIG},
 };
@@ -11,18 +12,12 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use tenure_agent::driver::helper::HelperConfig;
+use tenure_agent::driver::machine::{HelperPart, UnitSetup};
 use tenure_core::ServiceName;
 use tenure_host::pinned::{self, Pinned};
 
 const DROP_INS: &str = "/etc/systemd/system";
-/// Where distributions keep further option files of MariaDB and MySQL. The server reads the first
-/// of these last.
-const OPTION_DIRECTORIES: [&str; 3] = [
-    "/etc/mysql/mariadb.conf.d",
-    "/etc/mysql/mysql.conf.d",
-    "/etc/my.cnf.d",
-];
-const OPTION_FILE: &str = "zz-tenure.cnf";
 const HEADING: &str = "# Written by `tenure adopt`, and removed by `tenure service leave`.";
 
 /// Proof that this is root, on a machine where systemd runs the package.
@@ -30,13 +25,6 @@ const HEADING: &str = "# Written by `tenure adopt`, and removed by `tenure servi
 pub struct Units {
     /// The user as which the units run.
     user: u32,
-}
-
-/// Which of the two servers the driver `mysql` has found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SqlServer {
-    MariaDb,
-    MySql,
 }
 
 impl Units {
@@ -143,52 +131,37 @@ impl Units {
     pub fn helper_config(socket: &Path) -> Option<PathBuf> {
         Some(own_file(
             &socket.file_name()?.to_str()?.parse().ok()?,
-            "helper.toml",
+            HELPER_FILE,
         ))
     }
 
     /// Sets the helper up, and makes the server stop and start safely. Returns whether anything has
     /// changed.
-    pub fn prepare_sql(
+    pub fn prepare_server(
         self,
         service: &ServiceName,
-        address: std::net::SocketAddr,
-        server: SqlServer,
-        helper: &toml::Table,
-        password: Option<&str>,
+        part: HelperPart,
+        helper: &HelperConfig,
+        setup: &UnitSetup,
     ) -> Result<bool, CommandError> {
-        let unit = helper
-            .get("unit")
-            .and_then(toml::Value::as_str)
-            .unwrap_or_default();
+        let unit = &helper.unit;
         let socket = format!("tenure-helper@{service}.socket");
-        let mut changed = write(
-            &own_file(service, "helper.toml"),
-            &helper.to_string(),
-            PRIVATE,
-        )?;
+        let text = toml::to_string(helper).map_err(CommandError::local)?;
+        let mut changed = write(&own_file(service, HELPER_FILE), &text, PRIVATE)?;
         changed |= self.drop_in(
             "tenure-agent.service",
             service,
             &format!("[Unit]\nWants={socket}\nAfter={unit}\n"),
         )?;
         changed |= self.start(&socket)?;
-        if let Some(password) = password {
-            let (login, quoted) = (own_file(service, "stop.cnf"), |text: &str| {
-                format!("\"{}\"", text.escape_debug())
-            });
-            let options = format!(
-                "[client]\nuser=tenure\npassword={}\nprotocol=tcp\nhost={}\nport={}\n",
-                quoted(password),
-                address.ip(),
-                address.port()
-            );
-            changed |= write(&login, &options, PRIVATE)?;
-            changed |= self.drop_in(unit, service, &stop_command(server, &login))?;
+        if let Some(login) = &setup.login {
+            changed |= write(&own_file(service, part.login_file), login, PRIVATE)?;
         }
-        // Several servers on one machine would all read the file.
-        if let Some(file) = option_file().filter(|_| !unit.contains('@')) {
-            changed |= write(&file, "[mysqld]\nread-only = 1\n", PUBLIC)?;
+        if let Some(drop_in) = &setup.drop_in {
+            changed |= self.drop_in(unit, service, drop_in)?;
+        }
+        if let Some(file) = (part.read_only_file)(unit) {
+            changed |= write(&file.path, file.text, PUBLIC)?;
         }
         // systemd would keep the port of a dead server open, which delays a failover by seconds.
         let activation = unit.replace(".service", ".socket");
@@ -203,7 +176,7 @@ impl Units {
     /// Takes back all that was set up for a service. Returns the file that makes its server start
     /// read-only, which stays.
     pub fn revoke(self, service: &ServiceName) -> Result<Option<PathBuf>, CommandError> {
-        let helper = fs::read_to_string(own_file(service, "helper.toml")).ok();
+        let helper = fs::read_to_string(own_file(service, HELPER_FILE)).ok();
         if helper.is_some() {
             self.systemctl(&["stop", &format!("tenure-helper@{service}.socket")])?;
         }
@@ -217,17 +190,13 @@ impl Units {
                 let _has_others = fs::remove_dir(directory);
             }
         }
-        for ending in ["helper.toml", "stop.cnf"] {
+        for ending in drivers::root_files() {
             let _never_written = fs::remove_file(own_file(service, ending));
         }
         self.systemctl(&["daemon-reload"])?;
-        // For a unit such as `mariadb@second`, the file is that of another server.
-        let is_own = helper.is_some_and(|helper| {
-            !helper
-                .lines()
-                .any(|line| line.starts_with("unit") && line.contains('@'))
-        });
-        Ok(option_file().filter(|file| is_own && file.exists()))
+        Ok(helper
+            .and_then(|text| read_only_file(&text))
+            .filter(|file| file.exists()))
     }
 
     fn drop_in(self, unit: &str, service: &ServiceName, text: &str) -> Result<bool, CommandError> {
@@ -256,41 +225,20 @@ impl Home {
     }
 }
 
-/// While it shuts down, a server can report success for commits that no replica has.
-/// `docs/guides/mysql.md` explains both.
-fn stop_command(server: SqlServer, login: &Path) -> String {
-    let (client, statements) = match server {
-        SqlServer::MariaDb => ("mariadb", "SET GLOBAL read_only = 1"),
-        SqlServer::MySql => (
-            "mysql",
-            "SET GLOBAL offline_mode = 1; SET GLOBAL rpl_semi_sync_source_enabled = 0; SET GLOBAL super_read_only = 1",
-        ),
-    };
-    // Only root can read the login. So the client uses TCP, where no link leads it astray, and
-    // sends the server no file.
-    format!(
-        "[Service]\nExecStop=-+/bin/sh -c '[ -z \"$$MAINPID\" ] || timeout 10 {client} --defaults-file={} --local-infile=0 \
-         --execute=\"{statements}\" || [ $$? != 124 ] || kill -9 $$MAINPID'\n",
-        login.display()
-    )
-}
-
 fn drop_in_name(service: &ServiceName) -> String {
     format!("tenure-adopt-{service}.conf")
 }
 
-fn own_file(service: &ServiceName, ending: &str) -> PathBuf {
+/// A file of a service in the directory of the configuration.
+pub fn own_file(service: &ServiceName, ending: &str) -> PathBuf {
     Path::new(SYSTEM_CONFIG).join(format!("{service}.{ending}"))
 }
 
-fn option_file() -> Option<PathBuf> {
-    Some(
-        OPTION_DIRECTORIES
-            .iter()
-            .map(Path::new)
-            .find(|directory| directory.is_dir())?
-            .join(OPTION_FILE),
-    )
+/// The file that makes a server start read-only, from the text of its helper's configuration.
+fn read_only_file(helper: &str) -> Option<PathBuf> {
+    let helper: HelperConfig = toml::from_str(helper).ok()?;
+    let part = drivers::database(&helper.driver)?.machine.helper?;
+    Some((part.read_only_file)(&helper.unit)?.path)
 }
 
 /// Returns whether the file had to change.

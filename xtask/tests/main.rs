@@ -3,6 +3,7 @@
 
 mod comments;
 mod docs;
+mod drivers;
 mod imports;
 mod layering;
 mod messages;

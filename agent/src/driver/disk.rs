@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::fs::StatVfs;
 use rustix::process::Uid;
-use tenure_client::store::WriteAccess;
+use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::ServiceName;
 
 /// How many bytes the agent may still write under this path, for [`Precondition::FreeSpace`]. If
@@ -49,6 +49,17 @@ fn usable_bytes(disk: &StatVfs, user: Uid) -> u64 {
 /// The system's error. A retry is safe.
 pub fn create_private_directory(path: &Path, _: &WriteAccess) -> std::io::Result<()> {
     tenure_host::durable::create_private_directory(path)
+}
+
+/// Runs work on files beside the thread that fences.
+///
+/// # Errors
+/// That of `work`.
+pub async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let ended = tokio::task::spawn_blocking(work).await;
+    ended.map_err(std::io::Error::other)?
 }
 
 /// The default of the drivers' setting `saved_bytes_max`.

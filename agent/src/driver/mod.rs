@@ -11,16 +11,21 @@
 //! | [`process`] | starting and stopping the store's process, and proving its exit |
 //! | [`health`] | test writes, and the checks that an instance could take over |
 //! | [`history`] | instances that have lost writes, or have too many |
+//! | [`datadir`], [`helper`] | replacing the data directory with a backup, also where that needs root |
+//! | [`machine`] | telling `tenure adopt` how to find the database, and what its unit needs |
 //! | [`disk`], [`Journal`], [`LongStep`] | free space, notes that outlive the agent, and steps that take long |
 
 mod barrier;
 mod command;
+pub mod datadir;
 pub mod disk;
 mod finding;
 pub mod health;
+pub mod helper;
 pub mod history;
 mod journal;
 mod long_step;
+pub mod machine;
 pub mod net;
 mod peer;
 pub mod process;
@@ -139,6 +144,9 @@ pub struct DriverKind {
     pub make: Make<Driver>,
     /// The same for the tools of an operator. None if the driver knows too little of its store.
     pub tools: Option<Make<Box<dyn OperatorTools>>>,
+    /// What `tenure adopt` needs to take the store over. None if it is no database, so that nobody
+    /// adopts it or gives it back.
+    pub machine: Option<&'static machine::MachinePart>,
     /// Checks a proxy's table `settings`. None for a store that answers a write only when its
     /// replicas have it.
     pub barriers: Option<MakeBarriers>,
@@ -169,6 +177,7 @@ pub const BUILT_IN: [DriverKind; 2] = [
         connects_to_others: false,
         make: command::make,
         tools: None,
+        machine: None,
     },
     DriverKind {
         name: "peer",
@@ -177,6 +186,7 @@ pub const BUILT_IN: [DriverKind; 2] = [
         connects_to_others: false,
         make: peer::make,
         tools: None,
+        machine: None,
     },
 ];
 

@@ -6,6 +6,7 @@ use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
 
 use super::finding::InspectionFinding;
+use super::helper::HelperConfig;
 use super::{DriverFuture, Profile, net::ConnectionError};
 
 /// Why a primary without the replicas that its writes need is not released. It would take writes
@@ -80,7 +81,7 @@ pub struct Prepared {
     /// A file that must belong to the agent.
     pub owns: Option<std::path::PathBuf>,
     /// The configuration of the helper that works on the store's data files for the agent.
-    pub helper: Option<toml::Table>,
+    pub helper: Option<HelperConfig>,
 }
 
 /// A file of a store, and whose it is.

@@ -15,14 +15,18 @@ use crate::{
     adoption::{AdoptedDatabase, AdoptionRecord},
     agent,
     agent_file::AgentFile,
+    drivers::{self, Database},
     exit::{CommandError, Exit},
     listener,
 };
-use clap::Args;
+use clap::{Args, builder::PossibleValuesParser};
 use std::{net::SocketAddr, path::PathBuf};
 use tenure_agent::{
     AgentConfig, Launch,
-    driver::{self, Inspection, InspectionFinding, InstanceAt, OperatorTools, StoreFile},
+    driver::{
+        self, Inspection, InspectionFinding, InstanceAt, OperatorTools, StoreFile,
+        machine::AgentAccount,
+    },
 };
 use tenure_client::Credentials;
 use tenure_core::{Endpoint, ServiceName, Severity};
@@ -57,7 +61,7 @@ pub struct AdoptArgs {
     #[arg(long)]
     port: Option<u16>,
     /// Kind of database on that port, if its process is not visible, such as in a container
-    #[arg(long, requires = "port", value_parser = ["redis", "mysql"])]
+    #[arg(long, requires = "port", value_parser = driver_names())]
     driver: Option<String>,
     /// Trust the process on that port if it runs as this user, given by name or id
     #[arg(long, requires = "port", value_parser = listener::parse_user)]
@@ -76,6 +80,10 @@ pub struct AdoptArgs {
     no_start: bool,
 }
 
+fn driver_names() -> PossibleValuesParser {
+    PossibleValuesParser::new(drivers::databases().map(|database| database.driver))
+}
+
 impl AdoptArgs {
     pub(super) fn with_password(password_file: Option<PathBuf>) -> Self {
         Self {
@@ -86,8 +94,8 @@ impl AdoptArgs {
 }
 
 /// A listener that may get passwords.
-struct Candidate<'a> {
-    driver: &'a str,
+struct Candidate {
+    database: Database,
     address: SocketAddr,
     user: Option<u32>,
 }
@@ -95,7 +103,7 @@ struct Candidate<'a> {
 /// A store of this machine.
 struct Store {
     service: ServiceName,
-    driver: String,
+    database: Database,
     address: SocketAddr,
     /// The user who listens at that address.
     user: Option<u32>,
@@ -139,15 +147,18 @@ pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), C
              key, such as to \"10.0.0.1:7421\"",
         )
     })?;
-    let stores = match args.driver.as_deref().zip(args.port) {
-        Some((driver, port)) => vec![(driver, SocketAddr::new(ip, port))],
+    let stores = match args
+        .driver
+        .as_deref()
+        .and_then(drivers::database)
+        .zip(args.port)
+    {
+        Some((database, port)) => vec![(database, SocketAddr::new(ip, port))],
         None => find::stores(ip, args.port)?,
     };
     let mut adopted = Vec::new();
     for candidate in trusted(stores, args, setup).await? {
-        let Candidate {
-            driver, address, ..
-        } = candidate;
+        let (driver, address) = (candidate.database.driver, candidate.address);
         let usual = || ServiceName::new(&format!("{driver}-server")).map_err(CommandError::invalid);
         let at = InstanceAt {
             service: args.service.clone().map_or_else(usual, Ok)?,
@@ -173,19 +184,19 @@ pub(super) async fn all(args: &AdoptArgs, setup: &mut Setup<'_>) -> Result<(), C
 
 /// The stores whose owner can be trusted. Each other one is reported, but it fails the command only
 /// if none is left, because any user can start one.
-async fn trusted<'a>(
-    stores: Vec<(&'a str, SocketAddr)>,
+async fn trusted(
+    stores: Vec<(Database, SocketAddr)>,
     args: &AdoptArgs,
     setup: &mut Setup<'_>,
-) -> Result<Vec<Candidate<'a>>, CommandError> {
+) -> Result<Vec<Candidate>, CommandError> {
     let (config, file) = (config(setup)?, AgentFile::read(&setup.home.agent())?);
     let record = AdoptionRecord::read(&setup.home.agent()).unwrap_or_default();
     let (mut candidates, mut refused) = (Vec::new(), Vec::new());
-    for (driver, address) in stores {
+    for (database, address) in stores {
         let endpoint = Endpoint::new(&address.to_string()).map_err(CommandError::invalid)?;
         let listed = config.service_at(&endpoint);
         let accepted = args.user.or_else(|| record.user_of(listed?));
-        let trust = listener::TrustedUsers { driver, accepted };
+        let trust = listener::TrustedUsers { database, accepted };
         let checking = async {
             if let Some(login) = listed.and_then(|service| file.login(service)) {
                 listener::check(login.endpoint, trust).await?;
@@ -194,7 +205,7 @@ async fn trusted<'a>(
         };
         match checking.await {
             Ok(user) => candidates.push(Candidate {
-                driver,
+                database,
                 address,
                 user,
             }),
@@ -244,11 +255,12 @@ async fn one(
         password_file(&store.service, setup),
     );
     let is_listed = file.databases().contains(&store.service);
-    // MySQL's account is made only afterwards. So its password is kept before it works.
+    // The password of an account that is made only afterwards is kept before it works.
+    let is_created = matches!(store.database.machine.account, AgentAccount::Created { .. });
     if let Some(password) = store
         .password
         .as_ref()
-        .filter(|_| store.found.version.is_some() || store.driver == "mysql")
+        .filter(|_| store.found.version.is_some() || is_created)
         && find::password_in(&saved).ok().as_ref() != Some(password)
     {
         tenure_host::secret::write(&saved, format!("{password}\n").as_bytes())
@@ -267,7 +279,11 @@ async fn one(
     };
     if is_fit(&store) {
         if !is_listed {
-            file.add_service(&store.service, &store.driver, &store.address.to_string());
+            file.add_service(
+                &store.service,
+                store.database.driver,
+                &store.address.to_string(),
+            );
         }
         if !is_listed && store.password.is_some() {
             file.add_setting(
@@ -276,7 +292,7 @@ async fn one(
                 saved.display().to_string().into(),
             );
         }
-        let has_proxy = store.driver == "redis" && !args.no_proxy;
+        let has_proxy = store.database.has_proxy && !args.no_proxy;
         if has_proxy {
             machine::add_proxy(&store, args.proxy_port, &mut file)?;
         }
@@ -308,14 +324,14 @@ async fn one(
 
 impl Store {
     fn with_password(&self, statement: &str) -> String {
-        let literal = self
-            .password
-            .as_deref()
-            .unwrap_or(InspectionFinding::PASSWORD);
-        statement.replace(
-            InspectionFinding::PASSWORD,
-            &literal.replace('\\', "\\\\").replace('\'', "''"),
-        )
+        match (self.database.machine.account, &self.password) {
+            (AgentAccount::Created { escape, .. }, Some(password)) => {
+                statement.replace(InspectionFinding::PASSWORD, &escape(password))
+            }
+            (AgentAccount::Created { .. }, None) | (AgentAccount::Existing { .. }, _) => {
+                statement.to_owned()
+            }
+        }
     }
 }
 
@@ -327,10 +343,10 @@ fn password_file(service: &ServiceName, setup: &Setup<'_>) -> PathBuf {
 /// inner error says why there is nothing to try.
 async fn log_in(
     &Candidate {
-        driver,
+        database,
         address,
         user,
-    }: &Candidate<'_>,
+    }: &Candidate,
     at: &InstanceAt,
     given: Option<String>,
     setup: &Setup<'_>,
@@ -355,9 +371,10 @@ async fn log_in(
     // A password that this command has saved earlier may have changed since.
     if listed.is_none() || saved.is_some() {
         let mut known = Vec::from_iter(given.into_iter().chain(saved).map(Some));
-        if driver == "redis" {
+        if let AgentAccount::Existing { passwords } = database.machine.account {
             known.extend(
-                find::redis_passwords()
+                passwords()
+                    .into_iter()
                     .map(Some)
                     .chain(listed.is_none().then_some(None)),
             );
@@ -367,7 +384,7 @@ async fn log_in(
                 .iter()
                 .map(|password| ("password".to_owned(), password.as_str().into()))
                 .collect();
-            let tools = driver::tools(&agent::STORES, driver, at.clone(), settings);
+            let tools = driver::tools(drivers::STORES, database.driver, at.clone(), settings);
             logins.extend(tools.ok().flatten().map(|tools| (tools, password)));
         }
     }
@@ -376,7 +393,7 @@ async fn log_in(
         let found = tools.inspect(None).await;
         let store = Store {
             service: service.clone(),
-            driver: driver.to_owned(),
+            database,
             address,
             user,
             password,

@@ -1,11 +1,13 @@
-//! `helper`: does one task on the files of MariaDB or MySQL. systemd starts it with the agent's
+//! `helper`: does one task on the files of a database. systemd starts it with the agent's
 //! connection as its input.
 
 use crate::{
+    drivers::STORES,
     exit::{CommandError, Exit},
     units::Units,
 };
 use std::{io, os::fd::AsFd as _, os::unix::net::UnixStream};
+use tenure_agent::driver::helper::serve_helper;
 
 pub(super) async fn run() -> Result<Exit, CommandError> {
     let serving = async {
@@ -16,7 +18,7 @@ pub(super) async fn run() -> Result<Exit, CommandError> {
             .and_then(Units::helper_config);
         stream.set_nonblocking(true)?;
         let config = config.ok_or(io::ErrorKind::NotConnected)?;
-        match tenure_mysql::serve_helper(&config, stream.try_into()?).await {
+        match serve_helper(STORES, &config, stream.try_into()?).await {
             // The agent often needs only the beginning of a file.
             Err(why) if why.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             served => served,

@@ -76,7 +76,7 @@ pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, C
             let mut view = rehearse().await?;
             view.summary.push(
                 "No test writes were made, because this machine has no readable agent.toml with the \
-                 service's Redis or MySQL."
+                 service's database."
                     .to_owned(),
             );
             view

@@ -147,9 +147,7 @@ pub(crate) async fn profile(
         }
     }
     if let Some(helper) = &settings.helper {
-        profile
-            .lacks
-            .extend(crate::helper::transfer::lacks(helper, other).await);
+        profile.lacks.extend(helper.lacks(other).await);
     }
     if other.is_none() {
         let said = connections.query(On::Watching, &sql::own_grants()).await?;

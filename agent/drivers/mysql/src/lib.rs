@@ -37,13 +37,12 @@
 
 mod connection;
 mod facts;
-mod helper;
 mod inspect;
 mod layout;
+mod machine;
 #[cfg(test)]
 mod model;
 mod plan;
-mod pour;
 mod read;
 mod release;
 #[cfg(test)]
@@ -57,6 +56,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_agent::driver::helper::Donor;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
@@ -71,7 +71,6 @@ use facts::dialect::Dialect;
 use facts::gtid::Gtids;
 pub use facts::variables::settings_table;
 use facts::{Notes, Predecessor, Reading, Tail, TailKey};
-pub use helper::serve::serve_helper;
 use plan::Step;
 use read::{ack_waits, checks, connection_limit, copy_progress, primary_gtids, tables};
 use run::{pause, probe};
@@ -79,12 +78,13 @@ use settings::Settings;
 
 /// The driver `mysql`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
 pub const KIND: DriverKind = DriverKind {
-    name: "mysql",
+    name: machine::DRIVER,
     barriers: None,
     needs_agent: false,
     connects_to_others: true,
     make,
     tools: Some(tools::make),
+    machine: Some(&machine::MACHINE),
 };
 
 /// How long a server may be silent while its process is busy. One long statement does not silence a
@@ -123,7 +123,7 @@ struct Mysql {
     primary_reader: primary_gtids::PrimaryReader,
     checks: checks::Checks,
     /// Sends backups to other agents, from the first observation on.
-    donor: Option<helper::transfer::Donor>,
+    donor: Option<Donor>,
 }
 
 fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {

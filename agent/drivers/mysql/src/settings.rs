@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use tenure_core::{Endpoint, Period};
 
+use tenure_agent::driver::helper::{CopyLogin, Donor, Helper};
 use tenure_agent::driver::settings::{
     OnDiverged, ProcessSettings, Secret, StoreLogin, Tls, TlsSettings, program, read_secret, typed,
     within,
@@ -85,18 +86,6 @@ impl Default for RawSettings {
     }
 }
 
-/// The driver's setting `helper`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Helper {
-    pub(crate) socket: PathBuf,
-    /// The port at which the agents of MariaDB send each other backups. It is the same on all
-    /// nodes.
-    pub(crate) copy_port: Option<u16>,
-    /// The node's credentials file, for that port.
-    pub(crate) credentials: PathBuf,
-}
-
 /// A user's name and password.
 pub(crate) type Login = StoreLogin<String>;
 
@@ -152,6 +141,18 @@ impl Settings {
             username: PROBE.to_owned(),
             password: Some(self.replication_password.of_account(PROBE)),
         }
+    }
+
+    pub(crate) fn copy_login(&self) -> CopyLogin {
+        CopyLogin {
+            store: self.login.clone(),
+            shared: self.replication_password.clone(),
+        }
+    }
+
+    /// Begins to send backups of the instance to other agents, if these settings allow that.
+    pub(crate) fn start_donor(&self, instance: &Endpoint) -> Option<Donor> {
+        Donor::start(self.helper.clone()?, self.copy_login(), instance)
     }
 
     /// Reads and checks the table.

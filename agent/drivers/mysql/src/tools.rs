@@ -1,6 +1,7 @@
 //! What the commands of an operator do with MariaDB and MySQL while no agent needs to run.
 
 use tenure_agent::driver::health::ProbeWriter;
+use tenure_agent::driver::helper::HelperConfig;
 use tenure_agent::driver::{
     DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile, SettingsError,
     net::{ConnectionError, host_and_port},
@@ -11,12 +12,11 @@ use tenure_core::{Endpoint, Epoch};
 use crate::connection::process::Process;
 use crate::connection::{Connector, On};
 use crate::facts::Notes;
-use crate::helper::serve::Config;
 use crate::layout::Layout;
 use crate::release::Release;
 use crate::run::probe::RowWriter;
 use crate::settings::Settings;
-use crate::{inspect, sql};
+use crate::{inspect, machine, sql};
 
 struct Tools {
     instance: InstanceAt,
@@ -68,7 +68,7 @@ impl OperatorTools for Tools {
                 why.about(&self.settings.endpoint, "reading the paths of its files")
             })?;
             Ok(Prepared {
-                helper: config.and_then(|config| toml::Table::try_from(config).ok()),
+                helper: config,
                 ..Prepared::default()
             })
         })
@@ -98,7 +98,7 @@ impl Tools {
     }
 
     /// None unless the server runs on this machine, in a unit of systemd.
-    async fn helper_config(&self) -> Result<Option<Config>, ConnectionError> {
+    async fn helper_config(&self) -> Result<Option<HelperConfig>, ConnectionError> {
         let mut connections = inspect::connections_to(&self.settings, None);
         let places = connections
             .query(On::Watching, &sql::file_places())
@@ -122,11 +122,13 @@ impl Tools {
             let places = places.first().filter(|_| {
                 unit.ends_with(".service") && (unit.contains("mysql") || unit.contains("maria"))
             })?;
-            Some(Config {
+            let layout = Layout::new(places.text("datadir").as_ref(), places);
+            Some(HelperConfig {
+                driver: machine::DRIVER.to_owned(),
                 unit: unit.to_owned(),
                 user: process.status().ok()?.euid,
                 socket: places.text("socket").into(),
-                layout: Layout::new(places.text("datadir").as_ref(), places),
+                layout: toml::Table::try_from(layout).ok()?,
             })
         };
         let config = describe();

@@ -98,6 +98,7 @@ pub const KIND: DriverKind = DriverKind {
     connects_to_others: true,
     make,
     tools: Some(tools::make),
+    machine: Some(&tools::machine::MACHINE),
 };
 
 /// How long an instance may be silent while its process is busy. Redis runs one command after the

@@ -1,5 +1,6 @@
 //! Finds the stores that run on this machine, and their passwords.
 
+use crate::drivers::{self, Database};
 use crate::exit::CommandError;
 use std::{
     fs,
@@ -7,20 +8,6 @@ use std::{
     path::Path,
 };
 use tenure_agent::driver::process::pid;
-
-/// The programs of stores, each with its driver.
-const PROGRAMS: [(&str, &str); 4] = [
-    ("redis-server", "redis"),
-    ("valkey-server", "redis"),
-    ("mariadbd", "mysql"),
-    ("mysqld", "mysql"),
-];
-/// Where distributions keep the configuration of Redis.
-const REDIS_FILES: [&str; 3] = [
-    "/etc/redis/redis.conf",
-    "/etc/valkey/valkey.conf",
-    "/etc/redis.conf",
-];
 
 pub(super) fn password_in(file: &Path) -> Result<String, CommandError> {
     let wrong = |why: &dyn std::fmt::Display| {
@@ -42,10 +29,16 @@ pub(super) fn password_in(file: &Path) -> Result<String, CommandError> {
 pub(super) fn stores(
     ip: IpAddr,
     port: Option<u16>,
-) -> Result<Vec<(&'static str, SocketAddr)>, CommandError> {
+) -> Result<Vec<(Database, SocketAddr)>, CommandError> {
     let (mut found, mut hidden) = (Vec::new(), String::new());
     for process in pid::listeners() {
-        let Some((_, driver)) = PROGRAMS.iter().find(|program| program.0 == process.program) else {
+        let runs = |database: &Database| {
+            database
+                .machine
+                .programs
+                .contains(&process.program.as_str())
+        };
+        let Some(database) = drivers::databases().find(runs) else {
             continue;
         };
         let wanted = process
@@ -59,7 +52,7 @@ pub(super) fn stores(
             .map(SocketAddr::port)
             .min()
         {
-            Some(port) => found.push((*driver, SocketAddr::new(ip, port))),
+            Some(port) => found.push((database, SocketAddr::new(ip, port))),
             None => hidden.extend(wanted.take(1).map(|address| {
                 format!(
                     ". {} listens at {address}, so add {ip} to its `bind` setting",
@@ -68,36 +61,15 @@ pub(super) fn stores(
             })),
         }
     }
-    found.sort();
+    found.sort_by_key(|(database, address)| (database.driver, *address));
     // A store that saves its data has a child with the same socket.
-    found.dedup();
+    found.dedup_by_key(|(database, address)| (database.driver, *address));
     match found.is_empty() {
         true => Err(CommandError::invalid(format!(
-            "found no Redis, Valkey, MariaDB or MySQL that listens at {ip}{hidden}. Check that the database \
-             is running, and run this command as root. If it runs in a container, give --driver and --port"
+            "found no {} that listens at {ip}{hidden}. Check that the database \
+             is running, and run this command as root. If it runs in a container, give --driver and --port",
+            drivers::products()
         ))),
         false => Ok(found),
     }
-}
-
-/// The passwords in the usual configuration files of Redis.
-pub(super) fn redis_passwords() -> impl Iterator<Item = String> {
-    let read = |file: &&str| tenure_host::pinned::read_text(file.as_ref(), 4 << 20).ok();
-    REDIS_FILES
-        .iter()
-        .filter_map(read)
-        .filter_map(|text| requirepass(&text))
-}
-
-/// The password in the text of a `redis.conf`. The last line counts, as in Redis.
-fn requirepass(text: &str) -> Option<String> {
-    let value = text
-        .lines()
-        .rev()
-        .find_map(|line| line.trim().strip_prefix("requirepass "))?
-        .trim();
-    let unquoted = ['"', '\'']
-        .iter()
-        .find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
-    Some(unquoted.unwrap_or(value).to_owned())
 }

@@ -5,22 +5,16 @@ use super::{Setup, Store};
 use crate::{
     agent_file::AgentFile,
     exit::CommandError,
-    units::{SqlServer, Units},
+    units::{Units, own_file},
 };
-use std::{
-    net::{SocketAddr, TcpListener},
-    process::Stdio,
-    time::Duration,
+use std::net::{SocketAddr, TcpListener};
+use tenure_agent::driver::{
+    InspectionFinding,
+    helper::HelperConfig,
+    machine::{AdoptedServer, AgentAccount, HelperPart, NewAccount},
 };
-use tenure_agent::driver::InspectionFinding;
 use tenure_client::store::WriteAccess;
 use toml_edit::InlineTable;
-
-/// The usual ports of MariaDB, and of its agents' backups. Both move together, so that all nodes
-/// agree.
-const SQL_PORT: u16 = 3306;
-const COPY_PORT: u16 = 7423;
-const CLIENT_WITHIN: Duration = Duration::from_secs(30);
 
 pub(super) fn add_proxy(
     store: &Store,
@@ -51,60 +45,31 @@ pub(super) fn add_proxy(
     Ok(())
 }
 
-/// Creates the agent's SQL account, if root can log in without a password, as on Debian. Otherwise
-/// the findings keep their statements for the operator.
-pub(super) async fn create_account(store: &mut Store, setup: &mut Setup<'_>) -> Option<()> {
-    setup
-        .units
-        .filter(|_| store.driver == "mysql" && store.password.is_some())?;
-    // Only an account that exists can see the events for which it needs more rights.
+/// Creates the agent's account, if the driver can. Otherwise the findings keep their statements for
+/// the operator.
+pub(super) async fn create_account(store: &mut Store, setup: &mut Setup<'_>) {
+    let AgentAccount::Created { create, .. } = store.database.machine.account else {
+        return;
+    };
+    let Some(password) = store.password.as_deref().filter(|_| setup.units.is_some()) else {
+        return;
+    };
+    // Only an account that exists can see for what it needs more rights.
     for _ in 0..2 {
-        let grants = |finding: &&InspectionFinding| {
-            finding
-                .statements
-                .iter()
-                .any(|statement| statement.starts_with("GRANT "))
+        let account = NewAccount {
+            address: store.address,
+            found: &store.found,
+            password,
         };
-        let statements =
-            store.with_password(&store.found.lacks.iter().find(grants)?.statements.join("\n"));
-        (as_root("SELECT @@port").await?.trim() == store.address.port().to_string())
-            .then_some(())?;
-        as_root(&statements).await?;
+        if !create(account).await {
+            return;
+        }
         setup.report.changed(format!(
             "Gave the agent its account and privileges in {}.",
             store.service
         ));
         store.found = store.tools.inspect(None).await;
     }
-    Some(())
-}
-
-async fn as_root(statements: &str) -> Option<String> {
-    let mut client = tokio::process::Command::new(
-        ["mariadb", "mysql"]
-            .into_iter()
-            .find(|program| is_installed(program))?,
-    );
-    // The server has supplied parts of the statements. It must neither read root's files nor run
-    // commands of the client.
-    client.args(["--skip-column-names", "--local-infile=0", "--binary-mode"]);
-    client
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let running = tenure_host::program::run(&mut client, statements.as_bytes(), 4_096);
-    let ended = tokio::time::timeout(CLIENT_WITHIN, running)
-        .await
-        .ok()?
-        .ok()?;
-    String::from_utf8(ended.stdout)
-        .ok()
-        .filter(|_| ended.status.success())
-}
-
-fn is_installed(program: &str) -> bool {
-    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
-        .any(|directory| directory.join(program).exists())
 }
 
 /// What cannot be prepared becomes a warning among the store's findings.
@@ -142,72 +107,46 @@ pub(super) async fn prepare(
         setup.home.hand_over()?;
         units.systemctl(&["try-restart", "tenure-agent"])?;
     }
-    match prepared.helper {
-        Some(config) => add_helper(store, &config, units, file, setup).await?,
-        None if store.driver == "mysql" => store.found.lacks.push(InspectionFinding::warning(
+    match (store.database.machine.helper, prepared.helper) {
+        (Some(part), Some(config)) => add_helper(store, part, &config, units, file, setup).await?,
+        (Some(part), None) => store.found.lacks.push(InspectionFinding::warning(format!(
             "this server does not run in a systemd unit named after it, so the agent gets no helper, and cannot rebuild it \
-             after a crash. See docs/guides/mysql.md",
-        )),
-        None => {}
+             after a crash. See {}",
+            part.guide
+        ))),
+        (None, _) => {}
     }
     Ok(())
 }
 
 async fn add_helper(
     store: &mut Store,
-    config: &toml::Table,
+    part: HelperPart,
+    config: &HelperConfig,
     units: Units,
     file: &mut AgentFile,
     setup: &mut Setup<'_>,
 ) -> Result<(), CommandError> {
-    let is_mariadb = store
-        .found
-        .version
-        .as_ref()
-        .is_some_and(|version| version.contains("MariaDB"));
-    let server = if is_mariadb {
-        SqlServer::MariaDb
-    } else {
-        SqlServer::MySql
+    let server = AdoptedServer {
+        version: store.found.version.as_deref().unwrap_or_default(),
+        address: store.address,
+        password: store.password.as_deref(),
+        login_file: &own_file(&store.service, part.login_file),
     };
+    let unit = (part.set_up)(&server).map_err(CommandError::invalid)?;
+    let credentials = super::config(setup)?.credentials_file();
     let mut helper = InlineTable::from_iter([
         ("socket", Units::helper_socket(&store.service)),
-        (
-            "credentials",
-            super::config(setup)?
-                .credentials_file()
-                .display()
-                .to_string(),
-        ),
+        ("credentials", credentials.display().to_string()),
     ]);
-    if is_mariadb {
-        if !is_installed("mariadb-backup") {
-            return Err(CommandError::invalid(
-                "the agent needs mariadb-backup to rebuild this server after a crash. Install the package of that name",
-            ));
-        }
-        helper.insert(
-            "copy_port",
-            i64::from(store.address.port().wrapping_add(COPY_PORT - SQL_PORT)).into(),
-        );
+    if let Some(port) = unit.copy_port {
+        helper.insert("copy_port", i64::from(port).into());
     }
     file.add_setting(&store.service, "helper", helper.into());
-    if units.prepare_sql(
-        &store.service,
-        store.address,
-        server,
-        config,
-        store.password.as_deref(),
-    )? {
-        let stop = match store.password {
-            Some(_) => "It stops without confirming unreplicated commits",
-            None => {
-                "Add the stop command of docs/guides/mysql.md to its unit yourself, because you have set its login"
-            }
-        };
+    if units.prepare_server(&store.service, part, config, &unit)? {
         setup.report.changed(format!(
-            "Prepared {} for a crash: it starts read-only, and can be rebuilt through tenure-helper. {stop}.",
-            store.service
+            "Prepared {} for a crash: it starts read-only, and can be rebuilt through tenure-helper. {}",
+            store.service, unit.remark
         ));
         store.found = store.tools.inspect(None).await;
     }

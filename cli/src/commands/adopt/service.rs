@@ -259,11 +259,8 @@ fn tell_applications(
         next.extend(caveat(service, &policy));
     }
     let Some(own) = file.published(service) else {
-        let wait = if store.driver == "redis" {
-            ", and send WAIT after their writes"
-        } else {
-            ""
-        };
+        let duty = store.database.machine.without_proxy;
+        let wait = duty.map_or_else(String::new, |duty| format!(", and {duty}"));
         next.push(format!(
             "Applications must follow the primary of {service}{wait}. See docs/guides/clients.md."
         ));

@@ -58,7 +58,7 @@ fn tenure_accepts_every_file() {
     for files::File { name, text } in files::of(&setup, "prod-1").files {
         if name.starts_with("agent") {
             tenure_agent::AgentConfig::parse(Path::new(&name), &text)
-                .and_then(|config| config.with_stores(&crate::agent::STORES))
+                .and_then(|config| config.with_stores(crate::drivers::STORES))
                 .unwrap();
         } else if name.starts_with("server") {
             tenure_server::ServerConfig::parse(Path::new(&name), &format!("{server}{text}"))

@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+pub(crate) use tenure_agent::driver::datadir::Aside;
 use tenure_agent::driver::history::{PendingRejoin, RejoinResult};
 use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::StoreError;
@@ -90,39 +91,6 @@ pub(crate) struct CopyNote {
     pub(crate) datadir: PathBuf,
     /// Where a swap puts the present data directory.
     pub(crate) aside: Aside,
-}
-
-/// A place beside the data directory for the data that a copy replaces.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Aside {
-    /// The place of the instance's own data.
-    #[default]
-    Old,
-    /// The place of a copy that did not work. Promise 11: the data that it has replaced may be the
-    /// only record of some transactions, so the next try must leave them alone.
-    Rejected,
-    /// The place of data with tables that the primary lacked. Only an operator removes those.
-    Kept,
-}
-
-impl Aside {
-    /// How the names of the directories end.
-    pub(crate) fn ending(self) -> &'static str {
-        match self {
-            Self::Old => "tenure-old",
-            Self::Rejected => "tenure-rejected",
-            Self::Kept => "tenure-kept",
-        }
-    }
-
-    /// The places that a copy empties before it begins. Otherwise the disk would need room for the
-    /// data once more.
-    pub(crate) fn emptied(self) -> &'static [Self] {
-        match self {
-            Self::Old | Self::Kept => &[Self::Old, Self::Rejected],
-            Self::Rejected => &[Self::Rejected],
-        }
-    }
 }
 
 /// An operator's order to replace all data with those of the primary of an epoch.

@@ -3,23 +3,13 @@
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use tenure_agent::driver::datadir::{NEW, beside};
+use tenure_agent::driver::helper::{self, Helper};
+
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::Gtids;
 use crate::facts::{Aside, CopyNote, Facts};
-use crate::helper;
-use crate::settings::Helper;
-
-/// The files in which copy tools record the position of a copy.
-pub(crate) const COPY_SAYS: [&str; 2] = ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
-
-/// The ending of the directory into which `mariadb-backup` copies.
-pub(crate) const NEW: &str = "tenure-copy";
-
-/// A directory beside the data, on the same file system.
-pub(crate) fn beside(datadir: &Path, what: &str) -> PathBuf {
-    let name = datadir.file_name().unwrap_or_default().to_string_lossy();
-    datadir.with_file_name(format!("{name}.{what}"))
-}
+use crate::layout::COPY_SAYS;
 
 /// Whether an agent has ended between the two renames that replace the data directory.
 pub(super) fn is_half_swapped(copy: &CopyNote) -> bool {

@@ -51,8 +51,7 @@ impl Mysql {
     pub(crate) async fn observe(&mut self) -> Reading {
         self.supervisor.probe();
         if self.donor.is_none() {
-            self.donor =
-                crate::helper::transfer::Donor::start(&self.settings, &self.instance.endpoint);
+            self.donor = self.settings.start_donor(&self.instance.endpoint);
         }
         self.note_end_of_copy();
         let run = self.journal.notes().run;

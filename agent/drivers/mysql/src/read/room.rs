@@ -8,13 +8,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tenure_agent::driver::datadir::{NEW, beside};
 use tenure_agent::driver::disk::free_space;
 use tenure_client::store::StoreError;
 use tenure_core::Endpoint;
 use tenure_core::store::Precondition;
 use tokio::time::{Instant, timeout};
 
-use super::copy_record::{NEW, beside, next_aside};
+use super::copy_record::next_aside;
 use crate::connection::{Connections, Connector};
 use crate::facts::row::{Row, rows};
 use crate::facts::{CopyMethod, Facts, Room};

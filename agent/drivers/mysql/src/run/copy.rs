@@ -14,32 +14,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_agent::driver::StepProgress;
+use tenure_agent::driver::datadir::{Aside, StreamEnd, pour, receive_backup, swap_in};
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::program::{CommandSpec, run};
+use tenure_agent::driver::process::{Owner, RunningProgram, failed};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
-use tenure_host::program::ProcessGroup;
-use tokio::io::AsyncReadExt as _;
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::task::JoinHandle;
+use tokio::process::ChildStdin;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::on_disk;
-use super::swap::{Options, Owner, make_empty, remove};
+use super::swap::Options;
 use crate::connection::Connector;
-use crate::facts::Aside;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
-use crate::helper::{Task, transfer};
 use crate::layout::Layout;
-use crate::pour::{StreamEnd, pour};
-use crate::read::copy_record::{NEW, beside};
 use crate::settings::Settings;
 use crate::sql;
 
 const OUTPUT_MAX: usize = 1024 * 1024;
-/// How much of a program's error output an error repeats.
-const COMPLAINT_BYTES_MAX: usize = 300;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a server may take to load a plug-in.
 const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
@@ -70,19 +62,6 @@ pub(crate) struct Job {
     /// The answer to [`sql::file_places`].
     pub(crate) places: Row,
     pub(crate) service: String,
-}
-
-/// Reads a program's error output, and returns its end. The end says why the program failed.
-fn complaint(of: &mut Child) -> JoinHandle<String> {
-    let stderr = of.stderr.take();
-    tokio::spawn(async move {
-        let mut all = Vec::new();
-        if let Some(mut stderr) = stderr {
-            let _ = stderr.read_to_end(&mut all).await;
-        }
-        let begin = all.len().saturating_sub(COMPLAINT_BYTES_MAX);
-        String::from_utf8_lossy(&all[begin..]).replace('\n', " ")
-    })
 }
 
 impl Job {
@@ -248,12 +227,14 @@ impl Job {
         let fetching = async {
             match &self.settings.helper {
                 Some(helper) => {
-                    transfer::fetch(&self.settings, helper, &self.primary, self.aside, progress)
+                    let login = self.settings.copy_login();
+                    helper
+                        .fetch(&login, &self.primary, self.aside, progress)
                         .await
                 }
                 None => {
                     receive_backup(
-                        &self.datadir,
+                        &Layout::new(&self.datadir, &self.places),
                         Owner::of(&self.datadir)?,
                         self.aside,
                         |to| self.feed(to, progress, access),
@@ -273,19 +254,11 @@ impl Job {
     pub(crate) async fn swap(self, access: WriteAccess) -> Result<(), StoreError> {
         let layout = Layout::new(&self.datadir, &self.places);
         if let Some(helper) = &self.settings.helper {
-            return helper
-                .run(
-                    Task::Swap {
-                        aside: self.aside,
-                        layout,
-                    },
-                    self.settings.reclone_within,
-                    &access,
-                )
-                .await;
+            let within = self.settings.reclone_within;
+            return helper.swap(&layout, self.aside, within, &access).await;
         }
         self.stop(&access).await?;
-        layout.swap_in(Owner::of(&self.datadir)?, self.aside, &access)
+        swap_in(&layout, Owner::of(&self.datadir)?, self.aside, &access)
     }
 
     /// Runs the backup program, and passes its stream on.
@@ -307,7 +280,7 @@ impl Job {
             ("TENURE_SERVICE", self.service.as_str()),
             ("TENURE_PRIMARY", self.primary.as_str()),
         ];
-        let mut source = Running::spawn(&backup, Stdio::null(), &environment, None)?;
+        let mut source = RunningProgram::spawn(&backup, Stdio::null(), &environment, None)?;
         let end = pour(source.output()?, to, progress).await?;
         if end == StreamEnd::Complete {
             source.finish().await?;
@@ -353,126 +326,6 @@ impl Job {
     }
 }
 
-/// Unpacks the stream that `feed` writes into a directory beside the data, and prepares it for a
-/// start. The programs run as the owner of the data, because the stream comes from another machine.
-pub(crate) async fn receive_backup<F: Future<Output = Result<StreamEnd, StoreError>>>(
-    datadir: &Path,
-    owner: Owner,
-    aside: Aside,
-    feed: impl FnOnce(ChildStdin) -> F,
-    access: &WriteAccess,
-) -> Result<(), StoreError> {
-    let copy = beside(datadir, NEW);
-    let empty_copy = || {
-        let (copy, access) = (copy.clone(), access.clone());
-        on_disk(move || make_empty(&copy, owner, &access))
-    };
-    empty_copy().await?;
-    for aside in aside.emptied() {
-        let (old, access) = (beside(datadir, aside.ending()), access.clone());
-        on_disk(move || remove(&old, &access)).await?;
-    }
-    let unpack = ["mbstream", "-x", "-C", &copy.display().to_string()].map(str::to_owned);
-    let prepare = [
-        "mariadb-backup",
-        "--prepare",
-        &format!("--target-dir={}", copy.display()),
-    ]
-    .map(str::to_owned);
-    let receiving = async {
-        let mut sink = Running::spawn(&unpack, Stdio::piped(), &[], Some(owner))?;
-        let end = feed(
-            sink.child
-                .stdin
-                .take()
-                .ok_or_else(|| failed(&unpack, "it has no input"))?,
-        )
-        .await?;
-        // If the stream was refused, only `mbstream` knows the cause, such as a full disk.
-        sink.finish().await?;
-        if end == StreamEnd::Refused {
-            return Err(failed(&unpack, "it ended before the backup did"));
-        }
-        Running::spawn(&prepare, Stdio::null(), &[], Some(owner))?
-            .finish()
-            .await
-    };
-    let received = receiving.await;
-    // Half a backup may have filled the disk on which the instance still runs.
-    if received.is_err()
-        && let Err(error) = empty_copy().await
-    {
-        tracing::warn!("{error}");
-    }
-    received
-}
-
-/// A program of a copy. Dropping this kills it.
-pub(crate) struct Running<'a> {
-    argv: &'a [String],
-    child: Child,
-    complaint: JoinHandle<String>,
-    group: ProcessGroup,
-}
-
-impl<'a> Running<'a> {
-    /// Root runs the program as `user`, if that is given.
-    pub(crate) fn spawn(
-        argv: &'a [String],
-        stdin: Stdio,
-        environment: &[(&str, &str)],
-        user: Option<Owner>,
-    ) -> Result<Self, StoreError> {
-        let (program, arguments) = argv
-            .split_first()
-            .ok_or_else(|| failed(argv, "the command is empty"))?;
-        let mut command = Command::new(program);
-        command.args(arguments).envs(environment.iter().copied());
-        command
-            .stdin(stdin)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        if let Some(owner) = user.filter(|_| rustix::process::geteuid().is_root()) {
-            command.uid(owner.user).gid(owner.group);
-        }
-        let (mut child, group) =
-            ProcessGroup::spawn(&mut command).map_err(|error| failed(argv, &error.to_string()))?;
-        // A program blocks on a full pipe if its output is not read.
-        let complaint = complaint(&mut child);
-        Ok(Self {
-            argv,
-            child,
-            complaint,
-            group,
-        })
-    }
-
-    pub(crate) fn output(&mut self) -> Result<ChildStdout, StoreError> {
-        self.child
-            .stdout
-            .take()
-            .ok_or_else(|| failed(self.argv, "its output cannot be read"))
-    }
-
-    /// Waits for the program's exit, which must be a success.
-    pub(crate) async fn finish(mut self) -> Result<(), StoreError> {
-        if let Some(mut unread) = self.child.stdout.take() {
-            tokio::spawn(async move { tokio::io::copy(&mut unread, &mut tokio::io::sink()).await });
-        }
-        let status = self
-            .child
-            .wait()
-            .await
-            .map_err(|error| failed(self.argv, &error.to_string()))?;
-        // A process that the program has left behind would keep its error output open.
-        drop(self.group);
-        if status.success() {
-            return Ok(());
-        }
-        Err(failed(self.argv, &self.complaint.await.unwrap_or_default()))
-    }
-}
-
 /// Why a backup of MariaDB cannot take the place of the data directory. `places` is the answer to
 /// [`sql::file_places`].
 pub(crate) fn unswappable(datadir: &Path, places: &Row) -> Option<String> {
@@ -508,13 +361,6 @@ fn misplaced(datadir: &Path, places: &Row) -> Option<&'static str> {
     let mut of_innodb = OF_INNODB.into_iter();
     let other = of_innodb.find(|variable| datadir.join(places.text(variable)) != datadir);
     other.or(is_in_subdirectory.then_some("log_bin"))
-}
-
-fn failed(argv: &[String], why: &str) -> StoreError {
-    StoreError::Local {
-        what: format!("{} failed", argv.first().map_or("", String::as_str)),
-        why: why.to_owned(),
-    }
 }
 
 #[cfg(test)]

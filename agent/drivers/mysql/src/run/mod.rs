@@ -9,7 +9,7 @@ mod primary;
 pub(crate) mod probe;
 mod rejoin;
 mod replica;
-pub(crate) mod swap;
+mod swap;
 mod tail;
 
 use std::path::Path;
@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::KillOrder;
+use tenure_agent::driver::{datadir, helper};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Position;
 
@@ -25,7 +26,7 @@ use crate::facts::dialect::Dialect;
 use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::status::Status;
 use crate::facts::{Facts, LimitRaise, Reading, Setup};
-use crate::helper::{self, Task};
+use crate::layout::{self, Task};
 use crate::plan::Step;
 use crate::sql::{self, Change};
 use replica::REPLICA_HELD_UP_AFTER;
@@ -53,12 +54,8 @@ impl Mysql {
             (step, &self.journal.notes().unverified_copy)
         {
             match &self.settings.helper {
-                Some(helper) => {
-                    helper
-                        .run(Task::UndoSwap(copy.aside), helper::ANSWER_WITHIN, access)
-                        .await?
-                }
-                None => swap::undo_half_a_swap(&copy.datadir, copy.aside, access)?,
+                Some(helper) => helper.undo_swap(copy.aside, access).await?,
+                None => datadir::undo_half_a_swap(&copy.datadir, copy.aside, access)?,
             }
         }
         Ok(())
@@ -72,10 +69,10 @@ impl Mysql {
         match &self.settings.helper {
             Some(helper) => {
                 helper
-                    .run(Task::ForgetCopy, helper::ANSWER_WITHIN, access)
+                    .ask(Task::ForgetCopy, helper::ANSWER_WITHIN, access)
                     .await?
             }
-            None => swap::forget_copy(datadir, access),
+            None => layout::forget_copy(datadir, access),
         }
         Ok(())
     }
@@ -526,12 +523,4 @@ impl Mysql {
             .await
             .map(Some)
     }
-}
-
-/// Runs work on files beside the thread that fences.
-async fn on_disk<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, StoreError> {
-    let ended = tokio::task::spawn_blocking(work).await;
-    ended.map_err(std::io::Error::other)?
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_agent::driver::disk::prune_saved;
+use tenure_agent::driver::disk::{on_disk, prune_saved};
 use tenure_agent::driver::history::RejoinResult;
 use tenure_agent::driver::net::{ConnectionError, host_and_port};
 use tenure_client::store::{StoreError, WriteAccess};
@@ -29,7 +29,7 @@ use crate::read::room::binary_logs;
 use crate::read::tables::{Tables, list};
 use crate::sql::{self};
 
-use super::{on_disk, swap, tail};
+use super::{swap, tail};
 
 /// How long one step waits until transactions or logs are saved.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(500);

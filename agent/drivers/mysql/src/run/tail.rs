@@ -8,15 +8,14 @@ use std::path::{Path, PathBuf};
 
 use tenure_agent::driver::StepProgress;
 use tenure_agent::driver::disk::create_private_directory;
+use tenure_agent::driver::helper::{self, Helper};
 use tenure_client::store::{StoreError, WriteAccess};
 
 use crate::facts::Tail;
 use crate::facts::dialect::Dialect;
 use crate::facts::errant::{ErrantTransactions, Search};
 use crate::facts::gtid::{BinlogState, Gtids};
-use crate::helper;
 use crate::read::binlog::{ChangeScan, Event, Kind, MAGIC};
-use crate::settings::Helper;
 
 /// Which transactions to save from the binary logs, and in which file.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 //! from Sentinel.
 
 mod inspect;
+pub(crate) mod machine;
 pub(crate) mod manual;
 mod profile;
 mod release;

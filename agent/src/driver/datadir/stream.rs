@@ -2,25 +2,31 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::StepProgress;
 use tenure_client::store::StoreError;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
+
+use crate::driver::StepProgress;
 
 const CHUNK: usize = 256 * 1024;
 /// How long a backup's stream may be silent once it has begun. `ssh` to a machine that has lost
 /// power waits for hours, but a working backup may also wait for a lock.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 
+/// Why a stream has ended.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum StreamEnd {
+pub enum StreamEnd {
+    /// The source has closed its output.
     Complete,
     /// The receiver has closed its input.
     Refused,
 }
 
 /// Passes a stream on, counts its bytes, and closes both ends.
-pub(crate) async fn pour(
+///
+/// # Errors
+/// The source has failed, or has fallen silent. The receiver then has only a part.
+pub async fn pour(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     progress: &StepProgress,

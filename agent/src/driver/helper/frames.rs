@@ -1,42 +1,28 @@
-//! Works on the server's files for an agent that has no right to them.
-//!
-//! systemd starts `tenure helper` as root for each connection to a socket that only the agent can
-//! open. The helper takes one [`Task`]. Its own configuration, which only root can write, says
-//! which directory and which unit that concerns. So an attacker who controls the agent gets what
-//! the database's user has, and not root.
+//! What travels between an agent and a helper.
 //!
 //! A task is one line of JSON. The answer is a stream of chunks, each with its length in front,
 //! that ends with an empty chunk and the outcome. A stream that breaks off therefore never looks
 //! complete.
 
-pub(crate) mod serve;
-pub(crate) mod transfer;
-
-use std::io::{self, Read, Write as _};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::io::{self, Read};
+use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tenure_client::store::{StoreError, WriteAccess};
 use tokio::io::{
     AsyncBufRead, AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite,
     AsyncWriteExt as _,
 };
-use tokio::net::UnixStream;
 
-use crate::facts::Aside;
-use crate::settings::Helper;
+use crate::driver::datadir::Aside;
 
 const LINE_BYTES_MAX: u64 = 16 << 10;
-const CHUNK_BYTES: usize = 256 << 10;
-/// How long the helper may take to start, or to read the next part of a file.
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
 
 /// It has no `Debug`, because it may hold a password.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Task {
-    /// Sends a binary log, or the record of a copy's position.
+pub(super) enum Task {
+    /// Sends a file that the driver allows, such as a log.
     Read(PathBuf),
     /// Sends a backup of the running server.
     Backup { user: String, password: String },
@@ -46,67 +32,32 @@ pub(crate) enum Task {
     /// Stops the server, puts that backup in the place of its data, and starts the server.
     Swap {
         aside: Aside,
-        layout: crate::layout::Layout,
+        /// Where the server has its files now. The helper only compares this with its own record.
+        layout: serde_json::Value,
     },
     /// Puts the old data back after half a swap, and starts the server.
     UndoSwap(Aside),
-    /// Deletes the record of a copy's position.
-    ForgetCopy,
+    /// One of the tasks that the driver defines.
+    OfDriver(serde_json::Value),
 }
 
 /// The end of an answer. Only the text of an error can cross from one process to another.
 type Outcome = Result<(), String>;
 
-impl Helper {
-    pub(crate) async fn begin(&self, task: &Task) -> io::Result<UnixStream> {
-        let mut stream = UnixStream::connect(&self.socket)
-            .await
-            .map_err(|why| self.absent(&why))?;
-        stream.write_all(&line(task)?).await?;
-        Ok(stream)
-    }
-
-    /// Carries out a task that has no output. The helper finishes it even if this future is
-    /// dropped.
-    pub(crate) async fn run(
-        &self,
-        task: Task,
-        within: Duration,
-        _: &WriteAccess,
-    ) -> Result<(), StoreError> {
-        let running = async { receive(self.begin(&task).await?, tokio::io::sink()).await };
-        let ended = tokio::time::timeout(within, running).await;
-        Ok(ended.map_err(|_| StoreError::timed_out("the helper", within))??)
-    }
-
-    fn absent(&self, why: &io::Error) -> io::Error {
-        let socket = self.socket.display();
-        io::Error::other(format!(
-            "the helper at {socket} does not respond ({why}). Run `tenure adopt` as root"
-        ))
-    }
-}
-
-/// Opens a file of the server, through the helper if there is one. It blocks.
-pub(crate) fn open(helper: Option<&Helper>, path: &Path) -> io::Result<Box<dyn Read>> {
-    let Some(helper) = helper else {
-        return Ok(Box::new(tenure_host::pinned::open(path)?));
-    };
-    let mut stream = std::os::unix::net::UnixStream::connect(&helper.socket)
-        .map_err(|why| helper.absent(&why))?;
-    stream.set_read_timeout(Some(ANSWER_WITHIN))?;
-    stream.write_all(&line(&Task::Read(path.to_owned()))?)?;
-    Ok(Box::new(Chunks {
-        stream: Some(stream),
-        left: 0,
-    }))
-}
-
 /// Reads an answer without a runtime.
-struct Chunks<S> {
+pub(super) struct Chunks<S> {
     /// None after the outcome.
     stream: Option<S>,
     left: usize,
+}
+
+impl<S> Chunks<S> {
+    pub(super) fn new(stream: S) -> Self {
+        Self {
+            stream: Some(stream),
+            left: 0,
+        }
+    }
 }
 
 impl<S: Read> Read for Chunks<S> {
@@ -136,24 +87,26 @@ impl<S: Read> Read for Chunks<S> {
     }
 }
 
-/// A reader of binary logs would take `UnexpectedEof` for the end of the log.
+/// A reader of logs would take `UnexpectedEof` for the end of the log.
 fn broken_off(why: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!(
         "the helper's answer broke off ({why}). See the log of tenure-helper@"
     ))
 }
 
-fn line(message: &impl Serialize) -> io::Result<Vec<u8>> {
+pub(super) fn line(message: &impl Serialize) -> io::Result<Vec<u8>> {
     Ok((serde_json::to_string(message)? + "\n").into_bytes())
 }
 
-async fn read_line<T: DeserializeOwned>(from: impl AsyncBufRead + Unpin) -> io::Result<T> {
+pub(super) async fn read_line<T: DeserializeOwned>(
+    from: impl AsyncBufRead + Unpin,
+) -> io::Result<T> {
     let mut text = String::new();
     from.take(LINE_BYTES_MAX).read_line(&mut text).await?;
     Ok(serde_json::from_str(&text)?)
 }
 
-async fn send_chunks(
+pub(super) async fn send_chunks(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
 ) -> io::Result<()> {
@@ -168,14 +121,17 @@ async fn send_chunks(
     }
 }
 
-async fn send_outcome(outcome: &Outcome, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+pub(super) async fn send_outcome(
+    outcome: &Outcome,
+    mut to: impl AsyncWrite + Unpin,
+) -> io::Result<()> {
     to.write_u32(0).await?;
     to.write_all(&line(outcome)?).await?;
     to.shutdown().await
 }
 
 /// Passes the chunks of an answer on, and returns its outcome.
-pub(crate) async fn receive(
+pub(super) async fn receive(
     from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
 ) -> io::Result<()> {
@@ -205,11 +161,7 @@ mod tests {
         for length in 0..answer.len() {
             let (part, is_whole) = (&answer[..length], length == answer.len() - 1);
             assert_eq!(receive(part, tokio::io::sink()).await.is_ok(), is_whole);
-            let read = io::read_to_string(Chunks {
-                stream: Some(part),
-                left: 0,
-            })
-            .map_err(|error| error.kind());
+            let read = io::read_to_string(Chunks::new(part)).map_err(|error| error.kind());
             assert_eq!(
                 read,
                 if is_whole {

@@ -1,0 +1,115 @@
+//! What `tenure adopt` and `tenure service leave` must know of a database on its machine.
+//!
+//! The driver only describes what it needs. The command line finds the processes, writes the files
+//! and talks to systemd, in the same way for every database.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use tenure_client::store::StoreError;
+
+use super::helper::HelperOperations;
+use super::{DriverFuture, Inspection};
+
+/// The part of a [`DriverKind`](super::DriverKind) that concerns the machine.
+#[derive(Debug)]
+pub struct MachinePart {
+    /// The names of the databases that the driver controls, for messages.
+    pub products: &'static [&'static str],
+    /// The names of their processes. The lowest port of such a process is taken for the database's.
+    pub programs: &'static [&'static str],
+    /// The users as which distributions run them. A process of another user gets no password.
+    pub users: &'static [&'static str],
+    /// Where the agent's account comes from.
+    pub account: AgentAccount,
+    /// What applications must do so that a failover keeps their writes, unless they use the durable
+    /// proxy. It continues the sentence "Applications must". None if they need to do nothing.
+    pub without_proxy: Option<&'static str>,
+    /// None if the agent never needs root for this database.
+    pub helper: Option<HelperPart>,
+}
+
+/// Where the agent's account in a database comes from.
+#[derive(Debug, Clone, Copy)]
+pub enum AgentAccount {
+    /// The agent logs in as the applications do, which may need no password.
+    Existing {
+        /// Reads the passwords in the database's usual configuration files.
+        passwords: fn() -> Vec<String>,
+    },
+    /// The account is made at the adoption, with a password that the operator chooses.
+    Created {
+        /// Writes a password as the statements of an inspection need it.
+        escape: fn(&str) -> String,
+        /// Gives the account what an inspection has found missing, if root can log in without a
+        /// password. Returns whether it has changed anything.
+        create: for<'a> fn(NewAccount<'a>) -> DriverFuture<'a, bool>,
+    },
+}
+
+/// The arguments for making the agent's account.
+pub struct NewAccount<'a> {
+    /// Where the database listens.
+    pub address: SocketAddr,
+    /// Its latest inspection.
+    pub found: &'a Inspection,
+    /// The password, not yet escaped.
+    pub password: &'a str,
+}
+
+/// How a database gets [the helper](super::helper), and what its systemd unit needs.
+#[derive(Debug, Clone, Copy)]
+pub struct HelperPart {
+    /// The helper's tasks.
+    pub operations: HelperOperations,
+    /// How the name of the file with [`UnitSetup::login`] ends.
+    pub login_file: &'static str,
+    /// Says how to set up the server's unit. It changes nothing. The error names what the operator
+    /// must install first.
+    pub set_up: fn(&AdoptedServer<'_>) -> Result<UnitSetup, StoreError>,
+    /// The file that makes the server of this unit start read-only. None if there can be none.
+    pub read_only_file: fn(unit: &str) -> Option<OptionFile>,
+    /// The page with the steps for an operator who sets the unit up by hand.
+    pub guide: &'static str,
+}
+
+/// A server that is being adopted, and runs in a unit of systemd.
+pub struct AdoptedServer<'a> {
+    /// Its version, as the inspection has it.
+    pub version: &'a str,
+    /// Where it listens.
+    pub address: SocketAddr,
+    /// The agent's password. None if the operator has set the login in `agent.toml`.
+    pub password: Option<&'a str>,
+    /// Where [`UnitSetup::login`] will be.
+    pub login_file: &'a Path,
+}
+
+/// What a server's unit gets. It has no `Debug`, because it may hold a password.
+pub struct UnitSetup {
+    /// The port at which the agents send each other backups. It must come out the same on all
+    /// nodes. None if the database copies its data by itself.
+    pub copy_port: Option<u16>,
+    /// The text of a file that only root can read, for the commands in `drop_in`.
+    pub login: Option<String>,
+    /// The text of a drop-in for the unit.
+    pub drop_in: Option<String>,
+    /// A sentence for the operator on what the drop-in does, or on what to do in its place.
+    pub remark: &'static str,
+}
+
+/// A configuration file of a database that belongs to root, and that anybody may read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OptionFile {
+    /// Where the server reads it.
+    pub path: PathBuf,
+    /// Its text. A comment that begins with `#` is put in front.
+    pub text: &'static str,
+}
+
+/// Whether a program is in one of the directories of `PATH`.
+#[must_use]
+pub fn is_installed(program: &str) -> bool {
+    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
+        .any(|directory| directory.join(program).exists())
+}
