@@ -13,10 +13,11 @@ use tokio::time::timeout;
 
 use crate::connection::{Connections, Connector, On, wrong_password};
 use crate::facts::dialect::Dialect;
-use crate::facts::row::{Answers, Row, rows};
+use crate::facts::row::{ResultSets, Row, rows};
 use crate::facts::status::Status;
 use crate::facts::{CopyMethod, errant, variables};
-use crate::read::checks::Checks;
+use crate::memory::report::log_filtered;
+use crate::read::checks::log_filter;
 use crate::read::tables::Tables;
 use crate::settings::Settings;
 use crate::sql::{self, Right, rights};
@@ -163,7 +164,7 @@ pub(crate) async fn profile(
 async fn of_grants(
     connections: &mut Connections,
     dialect: Dialect,
-    said: &Answers,
+    said: &ResultSets,
 ) -> Option<InspectionFinding> {
     let own = rows(said, 0).first()?;
     let shown = Vec::from_iter(rows(said, 1).iter().map(|row| row.first().to_owned()));
@@ -181,7 +182,7 @@ async fn of_grants(
 }
 
 /// Each way to log in, with its password unless that is salted, and each privilege on a schema.
-fn accounts(answers: &Answers) -> BTreeMap<String, BTreeSet<String>> {
+fn accounts(answers: &ResultSets) -> BTreeMap<String, BTreeSet<String>> {
     let mut all = BTreeMap::<_, BTreeSet<_>>::new();
     for row in answers.iter().flatten() {
         all.entry(row.text("account").to_owned())
@@ -191,7 +192,7 @@ fn accounts(answers: &Answers) -> BTreeMap<String, BTreeSet<String>> {
     all
 }
 
-fn salted_passwords(answers: &Answers) -> BTreeMap<String, String> {
+fn salted_passwords(answers: &ResultSets) -> BTreeMap<String, String> {
     rows(answers, 0)
         .iter()
         .filter(|row| !row.text("salted").is_empty())
@@ -360,10 +361,12 @@ async fn read(
         });
         found.lacks.extend(why.map(InspectionFinding::warning));
     }
-    let mut checks = Checks::default();
-    checks.read_log_filter(connections, &own).await;
-    let filter = checks.log_filter.flatten();
-    found.lacks.extend(filter.map(InspectionFinding::critical));
+    if !own.has_stranded_commits()
+        && let Some(Some(filter)) = log_filter(connections, &own).await
+    {
+        let finding = InspectionFinding::critical(log_filtered(&filter));
+        found.lacks.push(finding);
+    }
     Ok(found)
 }
 

@@ -1,9 +1,10 @@
 //! The driver of MariaDB and MySQL: how the agent promotes, fences, pauses and attaches an
 //! instance.
 //!
-//! `read/` reads the instance into `facts/`, `plan/` chooses each step from those, and `run/` takes
-//! it. `sql.rs` has every statement that the agent sends. `plan/rejoin.rs` tells what happens to an
-//! instance that returns with writes of its own.
+//! `read/` asks the instance, and `memory.rs` turns its `answers.rs` into `facts/`. `plan/` chooses
+//! each step from those, and `run/` takes it. Only `read/`, `run/` and this file do IO. `sql.rs`
+//! has every statement that the agent sends. `plan/rejoin.rs` tells what happens to an instance
+//! that returns with writes of its own.
 //!
 //! # What it relies on
 //!
@@ -35,11 +36,13 @@
 //! * A replica begins a copy of all data only as a reader, so that the leader decides when the
 //!   primary can do without it (`plan`).
 
+mod answers;
 mod connection;
 mod facts;
 mod inspect;
 mod layout;
 mod machine;
+mod memory;
 #[cfg(test)]
 mod model;
 mod plan;
@@ -58,21 +61,22 @@ use std::time::Duration;
 
 use tenure_agent::driver::helper::Donor;
 use tenure_agent::driver::process::Supervisor;
+use tenure_agent::driver::process::pid::LocalProcess;
 use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
 use tenure_core::store::{
-    Aspect, Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
+    Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
 };
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::{Endpoint, Epoch, Moment};
 use tokio::time::Instant;
 
 use connection::Connections;
-use facts::dialect::Dialect;
 use facts::gtid::Gtids;
 pub use facts::variables::settings_table;
 use facts::{Notes, Predecessor, Reading, Tail, TailKey};
+use memory::{Effect, Memory, Task};
 use plan::Step;
-use read::{ack_waits, checks, connection_limit, copy_progress, primary_gtids, tables};
+use read::{checks, primary_gtids, tables};
 use run::{pause, probe};
 use settings::Settings;
 
@@ -91,38 +95,32 @@ pub const KIND: DriverKind = DriverKind {
 /// server, because its statements run side by side. So a silent, busy server is short of CPU.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
-/// One instance of MariaDB or MySQL.
+/// One instance of MariaDB or MySQL: the [`Memory`], and the connections and tasks around it.
 struct Mysql {
     instance: InstanceAt,
     settings: Arc<Settings>,
+    /// Change it only through [`Self::remember`].
+    memory: Memory,
+    /// The origin of the memory's time.
+    began: Instant,
+    journal: Journal<Notes>,
     connections: Connections,
     supervisor: Supervisor,
-    journal: Journal<Notes>,
-    /// As primary: the replicas that may be attached. None until the core names them.
-    members: Option<Vec<Endpoint>>,
+    /// As [`Effect::HoldProcess`].
+    held_process: Option<LocalProcess>,
+    logins: checks::Logins,
     pause: Option<pause::Pause>,
-    waits: ack_waits::AckWaits,
-    old_clients: Option<read::OldClients>,
-    /// After a promotion: the fence of the primary before. It ends when this instance loses its
-    /// role, because the former primary may then get the role back.
+    /// The work of each [`Task`].
     deposing: LongStep<Predecessor, ()>,
-    limit: connection_limit::LimitWatch,
-    earlier: read::Earlier,
-    /// Saves the transactions that only this instance has.
     saving: LongStep<TailKey, Tail>,
-    /// Keeps the logs of an instance that has these transactions.
     keeping: LongStep<Gtids, PathBuf>,
-    /// Copies all data from this primary.
     copier: LongStep<Endpoint, ()>,
-    copying: Option<copy_progress::Copying>,
-    /// As [`facts::CopyFacts::has_ended`].
-    has_copy_ended: bool,
+    lister: tables::Lister,
     /// The primary's tables when the latest copy began. None before the first copy of this agent
     /// process.
     copied_tables: Option<tables::Tables>,
     primary_reader: primary_gtids::PrimaryReader,
-    checks: checks::Checks,
-    /// Sends backups to other agents, from the first observation on.
+    /// Sends backups to other agents, from the first report on.
     donor: Option<Donor>,
 }
 
@@ -158,30 +156,75 @@ impl Mysql {
             connections.connector.clone(),
             writer,
         );
-        supervisor.managed = notes.role.is_some();
+        let settings = Arc::new(settings);
+        let memory = Memory::new(Arc::clone(&settings), &instance.endpoint, notes.clone());
+        supervisor.managed = memory.is_managed();
         let seconds = Duration::from_secs;
         Self {
             instance,
-            settings: Arc::new(settings),
+            settings,
+            memory,
+            began: Instant::now(),
+            journal,
             connections,
             supervisor,
-            members: None,
+            held_process: None,
+            logins: checks::Logins::default(),
             pause: None,
-            waits: ack_waits::AckWaits::default(),
-            old_clients: None,
             deposing: LongStep::new(Duration::from_millis(250), seconds(2)),
-            limit: connection_limit::LimitWatch::default(),
-            earlier: read::Earlier::default(),
             saving: LongStep::new(seconds(1), seconds(10)),
             keeping: LongStep::new(seconds(1), seconds(10)),
             copier: LongStep::new(seconds(10), seconds(300)),
-            copying: None,
-            has_copy_ended: false,
+            lister: tables::Lister::default(),
             copied_tables: None,
             primary_reader: primary_gtids::PrimaryReader::default(),
-            checks: checks::Checks::default(),
             donor: None,
-            journal,
+        }
+    }
+
+    /// Changes the memory at the present time, saves its notes, and carries out its effects.
+    fn remember<T>(&mut self, change: impl FnOnce(&mut Memory, Moment) -> T) -> T {
+        let now = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let result = change(&mut self.memory, Moment(now));
+        let notes = self.memory.notes();
+        if self.journal.notes() != notes {
+            self.journal.note(|saved| saved.clone_from(notes));
+        }
+        for effect in self.memory.take_effects() {
+            self.carry_out(effect);
+        }
+        result
+    }
+
+    fn carry_out(&mut self, effect: Effect) {
+        let connections = &mut self.connections;
+        match effect {
+            Effect::UseNewProcess => {
+                connections.process.clone_from(&self.memory.notes().process);
+                self.logins = checks::Logins::default();
+            }
+            Effect::WatchProcess => self.supervisor.watch(connections.local_process()),
+            Effect::HoldProcess => self.held_process = connections.local_process(),
+            Effect::TestWrites(epoch) => self.supervisor.keep_probing(epoch),
+            Effect::ExplainWait(connection, wait) => {
+                self.supervisor.probe().waits_for(connection, wait);
+            }
+            Effect::OpenCopyPort if self.donor.is_some() => {}
+            Effect::OpenCopyPort => self.donor = self.settings.start_donor(&self.instance.endpoint),
+            Effect::ReadPrimaryGtids(primary) => {
+                let primary = connections.connector.to(&primary);
+                self.primary_reader.start(primary, connections.within);
+            }
+            Effect::ListTables { primary, pause } => {
+                self.lister = tables::Lister::start(&connections.connector, &primary, pause);
+            }
+            Effect::Forget(Task::Deposing) => self.deposing.forget(),
+            Effect::Forget(Task::Saving) => self.saving.forget(),
+            Effect::Forget(Task::Keeping) => self.keeping.forget(),
+            Effect::Forget(Task::Copying) => self.copier.forget(),
+            Effect::Forget(Task::Listing) => self.lister = tables::Lister::default(),
+            Effect::Inform(news) => tracing::info!("{news}"),
+            Effect::Warn(warning) => tracing::warn!("{warning}"),
         }
     }
 }
@@ -191,10 +234,16 @@ impl Store for Mysql {
     type Step = Step;
 
     async fn read(&mut self, purpose: Purpose<'_>) -> Result<Reading, StoreError> {
-        match purpose {
-            Purpose::Observation => Ok(self.observe().await),
-            Purpose::Goal(goal, aspect) => self.read_for(goal, aspect).await,
+        let answers = match purpose {
+            Purpose::Observation => self.query_for_observation().await,
+            Purpose::Goal(goal, aspect) => self.query_for_goal(goal, aspect).await?,
+        };
+        let mut inquiry = self.remember(|memory, now| memory.interpret(answers, now));
+        while let Some((question, facts)) = inquiry.next_question() {
+            let answer = self.answer(question, facts).await;
+            self.remember(|memory, now| inquiry.hear(memory, answer, now))?;
         }
+        Ok(inquiry.into_reading())
     }
 
     fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
@@ -220,11 +269,21 @@ impl Store for Mysql {
     }
 
     fn run_number(&self, _: &Reading) -> u64 {
-        self.journal.notes().run
+        self.memory.notes().run
     }
 
     fn report(&mut self, reading: Reading) -> Observation {
-        self.observation(reading)
+        let mut seen = self.remember(|memory, now| memory.report(&reading, now));
+        let watching = self.connections.watching.as_ref();
+        let process = watching.and_then(|conn| conn.id);
+        if let Reading::Running(_) = reading {
+            self.supervisor.position = seen.position.clone();
+            self.supervisor.saw(&seen, process);
+            self.supervisor.readiness.report(&mut seen);
+        } else {
+            self.supervisor.saw(&seen, None);
+        }
+        seen
     }
 
     fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
@@ -237,21 +296,15 @@ impl Store for Mysql {
 
     fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
         let dialect = self.connections.watching.as_ref().map(|conn| conn.dialect);
-        if dialect == Some(Dialect::MariaDb)
-            && self.settings.reclone.is_none()
-            && self.settings.helper.is_none()
-            && self.settings.process.start.is_none()
-        {
-            let why = "the agent cannot replace the data, because it could not restart the instance. Set `start` or `reclone`";
-            return Err(StoreError::Blocked(why.to_owned()));
-        }
-        self.checks.failed = None;
-        self.journal.note(|notes| notes.order_rebuild(epoch));
-        Ok(())
+        self.remember(|memory, _| memory.rebuild(epoch, dialect))
     }
 
     async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
-        self.supervisor.accept(request).await
+        self.supervisor.accept(request).await?;
+        if let StoreRequest::Reach { goal, aspect } = request {
+            self.remember(|memory, now| memory.accept(goal, *aspect, now));
+        }
+        Ok(())
     }
 
     fn concluded(
@@ -262,24 +315,6 @@ impl Store for Mysql {
         if outcome.is_ok() {
             self.supervisor.fulfilled(request);
         }
-        let StoreRequest::Reach {
-            goal: Goal::Primary(_) | Goal::Replica { .. },
-            aspect: Aspect::Role,
-        } = request
-        else {
-            return;
-        };
-        self.checks.failed = outcome.err().map(|error| (error.clone(), Instant::now()));
-        if outcome.is_err() {
-            return;
-        }
-        self.supervisor.fence_due = false;
-        self.saving.forget();
-        self.keeping.forget();
-        self.journal.note(Notes::role_reached);
-        if let Some(goal) = request.promotion() {
-            self.checks.promoted_at = Some(Instant::now());
-            self.supervisor.probe().turn(Some(goal.epoch));
-        }
+        self.remember(|memory, now| memory.concluded(request, outcome.err(), now));
     }
 }

@@ -14,7 +14,7 @@ use tenure_agent::driver::settings::{
 use tenure_agent::driver::{InstanceAt, SettingsError, disk};
 
 use crate::facts::CopyMethod;
-use crate::facts::accounts::PROBE;
+use crate::facts::accounts::{PROBE, READER};
 use crate::facts::dialect::Dialect;
 
 /// The table as an operator writes it.
@@ -133,6 +133,11 @@ impl Settings {
             (None, Dialect::MySql) => CopyMethod::ClonePlugin,
             (None, Dialect::MariaDb) => CopyMethod::MariadbBackup,
         }
+    }
+
+    /// Whether this account may read the binary log without being a member's.
+    pub(crate) fn is_reader(&self, user: &str) -> bool {
+        user == READER || self.readers.iter().any(|reader| reader == user)
     }
 
     /// The login of the progress probe.

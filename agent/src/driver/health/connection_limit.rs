@@ -16,7 +16,7 @@ const RESERVE: u64 = 16;
 const RAISED_MAX: u64 = 1_024;
 
 /// What the agent knows about a store's limit of connections.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct ConnectionLimit {
     /// The operator's limit, and the one that the agent has set.
     limits: Option<(u64, u64)>,

@@ -4,7 +4,7 @@
 //! `KILL` of that connection ends the wait, and MariaDB tells the other clients that their commits
 //! succeeded. No replica has them. So the agent ends the waiting connection last.
 
-use crate::facts::row::{Answers, Row};
+use crate::facts::row::{ResultSets, Row};
 
 /// Whether a thread in this state waits for replicas to acknowledge.
 pub(crate) fn waits_for_replicas(state: &str) -> bool {
@@ -13,14 +13,14 @@ pub(crate) fn waits_for_replicas(state: &str) -> bool {
 
 /// The ids in a list of connections, with the waiting ones last. The list has the columns `id` and
 /// `state`.
-pub(crate) fn waiting_last(answers: &Answers) -> Vec<u64> {
+pub(crate) fn waiting_last(answers: &ResultSets) -> Vec<u64> {
     let mut rows: Vec<&Row> = answers.iter().flatten().collect();
     rows.sort_by_key(|row| waits_for_replicas(row.text("state")));
     rows.iter().filter_map(|row| row.number("id")).collect()
 }
 
 /// The ids of the connections that do not commit. A connection that commits may lead a group.
-pub(crate) fn outside_groups(answers: &Answers) -> Vec<u64> {
+pub(crate) fn outside_groups(answers: &ResultSets) -> Vec<u64> {
     let commits =
         |state: &str| waits_for_replicas(state) || state.to_lowercase().contains("commit");
     let rows = answers.iter().flatten();

@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use tenure_agent::driver::net::ConnectionError;
+use tenure_agent::driver::process::pid::LocalProcess;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep, timeout};
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::process::is_same;
 use super::{Connection, Connector, Request, commit_group, query_warm, send, send_warm};
 use crate::facts::dialect::Dialect;
-use crate::facts::row::{Answers, rows};
+use crate::facts::row::{ResultSets, rows};
 use crate::facts::status::Status;
 use crate::settings::Settings;
 use crate::sql::{self, Change, Query};
@@ -86,6 +87,11 @@ impl Connections {
         }
     }
 
+    /// The process that answers observations, if it runs on this machine.
+    pub(crate) fn local_process(&self) -> Option<LocalProcess> {
+        Some(self.watching.as_ref()?.process.as_ref()?.local.clone())
+    }
+
     /// Turns a problem with the agent's own instance into the error of a step.
     pub(crate) fn about(&self, what: &str, error: ConnectionError) -> StoreError {
         error.about(&self.connector.endpoint, what)
@@ -96,7 +102,7 @@ impl Connections {
         &mut self,
         on: On<'_>,
         query: &Query,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<ResultSets, ConnectionError> {
         match on {
             On::Watching => {
                 query_warm(&mut self.watching, &self.connector, query, self.within).await
@@ -107,7 +113,11 @@ impl Connections {
     }
 
     /// Reads on the connection for steps. `what` names the purpose in errors.
-    pub(crate) async fn read(&mut self, what: &str, query: &Query) -> Result<Answers, StoreError> {
+    pub(crate) async fn read(
+        &mut self,
+        what: &str,
+        query: &Query,
+    ) -> Result<ResultSets, StoreError> {
         let answered = self.query(On::Acting, query).await;
         answered.map_err(|error| self.about(what, error))
     }
@@ -117,7 +127,7 @@ impl Connections {
         &mut self,
         query: &Query,
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<ResultSets, ConnectionError> {
         self.send_once(Request::Query(query), within).await
     }
 
@@ -228,7 +238,7 @@ impl Connections {
         &mut self,
         other: &Endpoint,
         request: Request<'_>,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<ResultSets, ConnectionError> {
         let warm = self.other.take().filter(|(endpoint, _)| endpoint == other);
         let mut warm = warm.map(|(_, conn)| conn);
         let answered = send_warm(&mut warm, &self.connector.to(other), request, self.within).await;
@@ -236,7 +246,10 @@ impl Connections {
         answered
     }
 
-    async fn send_with_retry(&mut self, request: Request<'_>) -> Result<Answers, ConnectionError> {
+    async fn send_with_retry(
+        &mut self,
+        request: Request<'_>,
+    ) -> Result<ResultSets, ConnectionError> {
         let was_warm = self.acting.is_some();
         match self.send_once(request, self.within).await {
             Err(ConnectionError::Unreachable(_)) if was_warm => {
@@ -250,7 +263,7 @@ impl Connections {
         &mut self,
         request: Request<'_>,
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<ResultSets, ConnectionError> {
         let acting = self.take_acting().await?;
         if self
             .process
@@ -268,7 +281,7 @@ impl Connections {
         &mut self,
         request: Request<'_>,
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<ResultSets, ConnectionError> {
         let mut acting = self.take_acting().await?;
         let until = Instant::now() + within;
         if !acting.has_lock {

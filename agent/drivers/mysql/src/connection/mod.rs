@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::rustls;
 
 use crate::facts::dialect::Dialect;
-use crate::facts::row::{Answers, Row};
+use crate::facts::row::{ResultSets, Row};
 use crate::settings::{Login, Settings};
 use crate::sql::{self, Change, Query};
 pub(crate) use connections::{Connections, NO_TABLE, On};
@@ -282,7 +282,7 @@ impl Connector {
 /// The server stops at the first statement that fails. The error arrives after the answers to the
 /// statements before it. Unless every answer is read, the client library keeps the error for the
 /// next call.
-async fn statements(conn: &mut Conn, text: &str) -> Result<Answers, Error> {
+async fn statements(conn: &mut Conn, text: &str) -> Result<ResultSets, Error> {
     let mut result = conn.query_iter(text).await?;
     let mut answers = Vec::new();
     while result.columns().is_some() {
@@ -327,7 +327,7 @@ impl Connection {
         &mut self,
         query: &Query,
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<ResultSets, ConnectionError> {
         send(&mut self.conn, Request::Query(query), within).await
     }
 
@@ -357,7 +357,7 @@ async fn send(
     conn: &mut Conn,
     request: Request<'_>,
     within: Duration,
-) -> Result<Answers, ConnectionError> {
+) -> Result<ResultSets, ConnectionError> {
     let text = match request {
         Request::Query(query) => query.text(),
         Request::Change(change) => change.text(),
@@ -394,7 +394,7 @@ pub(crate) async fn query_warm(
     connector: &Connector,
     query: &Query,
     within: Duration,
-) -> Result<Answers, ConnectionError> {
+) -> Result<ResultSets, ConnectionError> {
     send_warm(warm, connector, Request::Query(query), within).await
 }
 
@@ -404,7 +404,7 @@ async fn send_warm(
     connector: &Connector,
     request: Request<'_>,
     within: Duration,
-) -> Result<Answers, ConnectionError> {
+) -> Result<ResultSets, ConnectionError> {
     if let Some(mut conn) = warm.take() {
         match send(&mut conn.conn, request, within).await {
             Err(

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::connections::end_connections;
-use super::{Answers, Change, Connection, ConnectionError, Dialect, Request};
+use super::{Change, Connection, ConnectionError, Dialect, Request, ResultSets};
 
 const WITHIN: Duration = Duration::from_secs(5);
 /// States of a server: autocommit, and that another answer follows.
@@ -119,7 +119,11 @@ async fn connected(script: Vec<Vec<Answer>>) -> (Conn, JoinHandle<Vec<String>>) 
     (Conn::new(opts).await.expect("connected"), server)
 }
 
-async fn ask_on(conn: &mut Conn, text: &str, within: Duration) -> Result<Answers, ConnectionError> {
+async fn ask_on(
+    conn: &mut Conn,
+    text: &str,
+    within: Duration,
+) -> Result<ResultSets, ConnectionError> {
     super::send(conn, Request::Change(&Change::for_test(text)), within).await
 }
 

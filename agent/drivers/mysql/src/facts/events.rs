@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use super::row::{Answers, Row, rows};
+use super::row::{ResultSets, Row, rows};
 
 /// How many events a remark names.
 const NAMED_MAX: usize = 3;
@@ -55,7 +55,7 @@ pub(crate) struct Events {
 
 impl Events {
     /// Reads the answers to `sql::events`.
-    pub(crate) fn read(answers: &Answers) -> Self {
+    pub(crate) fn read(answers: &ResultSets) -> Self {
         let rows = rows(answers, 1);
         let of = |wanted: fn(&str) -> bool| {
             let rows = rows.iter().filter(|row| wanted(row.text("status")));

@@ -1,6 +1,6 @@
 //! What the agent knows when it chooses a step: what it has just read, and its notes.
 //!
-//! These are plain values, which `read`, `plan` and `run` share. Nothing here reads a clock, a
+//! These are plain values, which `memory`, `plan` and `run` share. Nothing here reads a clock, a
 //! socket or a file.
 
 pub(crate) mod accounts;
@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 pub(crate) use tenure_agent::driver::datadir::Aside;
+use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::history::{PendingRejoin, RejoinResult};
 use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::StoreError;
@@ -563,14 +564,18 @@ pub(crate) struct UpkeepFacts {
     /// yet.
     pub(crate) may_be_restored: bool,
     pub(crate) before_adoption: Option<BeforeAdoption>,
+    /// The connection of a test write that is overdue, and whether it waits for replicas.
+    pub(crate) overdue_write: Option<u32>,
+    pub(crate) write_waits_for_replicas: bool,
+    pub(crate) probe: ProbeStatus,
 }
 
 /// What one reading has found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reading {
     Running(Box<Facts>),
-    /// The port refuses connections.
-    Stopped(Stopped),
+    /// The port refuses connections, and the supervisor of the process reports this.
+    Stopped(Stopped, Box<Observation>),
     /// The instance does not answer, or its answer cannot be read.
     Unanswered(Box<Observation>),
     /// Its data are being replaced, so it was not asked to follow. The text says how far that is.
@@ -616,6 +621,29 @@ pub(crate) struct Facts {
 impl Facts {
     pub(crate) fn was_primary(&self) -> bool {
         self.notes.primary_role().is_some()
+    }
+
+    /// The settings of a primary that takes writes.
+    pub(crate) fn serving_role(&self) -> Option<PrimaryRole> {
+        self.notes.primary_role().filter(|_| !self.own.read_only)
+    }
+
+    /// The epoch in which test writes are sent. They write real data, so they go only to an
+    /// instance that the agent manages.
+    pub(crate) fn probed_epoch(&self) -> Option<Epoch> {
+        let role = self.serving_role().filter(|_| self.settings.is_managed);
+        role.map(|role| role.epoch)
+    }
+
+    /// The primary that this replica followed, if it is promoted in this epoch. A primary may still
+    /// have the settings of an older replication.
+    pub(crate) fn predecessor(&self, replaced_in: Epoch) -> Option<Predecessor> {
+        let was_replica = self.notes.role == Some(Role::Replica);
+        let endpoint = self.own.replica().filter(|_| was_replica)?.primary()?;
+        Some(Predecessor {
+            endpoint,
+            replaced_in,
+        })
     }
 
     /// How the instance follows. A primary may still have old settings of replication, which do not

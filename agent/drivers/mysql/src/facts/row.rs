@@ -51,10 +51,10 @@ impl Row {
 }
 
 /// The answers to some statements: the rows of each.
-pub(crate) type Answers = Vec<Vec<Row>>;
+pub(crate) type ResultSets = Vec<Vec<Row>>;
 
 /// The rows of one statement. None of them if there is no such statement.
-pub(crate) fn rows(answers: &Answers, index: usize) -> &[Row] {
+pub(crate) fn rows(answers: &ResultSets, index: usize) -> &[Row] {
     answers.get(index).map(Vec::as_slice).unwrap_or_default()
 }
 

@@ -7,7 +7,7 @@ use tenure_core::Endpoint;
 use super::dialect::Dialect;
 use super::gtid::Gtids;
 use super::lineage::{DataSet, Lineage};
-use super::row::{Answers, Row, rows};
+use super::row::{ResultSets, Row, rows};
 use super::semisync::SemiSync;
 
 /// How an instance follows a primary.
@@ -206,7 +206,7 @@ pub(crate) struct Replication {
 
 impl Replication {
     /// Reads the first two answers to `sql::status`.
-    pub(crate) fn read(dialect: Dialect, answers: &Answers) -> Result<Self, StoreError> {
+    pub(crate) fn read(dialect: Dialect, answers: &ResultSets) -> Result<Self, StoreError> {
         let channels = rows(answers, 0).iter().filter_map(|row| {
             let name = either(row, "connection_name", "channel_name");
             Some((name.to_owned(), Replica::read(dialect, row)?))
@@ -298,7 +298,7 @@ pub(crate) struct Status {
 
 impl Status {
     /// Reads the answers to `sql::status`, or those to `sql::status_without_epochs`.
-    pub(crate) fn read(dialect: Dialect, answers: &Answers) -> Result<Self, StoreError> {
+    pub(crate) fn read(dialect: Dialect, answers: &ResultSets) -> Result<Self, StoreError> {
         let values = rows(answers, 1)
             .first()
             .ok_or_else(|| unreadable("the query for the system variables", ""))?;
@@ -347,6 +347,12 @@ impl Status {
         )
     }
 
+    /// Whether commits may be waiting for replicas while none is attached. They hold a lock that
+    /// `sql::binary_log_status` needs.
+    pub(crate) fn has_stranded_commits(&self) -> bool {
+        !self.read_only && self.semi.enabled && self.semi.clients == 0
+    }
+
     /// Each instance of a service needs a different one.
     pub(crate) fn server_id(&self) -> u32 {
         self.values.text("server_id").parse().unwrap_or(0)
@@ -378,7 +384,7 @@ impl Status {
 mod tests {
     use super::*;
 
-    fn answers(replica: &[(&str, &str)], variables: &[(&str, &str)]) -> Answers {
+    fn answers(replica: &[(&str, &str)], variables: &[(&str, &str)]) -> ResultSets {
         let replica = (!replica.is_empty()).then(|| Row::of(replica));
         vec![replica.into_iter().collect(), vec![Row::of(variables)]]
     }

@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::row::{Answers, rows};
+use super::row::{ResultSets, rows};
 use super::status::Status;
+
+/// How many tables a message names.
+const NAMED_MAX: usize = 3;
 
 /// The result of comparing a replica's tables with its primary's. A replica has a position only
 /// once it has passed, so until then it is neither in sync nor part of a proof.
@@ -27,7 +30,7 @@ pub(crate) struct Contents {
 
 impl Contents {
     /// Reads the answers to `sql::contents`.
-    pub(crate) fn read(answers: &Answers) -> Self {
+    pub(crate) fn read(answers: &ResultSets) -> Self {
         let schemas = rows(answers, 0).iter().map(|row| row.text("name"));
         let schemas = schemas.filter(|name| *name != super::lineage::SCHEMA);
         Self {
@@ -66,5 +69,15 @@ impl Baseline {
         } else {
             Self::Present
         }
+    }
+}
+
+/// The first few names, and how many more there are. None without any.
+pub(crate) fn list(mut names: impl Iterator<Item = String>) -> Option<String> {
+    let first = Vec::from_iter(names.by_ref().take(NAMED_MAX)).join(", ");
+    match names.count() {
+        _ if first.is_empty() => None,
+        0 => Some(first),
+        more => Some(format!("{first} and {more} more")),
     }
 }

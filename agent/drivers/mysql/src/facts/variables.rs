@@ -83,6 +83,12 @@ pub(crate) fn names(dialect: Dialect) -> impl Iterator<Item = &'static str> {
     of(dialect).map(|(name, _)| name)
 }
 
+/// Each variable with its right value.
+#[cfg(test)]
+pub(crate) fn wanted(dialect: Dialect) -> impl Iterator<Item = (&'static str, &'static str)> {
+    of(dialect).map(|(name, variable)| (name, variable.wanted))
+}
+
 fn wrong(own: &Status) -> impl Iterator<Item = (&'static str, &'static Variable)> {
     of(own.dialect).filter(|(name, variable)| own.values.text(name) != variable.wanted)
 }

@@ -1,10 +1,12 @@
-//! A model of MariaDB and MySQL, against which the real plan runs in the simulation.
+//! A model of MariaDB and MySQL, against which the driver's real memory and plan run in the
+//! simulation.
 //!
 //! | File | Has |
 //! |---|---|
 //! | `transactions.rs`, `server.rs` | what a server stores |
 //! | `replication.rs` | what the servers do by themselves |
-//! | `read.rs` | the driver's notes, its facts and its reports |
+//! | `read.rs` | what the servers answer |
+//! | `agent.rs` | the driver's tasks, and the calls of its memory |
 //! | `steps.rs`, `rejoin.rs` | what each step does, and the checks that it destroys nothing unsaved |
 //! | `simulation.rs`, `conformance/` | the tests: random faults, and the comparison with real servers |
 //!
@@ -17,13 +19,17 @@
 //! * An instance is a reader only for the sake of a copy, and gets no link as one.
 //! * Nobody works on a server by hand. There is no adoption, filter, named channel, event, reset,
 //!   import or failing applier.
-//! * All data are in the logs. So no table is ever missing, and comparing the tables takes no time.
+//! * All data are in the logs, so no table is ever missing.
 //! * A commit that waits for a replica blocks no other commit and no copy, and no acknowledgement
 //!   is lost.
 //! * A primary refuses every replica whose log differs from its own. MySQL would let one with
 //!   errant transactions go on.
+//! * The world stands in for the probe and for the supervisor of the process. Its stores that are
+//!   broken, mute or loading have no cause that a server could show, so `agent.rs` lays these
+//!   faults over the driver's report.
 //! * The world restarts a stopped server, and no disk is ever full.
 
+mod agent;
 mod conformance;
 mod read;
 mod rejoin;
@@ -34,6 +40,7 @@ mod steps;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use tenure_core::store::{
     Aspect, Attempt, FenceKind, Goal, Next, Observation, Repairs, RequestError, StoreRequest,
@@ -49,7 +56,7 @@ use crate::facts::Reading;
 use crate::facts::accounts::replica_user;
 use crate::facts::dialect::Dialect;
 use crate::plan::{self, Step};
-use read::Driver;
+use agent::Driver;
 use server::Server;
 use transactions::Transactions;
 
@@ -62,6 +69,8 @@ struct Sql {
     instances: BTreeMap<u64, Instance>,
     /// The number in the next `server_uuid`.
     next_author: u32,
+    /// When the world has called the model last.
+    now: Moment,
 }
 
 #[derive(Clone)]
@@ -97,9 +106,9 @@ impl Sql {
             let author = u32::try_from(node).unwrap();
             let instance = Instance {
                 account: replica_user(&endpoint),
+                driver: Driver::new(&endpoint),
                 endpoint,
                 server: Server::new(transactions.dialect, author, apply_time()),
-                driver: Driver::default(),
                 promised_acks: 0,
                 saved: BTreeSet::new(),
                 rebuilt_at: None,
@@ -111,6 +120,7 @@ impl Sql {
             transactions,
             instances,
             next_author: 100,
+            now: world.now,
         }
     }
 
@@ -143,7 +153,7 @@ impl Sql {
 }
 
 impl Model for Sql {
-    type Facts = Reading;
+    type Facts = Rc<Reading>;
     type Step = Step;
 
     const STEP_TIME: Millis = Millis(1);
@@ -171,12 +181,12 @@ impl Model for Sql {
         at: At,
         goal: &Goal,
         aspect: Aspect,
-    ) -> Result<Reading, RequestError> {
+    ) -> Result<Rc<Reading>, RequestError> {
         self.catch_up(world);
         self.read_for(world, at.node, goal, aspect)
     }
 
-    fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+    fn plan(reading: &Rc<Reading>, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
         plan::plan(reading, goal, attempt)
     }
 
@@ -185,13 +195,20 @@ impl Model for Sql {
         world: &mut World,
         at: At,
         step: &Step,
-        reading: &Reading,
+        reading: &Rc<Reading>,
     ) -> Result<(), RequestError> {
-        let Reading::Running(facts) = reading else {
+        let Reading::Running(facts) = &**reading else {
             unreachable!("the world asks only for the steps of a running server");
         };
         self.catch_up(world);
-        self.take(world, at.node, step, facts)
+        let now = world.now;
+        let driver = self.driver(at.node);
+        driver.reading = None;
+        driver.remember(now, |memory| memory.before_step(step, Some(facts), now));
+        self.take(world, at.node, step, facts)?;
+        let driver = self.driver(at.node);
+        driver.remember(now, |memory| memory.after_step(step, facts, now));
+        Ok(())
     }
 
     fn time_of(&self, world: &World, at: At, step: &Step) -> Millis {
@@ -209,9 +226,11 @@ impl Model for Sql {
         )
     }
 
-    fn rebuild(&mut self, _: &mut World, at: At, epoch: Epoch) -> Result<(), RequestError> {
-        self.driver(at.node).notes.order_rebuild(epoch);
-        Ok(())
+    fn rebuild(&mut self, world: &mut World, at: At, epoch: Epoch) -> Result<(), RequestError> {
+        let dialect = Some(self.dialect());
+        let driver = self.driver(at.node);
+        let noted = driver.remember(world.now, |memory| memory.rebuild(epoch, dialect));
+        noted.map_err(|error| RequestError::from(&error))
     }
 
     fn tick(&mut self, world: &mut World) {
@@ -224,12 +243,14 @@ impl Model for Sql {
         self.fence_server(world, at.node, kind)
     }
 
-    fn read_for_repairs(&mut self, world: &mut World, at: At) -> Option<Reading> {
+    fn read_for_repairs(&mut self, world: &mut World, at: At) -> Option<Rc<Reading>> {
         self.catch_up(world);
-        self.read_upkeep(world, at.node)
+        let reading = self.read_observation(world, at.node);
+        self.driver(at.node).reading = Some((world.now, Rc::clone(&reading)));
+        Some(reading)
     }
 
-    fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
+    fn repairs(reading: &Rc<Reading>, upkeep: Upkeep<'_>) -> Repairs<Step> {
         plan::repairs(reading, upkeep)
     }
 
@@ -238,12 +259,14 @@ impl Model for Sql {
         self.observation(world, at.node)
     }
 
-    fn fulfilled(&mut self, at: At, request: &StoreRequest, _: Option<&Reading>) {
+    fn fulfilled(&mut self, at: At, request: &StoreRequest, _: Option<&Rc<Reading>>) {
+        let now = self.now;
         let instance = self.instance(at.node);
         if let Some(goal) = request.promotion() {
             instance.promised_acks = goal.acks.replicas();
         }
-        instance.driver.fulfilled(request);
+        let driver = &mut instance.driver;
+        driver.remember(now, |memory| memory.concluded(request, None, now));
     }
 
     fn agent_started(&mut self, at: At) {

@@ -6,13 +6,13 @@
 
 use std::path::PathBuf;
 
+use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::history::RejoinResult;
-use tenure_client::store::StoreError;
 use tenure_core::store::RequestError;
 use tenure_core::{Endpoint, Millis, Moment};
 use tenure_world::store::{Process, common};
-use tenure_world::world::World;
 use tenure_world::world::model::refused;
+use tenure_world::world::{World, node_of};
 
 use super::Sql;
 use super::server::{Receiver, Server, Tables};
@@ -21,47 +21,61 @@ use crate::facts::comparison::Comparison;
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::{Aside, Facts, Tail, TailKey};
+use crate::memory::Memory;
 
 /// The pause after a failed copy.
 const COPY_AGAIN_AFTER: Millis = Millis(10_000);
 /// How long an instance stays blocked before an operator rebuilds it.
 const OPERATOR_COMES_AFTER: Millis = Millis(2_000);
 
-/// A running copy of all data. It fails if either server restarts.
+/// The task of a copy of all data.
 #[derive(Debug, Clone)]
-pub(super) struct Copying {
-    primary: u64,
-    primary_restarts: u64,
-    own_restarts: u64,
-    ends: Moment,
-    /// The backup of MariaDB, once it waits for the swap. It no longer depends on the primary.
-    pub(super) prepared: Option<Backup>,
+pub(super) struct CopyTask {
+    primary: Endpoint,
+    state: CopyState,
+}
+
+#[derive(Debug, Clone)]
+enum CopyState {
+    /// It fails if either server restarts.
+    Running {
+        primary_restarts: u64,
+        own_restarts: u64,
+        ends: Moment,
+    },
+    /// The backup of MariaDB waits for the swap, and no longer depends on the primary.
+    Prepared(Backup),
+    Replaced,
+    Failed(Moment),
 }
 
 /// The data of a primary at the end of a copy.
 #[derive(Debug, Clone)]
-pub(super) struct Backup {
+struct Backup {
     log: Vec<u64>,
     tables: Tables,
     /// Empty for MariaDB, whose backup has them only in a file.
     gtids: GtidState,
 }
 
-#[derive(Debug, Clone)]
-pub(super) struct FailedCopy {
-    primary: Endpoint,
-    at: Moment,
-}
-
-impl FailedCopy {
-    /// The error, while the pause before the next copy from this primary lasts.
-    pub(super) fn error(&self, primary: &Endpoint, now: Moment) -> Option<StoreError> {
-        let is_paused = self.primary == *primary && now.since(self.at) < COPY_AGAIN_AFTER;
-        is_paused.then(|| std::io::Error::other("the copy was interrupted").into())
-    }
-}
-
 impl Sql {
+    /// What the task of a copy has come to.
+    pub(super) fn copier(&self, now: Moment, node: u64) -> LongStepState<Endpoint, ()> {
+        let Some(task) = &self.instances[&node].driver.tasks.copy else {
+            return LongStepState::Idle;
+        };
+        let key = task.primary.clone();
+        match task.state {
+            CopyState::Running { .. } => LongStepState::Running { key, bytes: 0 },
+            CopyState::Prepared(_) | CopyState::Replaced => LongStepState::Done { key, output: () },
+            CopyState::Failed(at) => LongStepState::Failed {
+                key,
+                error: std::io::Error::other("the copy was interrupted").into(),
+                is_retry_due: now.since(at) >= COPY_AGAIN_AFTER,
+            },
+        }
+    }
+
     /// The primary with which the plan has compared the instance. None if it has lost data since,
     /// which no plan can know.
     fn compared_primary(&self, facts: &Facts) -> Option<u64> {
@@ -154,7 +168,7 @@ impl Sql {
                 .rebuilt_at
                 .get_or_insert(world.now.after(OPERATOR_COMES_AFTER));
         }
-        instance.driver.memory.tail = Some((key, tail));
+        instance.driver.tasks.tail = Some((key, tail));
     }
 
     /// Gives an instance a new data directory, if the plan has left that to an operator.
@@ -222,8 +236,10 @@ impl Sql {
         result: &RejoinResult,
     ) {
         let dialect = self.dialect();
-        let rejoin = &mut self.driver(node).notes.rejoin;
-        rejoin.note(result.clone(), facts.was_primary());
+        let driver = self.driver(node);
+        driver.remember(world.now, |memory| {
+            memory.note_rejoin(result.clone(), facts)
+        });
         self.discard_relay_log(world, node, facts);
         let all = &self.transactions;
         let log = &mut world.store_at(self.at(node)).log;
@@ -250,17 +266,12 @@ impl Sql {
 
     /// Deletes the binary logs and the settings of replication. `state` are the GTIDs of the data.
     pub(super) fn set_gtids(&mut self, world: &mut World, node: u64, facts: &Facts, state: &str) {
-        if facts.own.replication.unapplied().is_some() {
-            self.become_replica(node, facts, true);
-        }
+        let driver = self.driver(node);
+        driver.remember(world.now, |memory| memory.begin_reset(&facts.own));
         self.stop_serving(world, node);
         let state = GtidState::read(self.dialect(), state);
         let log = &self.store(world, node).log;
-        let instance = self.instance(node);
-        instance.server.begin_binlog(log, state);
-        instance.driver.memory.tail = None;
-        instance.driver.memory.earlier = Default::default();
-        instance.driver.notes.is_replacing = true;
+        self.instance(node).server.begin_binlog(log, state);
     }
 
     /// Ends all replication from and to a server whose logs are deleted.
@@ -279,8 +290,7 @@ impl Sql {
         primary: &Endpoint,
         result: Option<RejoinResult>,
     ) -> Result<(), RequestError> {
-        self.driver(node).memory.has_copy_ended = false;
-        let primary = self.log_in(world, node, primary)?;
+        let donor = self.log_in(world, node, primary)?;
         let channel = self.server(node).channel.as_ref();
         if channel.is_some_and(|channel| channel.applies || channel.receiver == Receiver::Running) {
             self.stop_replication(world, node);
@@ -299,17 +309,21 @@ impl Sql {
         if facts.notes.rebuild.is_none() {
             self.check_saved(world, node, facts, from, "replaces its data");
         }
-        let copying = Copying {
-            primary,
-            primary_restarts: self.server(primary).restarts,
+        let now = world.now;
+        let state = CopyState::Running {
+            primary_restarts: self.server(donor).restarts,
             own_restarts: self.server(node).restarts,
-            ends: world.now.after(self.store(world, node).copy_time),
-            prepared: None,
+            ends: now.after(self.store(world, node).copy_time),
         };
         let note = facts.copy_note(&theirs.status, Aside::Old);
-        let driver = self.driver(node);
-        driver.notes.begin_copy(note, result);
-        driver.memory.copying = Some(copying);
+        let instance = self.instance(node);
+        instance.server.has_backup_beside = keeps_old_data;
+        instance.driver.remember(now, |memory| {
+            memory.prepare_copy(note, result, None);
+            memory.copy_began(facts, primary, now);
+        });
+        let primary = primary.clone();
+        instance.driver.tasks.copy = Some(CopyTask { primary, state });
         if !keeps_old_data {
             self.drop_data(world, node);
         }
@@ -329,37 +343,38 @@ impl Sql {
     }
 
     pub(super) fn go_on_copying(&mut self, world: &mut World, node: u64) {
-        let Some(copying) = &self.instances[&node].driver.memory.copying else {
+        let Some(CopyTask {
+            primary,
+            state:
+                CopyState::Running {
+                    primary_restarts,
+                    own_restarts,
+                    ends,
+                },
+        }) = &self.instances[&node].driver.tasks.copy
+        else {
             return;
         };
-        if copying.prepared.is_some() && self.store(world, node).restarts == copying.own_restarts {
-            return;
-        }
-        let primary = copying.primary;
+        let primary = node_of(primary).0;
         let store = self.store(world, node);
         let is_intact = store.process != Process::Gone
-            && store.restarts == copying.own_restarts
-            && self.server(primary).restarts == copying.primary_restarts
+            && store.restarts == *own_restarts
+            && self.server(primary).restarts == *primary_restarts
             && self.store(world, primary).writable
             && self.can_log_in(world, node, primary);
         if !is_intact {
             world.count("copy failed");
-            self.fail_copy(world.now, node, primary);
-        } else if world.now >= copying.ends && store.process == Process::Running {
+            self.instance(node).server.has_backup_beside = false;
+            self.end_copy(node, CopyState::Failed(world.now));
+        } else if world.now >= *ends && store.process == Process::Running {
             self.finish_copy(world, node, primary);
         }
     }
 
-    fn fail_copy(&mut self, now: Moment, node: u64, primary: u64) {
-        let primary = self.instances[&primary].endpoint.clone();
-        let is_untouched = self.dialect() == Dialect::MariaDb;
-        let driver = self.driver(node);
-        driver.memory.copying = None;
-        driver.memory.failed_copy = Some(FailedCopy { primary, at: now });
-        driver.notes.is_replacing = false;
-        if is_untouched {
-            driver.notes.cancel_copy();
-        }
+    /// Returns the state before.
+    fn end_copy(&mut self, node: u64, state: CopyState) -> Option<CopyState> {
+        let task = self.driver(node).tasks.copy.as_mut()?;
+        Some(std::mem::replace(&mut task.state, state))
     }
 
     fn finish_copy(&mut self, world: &mut World, node: u64, primary: u64) {
@@ -370,17 +385,21 @@ impl Sql {
         };
         if self.dialect() == Dialect::MySql {
             backup.gtids = self.server(primary).executed.clone();
+            self.end_copy(node, CopyState::Replaced);
             self.restart_with(world, node, backup);
-        } else if let Some(copying) = &mut self.driver(node).memory.copying {
-            copying.prepared = Some(backup);
+        } else {
+            self.end_copy(node, CopyState::Prepared(backup));
         }
     }
 
     pub(super) fn swap_data(&mut self, world: &mut World, node: u64) {
-        let copying = self.driver(node).memory.copying.as_mut();
-        if let Some(backup) = copying.and_then(|copying| copying.prepared.take()) {
-            self.restart_with(world, node, backup);
-        }
+        let Some(CopyState::Prepared(backup)) = self.end_copy(node, CopyState::Replaced) else {
+            world.broken(&format!("n{node} swaps its data without a backup"));
+        };
+        let driver = self.driver(node);
+        driver.remember(world.now, Memory::prepare_swap);
+        driver.remember(world.now, Memory::swap_began);
+        self.restart_with(world, node, backup);
     }
 
     /// The server restarts with the primary's data, and with empty binary logs.
@@ -396,9 +415,7 @@ impl Sql {
         instance.server.tables = tables;
         instance.server.begin_binlog(&store.log, gtids);
         instance.server.lacks_gtids = !is_clone;
-        instance.driver.memory.copying = None;
-        instance.driver.memory.failed_copy = None;
-        instance.driver.note_new_data();
+        instance.server.has_backup_beside = false;
         self.catch_up(world);
     }
 }

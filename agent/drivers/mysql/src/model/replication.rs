@@ -19,6 +19,7 @@ impl Sql {
     /// Deals with what the world has done to the stores since the model was called last.
     pub(super) fn catch_up(&mut self, world: &mut World) {
         let dialect = self.dialect();
+        self.now = world.now;
         for (&node, instance) in &mut self.instances {
             let store = world.node_mut(node).stores[self.service].as_mut().unwrap();
             let server = &mut instance.server;
@@ -171,8 +172,7 @@ impl Sql {
         let at = self.at(node);
         let driver = self.driver(node);
         if std::mem::replace(&mut driver.session, session) != session {
-            driver.memory.copying = None;
-            driver.memory.deposing = None;
+            driver.tasks = Default::default();
             let now = world.now;
             world.store_at(at).pause(now, None);
         }

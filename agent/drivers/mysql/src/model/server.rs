@@ -8,13 +8,13 @@ use tenure_core::{Millis, Moment};
 use tenure_world::store::Store;
 
 use super::transactions::{GtidState, Transactions, uuid};
-use crate::facts::Setup;
 use crate::facts::accounts::{Account, AccountChange};
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::Gtids;
 use crate::facts::lineage::Lineage;
 use crate::facts::row::Row;
 use crate::facts::semisync::{Naming, Plugins, SEMI_TIMEOUT, SemiSync};
+use crate::facts::{Setup, variables};
 
 /// The state of a replica's receiver thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,9 +141,11 @@ pub(super) struct Server {
     pub(super) executed: GtidState,
     /// The binary logs lack the entries before this one.
     pub(super) binlog_start: usize,
-    before_binlog: GtidState,
+    pub(super) before_binlog: GtidState,
     /// Whether the data are a copy of `mariadb-backup`, which leaves the GTIDs in a file.
     pub(super) lacks_gtids: bool,
+    /// Whether `mariadb-backup` has begun a copy that has not replaced the data.
+    pub(super) has_backup_beside: bool,
     pub(super) tables: Tables,
     pub(super) variables: Variables,
     pub(super) channel: Option<Channel>,
@@ -169,6 +171,7 @@ impl Server {
             binlog_start: 0,
             before_binlog: GtidState::default(),
             lacks_gtids: false,
+            has_backup_beside: false,
             tables: Tables {
                 plugins,
                 ..Tables::default()
@@ -306,42 +309,32 @@ impl Server {
         }
     }
 
-    /// The variables on which the plans for a goal depend.
+    /// The variables of a server that is configured as the guide says.
     pub(super) fn values(&self, dialect: Dialect, node: u64, is_paused: bool) -> Row {
+        let timeout = match self.variables.has_net_timeout {
+            true => "5",
+            false => "60",
+        };
         let mut values = vec![("server_id", node.to_string())];
         match dialect {
             Dialect::MariaDb => {
                 values.push(("author", self.author.to_string()));
                 values.push(("written", self.executed.binlog_state()));
+                values.push(("slave_net_timeout", timeout.to_owned()));
             }
             Dialect::MySql => {
                 values.push(("author", uuid(self.author)));
                 values.push(("version", "8.4.0".to_owned()));
+                values.push(("replica_net_timeout", timeout.to_owned()));
             }
         }
         if is_paused {
             values.push(("pause", "1".to_owned()));
         }
-        let named = values.into_iter();
+        let right = variables::wanted(dialect).map(|(name, value)| (name, value.to_owned()));
+        let named = right.chain(values);
         named
             .map(|(name, value)| (name.to_owned(), value))
             .collect()
-    }
-
-    /// Adds the variables that the repairs compare.
-    pub(super) fn with_settings(&self, values: &Row) -> Row {
-        let timeout = if self.variables.has_net_timeout {
-            "5"
-        } else {
-            "60"
-        };
-        let settings = [
-            ("gtid_strict_mode", "1"),
-            ("sync_binlog", "1"),
-            ("binlog_error_action", "ABORT_SERVER"),
-            ("slave_net_timeout", timeout),
-            ("replica_net_timeout", timeout),
-        ];
-        values.with(&settings.map(|(name, value)| Row::of(&[("name", name), ("value", value)])))
     }
 }

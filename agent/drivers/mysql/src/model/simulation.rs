@@ -57,6 +57,8 @@ fn seeds_that_once_found_a_fault_pass() {
         // After a failover, a replica that had discarded its relay log counted as restarted for
         // half a second.
         72,
+        // A clone that failed before the next reading was taken for a reset of the GTIDs.
+        164,
         // Two stuck instances replaced each other every few milliseconds.
         7_992,
         // A primary that served was said to fail.

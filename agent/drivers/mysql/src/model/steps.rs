@@ -1,8 +1,7 @@
-//! What each step does to a server and to the driver's notes. This follows `crate::run`.
+//! What each step does to a server.
 
-use tenure_agent::driver::history::RejoinResult;
 use tenure_core::store::{FenceKind, RequestError};
-use tenure_core::{Endpoint, Epoch, Millis, Moment, NodeId, Position};
+use tenure_core::{Endpoint, Millis, Moment, NodeId, Position};
 use tenure_world::store::Process;
 use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};
@@ -12,8 +11,8 @@ use super::server::{Channel, Receiver};
 use crate::facts::accounts::READER;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
-use crate::facts::status::Replica;
-use crate::facts::{Facts, Predecessor, PrimaryRole, Role};
+use crate::facts::{Facts, Predecessor, PrimaryRole};
+use crate::memory::Memory;
 use crate::plan::Step;
 
 /// How long the agent of a former primary gets for its own fence.
@@ -69,7 +68,6 @@ impl Sql {
                 }
             }
             Step::Depose(former) => self.begin_deposing(world, node, former.clone()),
-            Step::Assume(role) => self.assume(now, node, *role),
             Step::Open(role) | Step::WriteEpoch(role) => self.promote(world, node, *role, facts),
             Step::WaitForReplicas(acks) => {
                 server.variables.acknowledges = false;
@@ -85,13 +83,7 @@ impl Sql {
                 .channel
                 .iter_mut()
                 .for_each(|channel| channel.applies = false),
-            Step::StartApplier(_) => {
-                let replica = facts.own.replica();
-                if replica.is_some_and(|replica| replica.discards_at_start(facts.own.dialect)) {
-                    self.become_replica(node, facts, true);
-                }
-                self.start_applier(world, node, facts);
-            }
+            Step::StartApplier(_) => self.start_applier(world, node, facts),
             Step::RestartReceiver => {
                 self.stop_receiver(world, node);
                 self.start_replication(world, node, facts);
@@ -101,11 +93,7 @@ impl Sql {
                 let tables = &mut self.instance(primary).server.tables;
                 tables.create_account(&facts.settings.account, false);
             }
-            Step::Attach {
-                epoch,
-                primary,
-                compared,
-            } => return self.attach(world, node, facts, *epoch, primary, compared),
+            Step::Attach { primary, .. } => return self.attach(world, node, facts, primary),
             Step::SaveTail(_, found) => self.save_tail(world, node, facts, found.as_ref()),
             Step::DeleteEpoch(epoch) => server.tables.delete_epoch(*epoch),
             Step::CommitEmpty(primary, gtids) => {
@@ -113,20 +101,20 @@ impl Sql {
             }
             Step::Rewind(fork, result) => self.rewind(world, node, facts, fork, result),
             Step::SetPosition(gtids) => self.set_gtids(world, node, facts, &gtids.to_string()),
-            Step::AskForCopy(need) => self.driver(node).notes.needs_copy = Some(*need),
             Step::SwapData => self.swap_data(world, node),
             Step::Copy(primary, result) => {
                 return self.begin_copy(world, node, facts, primary, result.clone());
             }
             // The world lets time pass during a wait, and its clients hold no locks.
-            Step::AwaitApplied(..) | Step::EndClients => {}
+            Step::AwaitApplied(..) | Step::EndClients | Step::EndOldClients => {}
+            // These change only the memory.
+            Step::Assume(_) | Step::AskForCopy(_) => {}
             Step::Start
             | Step::KillLingering
             | Step::RestoreOldData
             | Step::RaiseConnectionLimit(_)
             | Step::ConfirmReset
             | Step::AcceptRestore
-            | Step::EndOldClients
             | Step::StopAdministrators
             | Step::LetClientsIn
             | Step::CommitOnceMore(_)
@@ -149,11 +137,8 @@ impl Sql {
         node: u64,
         other: &Endpoint,
     ) -> Result<u64, RequestError> {
-        let other = node_of(other).0;
-        if !self.can_log_in(world, node, other) {
-            return Err(refused("the primary cannot be reached"));
-        }
-        Ok(other)
+        let reached = self.reach(world, node, other);
+        reached.map_err(|error| refused(&error.to_string()))
     }
 
     /// A full fence ends the connections of the replicas. It locks no account, so they connect
@@ -165,35 +150,18 @@ impl Sql {
         kind: FenceKind,
     ) -> Position {
         let now = world.now;
-        let restarts = self.server(node).restarts;
+        let driver = self.driver(node);
+        driver.reading = None;
+        driver.remember(now, Memory::begin_fence);
         world.fence_store(self.at(node), kind);
         world.store_at(self.at(node)).pause(now, None);
+        let own = (!self.has_restarted_unseen(node)).then(|| self.status(world, node));
         let driver = self.driver(node);
-        driver.memory.is_managed = true;
-        driver.memory.members = None;
-        driver.memory.deposing = None;
-        if driver.is_unaware_of(restarts) {
-            return Position::Unknown;
+        let position = driver.remember(now, |memory| memory.fenced(own, now));
+        match self.hides_position(world, node) {
+            true => Position::Unknown,
+            false => position,
         }
-        driver.memory.is_fence_due = false;
-        let mut facts = self.facts(world, node);
-        self.hide_position(world, node, &mut facts);
-        facts.position()
-    }
-
-    fn assume(&mut self, now: Moment, node: u64, role: PrimaryRole) {
-        let driver = self.driver(node);
-        let memory = &mut driver.memory;
-        if driver
-            .notes
-            .primary_role()
-            .is_none_or(|noted| noted.epoch != role.epoch)
-        {
-            memory.members = None;
-            memory.earlier.source = None;
-            memory.promoted_at = Some(now);
-        }
-        driver.notes.become_primary(role);
     }
 
     /// Stops replication, so that the rest of the relay log is never applied. Then writes the epoch
@@ -201,15 +169,9 @@ impl Sql {
     fn promote(&mut self, world: &mut World, node: u64, role: PrimaryRole, facts: &Facts) {
         let at = self.at(node);
         let dialect = self.dialect();
-        let former = facts.own.replica().and_then(Replica::primary);
-        if let Some(endpoint) = former.filter(|_| facts.notes.role == Some(Role::Replica)) {
-            let former = Predecessor {
-                endpoint,
-                replaced_in: role.epoch,
-            };
+        if let Some(former) = facts.predecessor(role.epoch) {
             self.begin_deposing(world, node, former);
         }
-        self.assume(world.now, node, role);
         if facts.own.read_only {
             self.stop_replication(world, node);
             let server = &mut self.instance(node).server;
@@ -242,7 +204,7 @@ impl Sql {
         } else {
             Millis(0)
         };
-        self.driver(node).memory.deposing = Some(Deposing {
+        self.driver(node).tasks.deposing = Some(Deposing {
             former,
             due: world.now.after(wait),
             has_failed: false,
@@ -250,7 +212,7 @@ impl Sql {
     }
 
     pub(super) fn go_on_deposing(&mut self, world: &mut World, node: u64) {
-        let deposing = &mut self.driver(node).memory.deposing;
+        let deposing = &mut self.driver(node).tasks.deposing;
         let Some(mut attempt) =
             deposing.take_if(|attempt| !attempt.has_failed && world.now >= attempt.due)
         else {
@@ -264,7 +226,7 @@ impl Sql {
         if !self.can_log_in(world, node, former) {
             attempt.has_failed = true;
             attempt.due = world.now.after(DEPOSE_AGAIN_AFTER);
-            self.driver(node).memory.deposing = Some(attempt);
+            self.driver(node).tasks.deposing = Some(attempt);
             return;
         }
         let epoch = self.server(former).tables.lineage.epoch();
@@ -315,30 +277,14 @@ impl Sql {
         }
     }
 
-    pub(super) fn become_replica(&mut self, node: u64, facts: &Facts, discards_relay_log: bool) {
-        let driver = self.driver(node);
-        driver.memory.deposing = None;
-        driver.notes.become_replica(&facts.own, discards_relay_log);
-    }
-
     fn attach(
         &mut self,
         world: &mut World,
         node: u64,
         facts: &Facts,
-        epoch: Epoch,
         primary: &Endpoint,
-        compared: &RejoinResult,
     ) -> Result<(), RequestError> {
         let applies = facts.own.replica().is_some_and(|replica| replica.applies);
-        self.become_replica(node, facts, !applies);
-        let driver = self.driver(node);
-        driver
-            .notes
-            .rejoin
-            .note(compared.clone(), facts.was_primary());
-        driver.notes.note_attach(&facts.own);
-        driver.forget_other_source(epoch, primary);
         let channel = self.server(node).channel.as_ref();
         let is_receiving = channel.is_some_and(|channel| channel.receiver == Receiver::Running);
         if is_receiving || (applies && self.dialect() == Dialect::MariaDb) {
@@ -366,11 +312,6 @@ impl Sql {
         server.variables.acknowledges = !facts.is_reader();
         server.variables.has_net_timeout = true;
         self.start_replication(world, node, facts);
-        if let Some(Ok(theirs)) = &facts.primary {
-            let driver = self.driver(node);
-            driver.note_source(&facts.own, primary, &theirs.status);
-            driver.memory.earlier.attached_at = Some(now);
-        }
         Ok(())
     }
 }

@@ -154,7 +154,7 @@ pub(crate) fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> N
     let facts = match reading {
         Reading::Running(facts) => facts,
         Reading::Copying(progress) => return Next::NotYet(progress.clone()),
-        Reading::Stopped(_) => return Next::NotYet("the store is not running".to_owned()),
+        Reading::Stopped(..) => return Next::NotYet("the store is not running".to_owned()),
         Reading::Unanswered(seen) => return Next::NotYet(seen.note.to_string()),
     };
     if has_copy_ended(facts, attempt.open_intent.as_ref()) {

@@ -80,7 +80,7 @@ pub(crate) fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
             .concat(),
             closes_intent: has_copy_ended(facts, upkeep.open_intent),
         },
-        Reading::Stopped(stopped) => of_stopped(stopped).into(),
+        Reading::Stopped(stopped, _) => of_stopped(stopped).into(),
         Reading::Unanswered(_) | Reading::Copying(_) => Vec::new().into(),
     }
 }
@@ -145,7 +145,7 @@ fn of_running(facts: &Facts, maintenance: Maintenance) -> Vec<Repair<Step>> {
     if !facts.settings.is_managed {
         return repairs;
     }
-    let primary_role = facts.notes.primary_role().filter(|_| !own.read_only);
+    let primary_role = facts.serving_role();
     if let Some(primary_role) = primary_role {
         repairs.extend(of_the_wait(facts, primary_role));
     }

@@ -868,7 +868,8 @@ fn a_stopped_instance_is_started_unless_its_data_are_being_replaced() {
             ..Stopped::default()
         };
         change(&mut stopped);
-        assert_eq!(repairs_in_words(&Reading::Stopped(stopped)), *wanted);
+        let seen = Box::new(tenure_core::store::Observation::nothing());
+        assert_eq!(repairs_in_words(&Reading::Stopped(stopped, seen)), *wanted);
     }
 }
 

@@ -7,7 +7,7 @@ use tenure_client::store::StoreError;
 use crate::connection::{Connections, wrong_password};
 use crate::facts::accounts::{Account, PROBE};
 use crate::facts::dialect::Dialect;
-use crate::facts::row::{Answers, Row};
+use crate::facts::row::{ResultSets, Row};
 use crate::settings::Settings;
 use crate::sql;
 
@@ -24,7 +24,7 @@ pub(crate) async fn read(
     Ok(parse(&answers, &settings.replication_password))
 }
 
-fn parse(answers: &Answers, secret: &Secret) -> Vec<Account> {
+fn parse(answers: &ResultSets, secret: &Secret) -> Vec<Account> {
     let probes = answers
         .get(1)
         .and_then(|rows| rows.first()?.number("count"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_agent::driver::net::{ConnectionError, Denial};
 use tenure_agent::driver::process::{Canary, ExitSign};
 
-use super::connection_limit::ConnectionUse;
+use crate::answers::ConnectionUse;
 use crate::connection::{Connection, Connector};
 use crate::sql;
 

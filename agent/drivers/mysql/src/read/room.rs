@@ -13,9 +13,10 @@ use tenure_agent::driver::disk::free_space;
 use tenure_client::store::StoreError;
 use tenure_core::Endpoint;
 use tenure_core::store::Precondition;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::copy_record::next_aside;
+use crate::answers::CopySize;
 use crate::connection::{Connections, Connector};
 use crate::facts::row::{Row, rows};
 use crate::facts::{CopyMethod, Facts, Room};
@@ -27,9 +28,6 @@ pub(crate) const COPIED_BYTES_MAX: u64 = 1 << 30;
 const TAIL_BYTES_MIN: u64 = 1 << 20;
 /// How long it may take to add up the sizes of files.
 const MEASURED_WITHIN: Duration = Duration::from_secs(10);
-/// A step that is not tried is planned again many times a second, and each measurement opens all
-/// tablespaces of the primary.
-const SIZE_KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// The binary logs of an instance. Only an agent on the same machine can read them.
 pub(crate) struct BinaryLogs {
@@ -81,40 +79,30 @@ pub(super) async fn for_saving(
     })
 }
 
-/// How large a copy of all data would be.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct CopySize {
-    /// About how many bytes it transfers; 0 if not known.
-    transferred: u64,
-    /// By how many bytes the use of the disk grows; 0 if not known. The step then fails by itself
-    /// if the disk is too small.
-    needed: u64,
-    measured_at: Instant,
-}
-
-/// Adds the room for a copy of all data. The instance must run on this machine.
-pub(super) async fn add_copy(
-    facts: &mut Facts,
-    known: &mut Option<CopySize>,
+/// The size of a copy of all data, unless it is `known`, and the room for it. The instance must run
+/// on this machine.
+pub(super) async fn for_copy(
+    facts: &Facts,
+    known: Option<CopySize>,
     own: &Connector,
     primary: &Endpoint,
-) {
-    let size = match known.filter(|size| size.measured_at.elapsed() < SIZE_KEPT_FOR) {
+) -> (CopySize, Option<Precondition>) {
+    let size = match known {
         Some(size) => size,
-        None => *known.insert(measure_copy(facts, own, primary).await),
+        None => measure_copy(facts, own, primary).await,
     };
-    facts.room.copy_bytes = size.transferred;
     let datadir = Path::new(facts.own.values.text("datadir"));
     let directory = match facts.settings.copy_method {
-        CopyMethod::Program => return,
+        CopyMethod::Program => return (size, None),
         CopyMethod::ClonePlugin => datadir,
         CopyMethod::MariadbBackup => datadir.parent().unwrap_or(datadir),
     };
-    facts.room.for_copy = Some(Precondition::FreeSpace {
+    let room = Precondition::FreeSpace {
         directory: directory.display().to_string(),
         needed: size.needed,
         free: free_space(directory).await,
-    });
+    };
+    (size, Some(room))
 }
 
 async fn measure_copy(facts: &Facts, own: &Connector, primary: &Endpoint) -> CopySize {
@@ -138,7 +126,6 @@ async fn measure_copy(facts: &Facts, own: &Connector, primary: &Endpoint) -> Cop
     CopySize {
         transferred: theirs.number("bytes").unwrap_or(0),
         needed: sizes.map_or(0, |(copy, freed)| copy.saturating_sub(freed)),
-        measured_at: Instant::now(),
     }
 }
 

@@ -10,18 +10,21 @@ use std::time::Duration;
 
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::StoreError;
+use tenure_core::Endpoint;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
+use crate::answers::{Listing, MissingTables};
 use crate::connection::Connector;
 use crate::facts::CopyMethod;
 use crate::facts::gtid::Gtids;
 use crate::facts::lineage::SCHEMA;
 use crate::facts::row::rows;
+use crate::facts::tables::list;
 use crate::sql;
 
 /// How long a listing may take. MariaDB opens one file for each table.
 const LISTED_WITHIN: Duration = Duration::from_secs(10);
-/// How many tables a message names.
-const NAMED_MAX: usize = 3;
 const SYSTEM_SCHEMAS: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
 
 /// Engines whose rows are stored elsewhere, or not at all. A copy of the definition is all that
@@ -170,6 +173,43 @@ impl Tables {
     }
 }
 
+/// Lists the tables of a replica and of its primary in the background, so that a primary that hangs
+/// delays no failover. Dropping it stops the listing.
+#[derive(Debug, Default)]
+pub(crate) struct Lister(Option<JoinHandle<Result<MissingTables, StoreError>>>);
+
+impl Drop for Lister {
+    fn drop(&mut self) {
+        self.0.iter().for_each(JoinHandle::abort);
+    }
+}
+
+impl Lister {
+    pub(crate) fn start(own: &Connector, primary: &Endpoint, pause: Duration) -> Self {
+        let (primary, own) = (own.to(primary), own.clone());
+        Self(Some(tokio::spawn(async move {
+            sleep(pause).await;
+            let own = Tables::of(&own).await?;
+            let theirs = Tables::of(&primary).await?;
+            Ok(MissingTables {
+                names: theirs.beyond(&own),
+                after: theirs.done,
+            })
+        })))
+    }
+
+    /// What the listing has come to. Its result is returned once.
+    pub(super) async fn take(&mut self) -> Listing {
+        let ended = match &mut self.0 {
+            None => return Listing::Idle,
+            Some(task) if !task.is_finished() => return Listing::Running,
+            Some(task) => task.await,
+        };
+        self.0 = None;
+        Listing::Ended(ended.unwrap_or_else(|error| Err(io::Error::other(error).into())))
+    }
+}
+
 /// The tables outside InnoDB that have files in a data directory.
 fn outside_innodb(datadir: &Path) -> io::Result<BTreeMap<String, String>> {
     let mut engines = BTreeMap::new();
@@ -189,16 +229,6 @@ fn outside_innodb(datadir: &Path) -> io::Result<BTreeMap<String, String>> {
         }
     }
     Ok(engines)
-}
-
-/// The first few names, and how many more there are. None without any.
-pub(crate) fn list(mut names: impl Iterator<Item = String>) -> Option<String> {
-    let first = Vec::from_iter(names.by_ref().take(NAMED_MAX)).join(", ");
-    match names.count() {
-        _ if first.is_empty() => None,
-        0 => Some(first),
-        more => Some(format!("{first} and {more} more")),
-    }
 }
 
 #[cfg(test)]

@@ -44,14 +44,18 @@ impl Mysql {
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
         if let Reading::Running(facts) = reading {
-            return self.take(step, facts, access).await;
+            self.remember(|memory, now| memory.before_step(step, Some(facts), now));
+            self.take(step, facts, access).await?;
+            self.remember(|memory, now| memory.after_step(step, facts, now));
+            return Ok(());
         }
+        self.remember(|memory, now| memory.before_step(step, None, now));
         if *step == Step::Start {
             self.supervisor.start(access);
         } else if *step == Step::KillLingering {
             self.kill_lingering(access).await;
         } else if let (Step::RestoreOldData, Some(copy)) =
-            (step, &self.journal.notes().unverified_copy)
+            (step, &self.memory.notes().unverified_copy)
         {
             match &self.settings.helper {
                 Some(helper) => helper.undo_swap(copy.aside, access).await?,
@@ -125,15 +129,8 @@ impl Mysql {
                 self.raise_connection_limit(*raise, access).await;
                 return Ok(());
             }
-            Step::ConfirmReset => {
-                self.supervisor.fence_due |= self.earlier.maybe_restored.take().is_some();
-                return Ok(());
-            }
-            Step::AcceptRestore => {
-                if let Some(restored) = self.earlier.maybe_restored.take() {
-                    self.journal
-                        .note(|notes| notes.suspicion = restored.suspicion_before);
-                }
+            // These change only the memory.
+            Step::ConfirmReset | Step::AcceptRestore | Step::Assume(_) | Step::AskForCopy(_) => {
                 return Ok(());
             }
             Step::EndOldClients => return self.end_old_clients(access).await,
@@ -193,13 +190,9 @@ impl Mysql {
                     .close(dialect, *gently, self.settings.fence_within, access)
                     .await,
             ),
-            Step::Assume(primary_role) => {
-                self.assume(*primary_role);
-                return Ok(());
-            }
             Step::Open(primary_role) | Step::WriteEpoch(primary_role) => (
                 "the promotion",
-                self.promote(*primary_role, own, access).await,
+                self.promote(*primary_role, facts, access).await,
             ),
             Step::WaitForReplicas(acks) => {
                 let change = sql::wait_for_replicas(dialect, own.semi.plugins, *acks);
@@ -212,10 +205,8 @@ impl Mysql {
                 self.commit_once_more(*epoch, access).await,
             ),
             Step::ListEvents(listing) => {
-                self.change("writing tenure.events", &sql::list_events(listing), access)
-                    .await?;
-                self.checks.listed_events_in = facts.notes.primary_role().map(|role| role.epoch);
-                return Ok(());
+                let change = sql::list_events(listing);
+                return self.change("writing tenure.events", &change, access).await;
             }
             Step::TryDisableEvents(events) => {
                 let done = self.disable_events(own, events, access).await;
@@ -300,13 +291,9 @@ impl Mysql {
                     .await;
                 return done.map_err(|error| error.about(primary, &what));
             }
-            Step::Attach {
-                epoch,
-                primary,
-                compared,
-            } => (
+            Step::Attach { primary, .. } => (
                 "setting up replication",
-                self.attach(facts, *epoch, primary, compared, access).await,
+                self.attach(facts, primary, access).await,
             ),
             Step::SaveTail(epoch, found) => {
                 return self.save_tail(facts, *epoch, found.as_ref(), access).await;
@@ -324,8 +311,7 @@ impl Mysql {
                         kept.display()
                     ),
                 );
-                self.journal
-                    .note(|notes| notes.rejoin.note(result, facts.was_primary()));
+                self.remember(|memory, _| memory.note_rejoin(result, facts));
                 let state = BinlogState::read(own.values.text("written"))
                     .unwrap_or_default()
                     .up_to(fork);
@@ -352,10 +338,6 @@ impl Mysql {
                 return self
                     .set_gtids(what, own, "", &Gtids::none(dialect), access)
                     .await;
-            }
-            Step::AskForCopy(need) => {
-                self.journal.note(|notes| notes.needs_copy = Some(*need));
-                return Ok(());
             }
             Step::SwapData => return self.begin_swap(facts, access).await,
             Step::Copy(primary, result) => {
@@ -432,7 +414,7 @@ impl Mysql {
 
     /// Kills MySQL if it was told to stop but still waits for replicas.
     async fn kill_lingering(&mut self, _: &WriteAccess) {
-        let Some(process) = &self.waits.process else {
+        let Some(process) = self.held_process.take() else {
             return;
         };
         match process.kill(KILLED_WITHIN).await {
@@ -444,13 +426,11 @@ impl Mysql {
                     Kill mysqld by hand")
             }
         }
-        self.waits.process = None;
     }
 
     /// A failure is no news: the report warns of the few connections anyway, and the next check
     /// asks again.
     async fn raise_connection_limit(&mut self, raise: LimitRaise, access: &WriteAccess) {
-        self.limit.raise = None;
         let change = sql::set_max_connections(raise.to);
         if self
             .connections
@@ -458,7 +438,7 @@ impl Mysql {
             .await
             .is_ok()
         {
-            self.limit.limit.raised(raise.from, raise.to);
+            self.remember(|memory, _| memory.limit_raised(raise));
         }
     }
 
@@ -470,8 +450,7 @@ impl Mysql {
         orderly: bool,
         access: &WriteAccess,
     ) -> Result<Position, StoreError> {
-        self.members = None;
-        self.deposing.forget();
+        self.remember(|memory, _| memory.begin_fence());
         let own = match self.fence_by_statement(orderly, access).await {
             Ok(own) => own,
             // An orderly stop may report success for commits that no replica has. A killed process
@@ -483,14 +462,7 @@ impl Mysql {
                 .await
                 .map(|()| None)?,
         };
-        // Keep the probe running until here: it shows whether the instance is stuck.
-        self.supervisor.probe().turn(None);
-        let Some(own) = own else {
-            return Ok(Position::Unknown);
-        };
-        let position = self.facts(own).position();
-        self.supervisor.fence_due = false;
-        Ok(position)
+        Ok(self.remember(|memory, now| memory.fenced(own, now)))
     }
 
     /// None if no process runs, so that nothing can take writes.

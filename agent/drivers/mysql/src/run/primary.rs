@@ -14,8 +14,8 @@ use crate::Mysql;
 use crate::connection::NO_TABLE;
 use crate::facts::dialect::Dialect;
 use crate::facts::events::Event;
-use crate::facts::status::{Replica, Status};
-use crate::facts::{Predecessor, PrimaryRole, Role};
+use crate::facts::status::Status;
+use crate::facts::{Facts, Predecessor, PrimaryRole};
 use crate::sql::{self, Change};
 
 use super::depose;
@@ -33,46 +33,17 @@ impl Mysql {
         self.deposing.begin(former.clone(), access, work);
     }
 
-    /// Notes that the instance is primary.
-    pub(super) fn assume(&mut self, primary_role: PrimaryRole) {
-        // The leader names the members again for each epoch.
-        if self
-            .journal
-            .notes()
-            .primary_role()
-            .is_none_or(|role| role.epoch != primary_role.epoch)
-        {
-            self.members = None;
-            self.old_clients = None;
-            self.earlier.source = None;
-            self.checks.promoted_at = Some(Instant::now());
-        }
-        self.journal
-            .note(|notes| notes.become_primary(primary_role));
-    }
-
     /// Writes the epoch into the data, and opens a read-only instance.
     pub(super) async fn promote(
         &mut self,
         primary_role: PrimaryRole,
-        own: &Status,
+        facts: &Facts,
         access: &WriteAccess,
     ) -> Result<(), ConnectionError> {
-        let dialect = own.dialect;
-        // A primary may still have the settings of an older replication.
-        let was_replica = self.journal.notes().role == Some(Role::Replica);
-        if let Some(former) = own
-            .replica()
-            .filter(|_| was_replica)
-            .and_then(Replica::primary)
-        {
-            let former = Predecessor {
-                endpoint: former,
-                replaced_in: primary_role.epoch,
-            };
-            self.begin_deposing(&former, dialect, access);
+        let own = &facts.own;
+        if let Some(former) = facts.predecessor(primary_role.epoch) {
+            self.begin_deposing(&former, own.dialect, access);
         }
-        self.assume(primary_role);
         let change = sql::promote(own, primary_role);
         let done = if own.read_only || !primary_role.is_adopting {
             // MariaDB's applier may still run the first phase of an `ALTER` that the old primary

@@ -10,7 +10,6 @@ use tenure_agent::driver::history::RejoinResult;
 use tenure_agent::driver::net::{ConnectionError, host_and_port};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
-use tokio::time::Instant;
 
 use super::copy::Job;
 use super::tail::TailSpec;
@@ -21,12 +20,12 @@ use crate::facts::dialect::Dialect;
 use crate::facts::gtid::Gtids;
 use crate::facts::row::rows;
 use crate::facts::status::Status;
-use crate::facts::{Aside, CopyNote, Facts, TailKey};
+use crate::facts::tables::list;
+use crate::facts::{Aside, Facts, TailKey};
 use crate::plan::{RESEED, Step};
-use crate::read::copy_progress::{CopyStage, Copying};
 use crate::read::copy_record::{kept_data, next_aside};
 use crate::read::room::binary_logs;
-use crate::read::tables::{Tables, list};
+use crate::read::tables::Tables;
 use crate::sql::{self};
 
 use super::{swap, tail};
@@ -157,16 +156,7 @@ impl Mysql {
         gtids: &Gtids,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        if own.replication.unapplied().is_some() {
-            self.become_replica(own, true);
-        }
-        self.saving.forget();
-        self.earlier = Default::default();
-        // A restarted agent must not take this reset for somebody else's.
-        self.journal.note(|notes| {
-            notes.had.clear();
-            notes.is_replacing = true;
-        });
+        self.remember(|memory, _| memory.begin_reset(own));
         self.journal.flush().await?;
         let within = self.settings.apply_within.max(self.connections.within);
         let change = sql::reset_gtids(own, state, gtids);
@@ -181,7 +171,6 @@ impl Mysql {
         result: Option<RejoinResult>,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        self.has_copy_ended = false;
         let own = &facts.own;
         let mut job = self.copy_job(own, primary, next_aside(facts)).await?;
         let Some(Ok(theirs)) = &facts.primary else {
@@ -211,10 +200,10 @@ impl Mysql {
         }
         if kept_tables.is_some() {
             job.aside = Aside::Kept;
-            self.journal.note(|notes| notes.kept_tables = kept_tables);
         }
         let copy = facts.copy_note(&theirs.status, job.aside);
-        self.note_copy(copy, result).await?;
+        self.remember(|memory, _| memory.prepare_copy(copy, result, kept_tables));
+        self.journal.flush().await?;
         if self
             .copier
             .begin(primary.clone(), access, |progress, access| {
@@ -222,17 +211,7 @@ impl Mysql {
             })
         {
             self.copied_tables = Some(original);
-            self.copying = Some(Copying {
-                from: primary.clone(),
-                stage: if method.keeps_old_data() {
-                    CopyStage::Fetching
-                } else {
-                    CopyStage::Replacing
-                },
-                process: facts.notes.process.clone(),
-                since: Instant::now(),
-                about: facts.room.copy_bytes,
-            });
+            self.remember(|memory, now| memory.copy_began(facts, primary, now));
         }
         Ok(())
     }
@@ -310,34 +289,23 @@ impl Mysql {
         })
     }
 
-    /// A clone drops the data at once, so these notes must be on disk before it begins.
-    async fn note_copy(
-        &mut self,
-        copy: CopyNote,
-        result: Option<RejoinResult>,
-    ) -> Result<(), StoreError> {
-        self.journal.note(|notes| notes.begin_copy(copy, result));
-        self.journal.flush().await
-    }
-
     pub(super) async fn begin_swap(
         &mut self,
         facts: &Facts,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        let (Some(copying), Some(copy)) = (&self.copying, &facts.notes.unverified_copy) else {
+        let (Some(copying), Some(copy)) = (self.memory.copying(), &facts.notes.unverified_copy)
+        else {
             return Ok(());
         };
         let primary = copying.from.clone();
         let job = self.copy_job(&facts.own, &primary, copy.aside).await?;
-        self.journal.note(|notes| notes.is_on_trial = true);
+        self.remember(|memory, _| memory.prepare_swap());
         self.journal.flush().await?;
         self.copier.forget();
         self.copier
             .begin(primary, access, |_, access| job.swap(access));
-        if let Some(copying) = &mut self.copying {
-            copying.stage = CopyStage::Replacing;
-        }
+        self.remember(|memory, _| memory.swap_began());
         Ok(())
     }
 }

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::history::RejoinResult;
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::{Endpoint, Epoch};
-use tokio::time::Instant;
+use tenure_core::Endpoint;
 
 use crate::Mysql;
 use crate::facts::Facts;
@@ -23,32 +21,16 @@ pub(super) const REPLICA_HELD_UP_AFTER: Duration = Duration::from_millis(400);
 const UNUSABLE_RELAY_LOG: [u16; 3] = [1201, 1871, 1872];
 
 impl Mysql {
-    /// Notes that the instance is a replica, which fences no predecessor.
-    pub(super) fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
-        self.deposing.forget();
-        self.journal
-            .note(|notes| notes.become_replica(own, discards_relay_log));
-    }
-
     pub(super) async fn attach(
         &mut self,
         facts: &Facts,
-        epoch: Epoch,
         primary: &Endpoint,
-        compared: &RejoinResult,
         access: &WriteAccess,
     ) -> Result<(), ConnectionError> {
         let own = &facts.own;
         let applies = own.replica().is_some_and(|replica| replica.applies);
-        self.journal
-            .note(|notes| notes.rejoin.note(compared.clone(), facts.was_primary()));
-        self.become_replica(own, !applies);
-        self.journal.note(|notes| notes.note_attach(own));
-        self.earlier.tables = Default::default();
-        self.forget_other_source(epoch, primary);
         self.pause = None;
         self.supervisor.quiesced_until = None;
-        self.checks.has_wrong_heartbeat = false;
         let change = sql::attach(
             own,
             primary,
@@ -75,10 +57,6 @@ impl Mysql {
                 send(&change).await?;
             }
             done => done?,
-        }
-        if let Some(Ok(theirs)) = &facts.primary {
-            self.note_source(own, primary, &theirs.status);
-            self.earlier.attached_at = Some(Instant::now());
         }
         Ok(())
     }
@@ -109,12 +87,6 @@ impl Mysql {
         account: Option<&str>,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
-        if own
-            .replica()
-            .is_some_and(|replica| replica.discards_at_start(own.dialect))
-        {
-            self.become_replica(own, true);
-        }
         if let Some(user) = account {
             self.run_unlogged(own, vec![self.account_creation(user)], access)
                 .await?;
@@ -145,12 +117,8 @@ impl Mysql {
 
     /// The next observation retries a failure.
     pub(super) async fn end_old_clients(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
-        let now = Instant::now();
         let ended = self.connections.end_applications(access).await;
         ended.map_err(|error| self.connections.about("ending old connections", error))?;
-        if let Some(old) = &mut self.old_clients {
-            old.due.retain(|due| now < *due);
-        }
         tracing::info!(
             "disconnected the former primary's clients, so that they reconnect to the new primary"
         );

@@ -14,8 +14,8 @@ use tenure_world::world::model::{Model, refused};
 use tenure_world::world::{Setup, World};
 
 use super::{Deployment, NODES};
-use crate::facts::Facts;
 use crate::facts::dialect::Dialect;
+use crate::facts::{Facts, Reading};
 use crate::model::Sql;
 use crate::model::replication::TICK;
 use crate::model::transactions::Transactions;
@@ -119,8 +119,12 @@ impl Deployment for Modelled {
                 ran.expect("the repair succeeds");
             }
         }
+        let reading = self.model.read_for_repairs(&mut self.world, at);
         let seen = self.model.observe(&mut self.world, at);
-        (seen, Some(self.model.facts(&self.world, node)))
+        match reading.as_deref() {
+            Some(Reading::Running(facts)) => (seen, Some(Facts::clone(facts))),
+            Some(_) | None => (seen, None),
+        }
     }
 
     fn take_steps(&mut self) -> Vec<Step> {

@@ -10,14 +10,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tenure_client::store::StoreError;
-use tenure_core::Endpoint;
-use tokio::task::JoinHandle;
-use tokio::time::sleep;
 
-use super::tables::{Tables, list};
-use crate::connection::Connector;
+use crate::answers::MissingTables;
 use crate::facts::TableCheck;
 use crate::facts::gtid::Gtids;
+use crate::facts::tables::list;
 
 /// In how many listings in a row a table must be missing.
 const LISTINGS: u32 = 4;
@@ -27,7 +24,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 /// The tables that a replica has lacked in each of some listings.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Suspects {
     names: BTreeSet<String>,
     listings: u32,
@@ -35,11 +32,9 @@ struct Suspects {
     after: Gtids,
 }
 
-/// The comparison with one primary. It lists in the background, so a primary that hangs delays no
-/// failover.
-#[derive(Debug, Default)]
-pub(crate) struct TableComparison {
-    listing: Option<JoinHandle<Result<Suspects, StoreError>>>,
+/// The comparison with one primary.
+#[derive(Debug, Clone, Default)]
+pub(super) struct TableComparison {
     suspects: Option<Suspects>,
     pause: Duration,
     has_passed: bool,
@@ -47,30 +42,19 @@ pub(crate) struct TableComparison {
     pub(super) failure: Option<StoreError>,
 }
 
-impl Drop for TableComparison {
-    fn drop(&mut self) {
-        self.listing.iter().for_each(JoinHandle::abort);
-    }
-}
-
 impl TableComparison {
     /// Takes in a listing that has ended. Returns the result of the comparison, if that gives one.
-    pub(super) async fn finished(&mut self) -> Option<TableCheck> {
-        let listing = self.listing.as_mut().filter(|task| task.is_finished())?;
-        let ended = listing.await;
-        self.listing = None;
-        match ended.unwrap_or_else(|error| Err(std::io::Error::other(error).into())) {
-            Ok(found) => self.add(found),
-            Err(error) => {
-                self.failure = Some(error);
-                self.pause = RETRY_AFTER;
-                None
-            }
-        }
-    }
-
-    fn add(&mut self, mut found: Suspects) -> Option<TableCheck> {
-        self.failure = None;
+    pub(super) fn add(&mut self, listed: Result<MissingTables, StoreError>) -> Option<TableCheck> {
+        self.failure = listed.as_ref().err().cloned();
+        let Ok(MissingTables { names, after }) = listed else {
+            self.pause = RETRY_AFTER;
+            return None;
+        };
+        let mut found = Suspects {
+            names,
+            listings: 1,
+            after,
+        };
         if let Some(earlier) = self.suspects.take() {
             found.names = &found.names & &earlier.names;
             found.listings += earlier.listings;
@@ -88,28 +72,11 @@ impl TableComparison {
         Some(TableCheck::Lacks(names))
     }
 
-    fn is_due(&self, applied: &Gtids) -> bool {
+    /// The pause before the next listing. None if none is due at a replica that has applied this.
+    pub(super) fn next_listing(&self, applied: &Gtids) -> Option<Duration> {
         let suspects = self.suspects.as_ref();
         let has_caught_up = suspects.is_none_or(|suspects| applied.has_all_of(&suspects.after));
-        has_caught_up && !self.has_passed && self.listing.is_none()
-    }
-
-    /// Begins the next listing, if one is due.
-    pub(super) fn go_on(&mut self, applied: &Gtids, own: &Connector, primary: &Endpoint) {
-        if !self.is_due(applied) {
-            return;
-        }
-        let (pause, primary, own) = (self.pause, own.to(primary), own.clone());
-        self.listing = Some(tokio::spawn(async move {
-            sleep(pause).await;
-            let own = Tables::of(&own).await?;
-            let theirs = Tables::of(&primary).await?;
-            Ok(Suspects {
-                names: theirs.beyond(&own),
-                listings: 1,
-                after: theirs.done,
-            })
-        }));
+        (has_caught_up && !self.has_passed).then_some(self.pause)
     }
 }
 
@@ -122,22 +89,23 @@ mod tests {
         Gtids::read(Dialect::MariaDb, &format!("0-1-{number}")).unwrap()
     }
 
-    fn lacking(names: &[&str]) -> Suspects {
-        Suspects {
+    fn lacking(names: &[&str]) -> Result<MissingTables, StoreError> {
+        Ok(MissingTables {
             names: names.iter().copied().map(str::to_owned).collect(),
-            listings: 1,
             after: at(9),
-        }
+        })
     }
 
     #[test]
     fn tables_that_are_still_on_their_way_raise_no_alarm() {
         let mut comparison = TableComparison::default();
         assert_eq!(comparison.add(lacking(&["app.new"])), None);
-        assert!(!comparison.is_due(&at(8)) && comparison.is_due(&at(9)));
+        assert!(
+            comparison.next_listing(&at(8)).is_none() && comparison.next_listing(&at(9)).is_some()
+        );
         let result = comparison.add(lacking(&["app.newer"]));
         assert_eq!(result, Some(TableCheck::Passed));
-        assert!(!comparison.is_due(&at(9)));
+        assert!(comparison.next_listing(&at(9)).is_none());
     }
 
     #[test]
@@ -148,7 +116,7 @@ mod tests {
         }
         let result = comparison.add(lacking(&["app.old"]));
         assert_eq!(result, Some(TableCheck::Lacks("app.old".to_owned())));
-        assert!(comparison.is_due(&at(9)));
+        assert!(comparison.next_listing(&at(9)).is_some());
         assert_eq!(comparison.add(lacking(&["app.other"])), None);
         assert_eq!(comparison.add(lacking(&[])), Some(TableCheck::Passed));
     }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::{Endpoint, Millis, wording::size};
-use tokio::time::Instant;
+use tenure_core::{Endpoint, Millis, Moment, wording::size};
 
 /// How far a copy is. A clone and an operator's program begin with the last stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,21 +16,21 @@ pub(crate) enum CopyStage {
 }
 
 /// A copy whose end the agent has not noted yet.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Copying {
     pub(crate) from: Endpoint,
     pub(crate) stage: CopyStage,
     /// The instance's server process when the copy began.
     pub(crate) process: Option<String>,
-    pub(crate) since: Instant,
+    pub(crate) since: Moment,
     /// The estimated total size of the copy, in bytes; 0 if not known.
     pub(crate) about: u64,
 }
 
 impl Copying {
     /// A sentence for operators: the source of the copy, the bytes so far, and the time left.
-    pub(super) fn progress(&self, bytes: u64) -> String {
-        let elapsed = self.since.elapsed();
+    pub(super) fn progress(&self, bytes: u64, now: Moment) -> String {
+        let elapsed = Duration::from_millis(now.since(self.since).0);
         let from = &self.from;
         if self.stage == CopyStage::Prepared {
             return format!(

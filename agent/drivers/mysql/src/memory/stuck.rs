@@ -1,23 +1,18 @@
 //! Recognises a replica that stops again and again at the same transaction.
 
-use std::time::Duration;
+use tenure_core::{Millis, Moment};
 
-use tokio::time::Instant;
-
-use crate::connection::{Connections, On};
 use crate::facts::Retry;
 use crate::facts::accounts::REPLICA_PREFIX;
-use crate::facts::dialect::Dialect;
 use crate::facts::gtid::Gtids;
-use crate::facts::status::{Replica, Replication, Status};
-use crate::sql;
+use crate::facts::status::{Replication, Status};
 
 /// How long the agent waits before it retries a failed transaction.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const AGAIN_AFTER: Millis = Millis(1_000);
 
 /// The pause before a retry that discards the relay log. It is longer, because a primary must send
 /// that log's contents again.
-const ANEW_AFTER: Duration = Duration::from_secs(10);
+const ANEW_AFTER: Millis = Millis(10_000);
 
 /// Why a replica stopped. It has applied nothing since.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,10 +22,10 @@ pub(crate) struct Stuck {
     of_worker: Option<String>,
     /// The transactions that the replica had applied when it stopped.
     at: Gtids,
-    tried: Option<Instant>,
+    tried: Option<Moment>,
     /// When the agent last asked the primary for the transactions in the relay log, and whether it
     /// had them all.
-    at_primary: Option<(Instant, bool)>,
+    at_primary: Option<(Moment, bool)>,
 }
 
 impl Stuck {
@@ -58,8 +53,8 @@ impl Stuck {
         })
     }
 
-    fn is_due(&self, now: Instant, pause: Duration) -> bool {
-        self.tried.is_none_or(|tried| now >= tried + pause)
+    fn is_due(&self, now: Moment, pause: Millis) -> bool {
+        self.tried.is_none_or(|tried| now.since(tried) >= pause)
     }
 
     /// Why the replica will not catch up by itself.
@@ -89,91 +84,63 @@ fn missing_account(error: &str) -> Option<String> {
     (is_about_account && is_plain).then(|| format!("{REPLICA_PREFIX}{digest}"))
 }
 
+/// When a stopped applier is started again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RetryDue {
+    Now,
+    /// The start discards the relay log. Unless the primary confirms that it has all of that, the
+    /// agent could destroy the only copy of acknowledged commits while a failover is blocked.
+    IfPrimaryHasAll,
+}
+
 impl Stuck {
-    /// The retry that is due now, even if the instance has no primary to follow. The leader leaves
-    /// a failing instance out until it has recovered. So the agent must not wait for the leader.
-    pub(crate) async fn retry(
-        &mut self,
-        connections: &mut Connections,
-        own: &Status,
-    ) -> Option<Retry> {
+    /// Whether a retry is due, even if the instance has no primary to follow. The leader leaves a
+    /// failing instance out until it has recovered. So the agent must not wait for the leader.
+    pub(super) fn retry_due(&mut self, own: &Status, now: Moment) -> Option<RetryDue> {
         let replica = own.replica().filter(|replica| {
             !replica.applies && !replica.apply_error.is_empty() && !replica.may_repeat_at_start()
         })?;
-        let discards = replica.discards_at_start(own.dialect);
-        let pause = if discards { ANEW_AFTER } else { AGAIN_AFTER };
-        if !self.is_due(Instant::now(), pause)
-            || (discards
-                && !self
-                    .may_discard(connections, &own.replication, replica)
-                    .await)
-        {
+        if !replica.discards_at_start(own.dialect) {
+            return self.is_due(now, AGAIN_AFTER).then_some(RetryDue::Now);
+        }
+        // An earlier yes proves nothing: the primary may have died since.
+        let was_refused = self
+            .at_primary
+            .is_some_and(|(at, has_all)| !has_all && now.since(at) < AGAIN_AFTER);
+        if was_refused || !self.is_due(now, ANEW_AFTER) {
             return None;
         }
-        self.tried = Some(Instant::now());
-        if own.dialect == Dialect::MySql {
-            self.of_worker = error_of_worker(connections).await;
+        if own.replication.unapplied().is_some() {
+            return Some(RetryDue::IfPrimaryHasAll);
         }
-        Some(Retry {
+        self.at_primary = None;
+        Some(RetryDue::Now)
+    }
+
+    /// Notes whether the primary has answered, and has all that the replica has received.
+    pub(super) fn note_primary(&mut self, has_all: bool, now: Moment) {
+        self.at_primary = Some((now, has_all));
+    }
+
+    /// Notes that a retry is planned. `of_worker` is the error of MySQL's worker.
+    pub(super) fn retry(&mut self, of_worker: Option<String>, now: Moment) -> Retry {
+        self.tried = Some(now);
+        // MySQL's message starts with the log position, which would push the cause out of a short
+        // remark.
+        self.of_worker = of_worker.map(|error| match error.split_once("; ") {
+            Some((_, cause)) => cause.to_owned(),
+            None => error,
+        });
+        Retry {
             account: missing_account(self.of_worker.as_ref().unwrap_or(&self.error)),
-        })
-    }
-
-    /// Whether the replica's primary has confirmed that it has all transactions of the relay log.
-    /// Without this check, the agent could destroy the only copy of acknowledged commits while a
-    /// failover is held.
-    async fn may_discard(
-        &mut self,
-        connections: &mut Connections,
-        own: &Replication,
-        replica: &Replica,
-    ) -> bool {
-        // An earlier yes proves nothing: the primary may have died since.
-        if self
-            .at_primary
-            .is_some_and(|(at, has_all)| !has_all && at.elapsed() < AGAIN_AFTER)
-        {
-            return false;
         }
-        let has_all = own.unapplied().is_none() || has_primary_all(connections, own, replica).await;
-        self.at_primary = Some((Instant::now(), has_all));
-        has_all
     }
-}
-
-/// Whether the primary of a MariaDB replica answers, and has all that the replica has received.
-pub(super) async fn has_primary_all(
-    connections: &mut Connections,
-    own: &Replication,
-    replica: &Replica,
-) -> bool {
-    let Some(primary) = replica.primary() else {
-        return false;
-    };
-    let theirs = connections.glance(&primary, Dialect::MariaDb).await;
-    theirs.is_some_and(|theirs| theirs.replication.done.has_all_of(&own.all()))
-}
-
-/// MySQL's status says only that a worker has failed. This reads the worker's error.
-async fn error_of_worker(connections: &mut Connections) -> Option<String> {
-    let answers = connections.query(On::Watching, &sql::worker_error()).await;
-    let answers = answers
-        .inspect_err(|error| tracing::warn!("cannot read why replication has stopped: {error}"))
-        .ok()?;
-    let error = answers.first()?.first()?.text("error");
-    // MySQL's message starts with the log position, which would push the cause out of a short
-    // remark.
-    Some(
-        error
-            .split_once("; ")
-            .map_or(error, |parts| parts.1)
-            .to_owned(),
-    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::facts::dialect::Dialect;
     use crate::facts::row::Row;
 
     #[test]
@@ -221,32 +188,26 @@ mod tests {
         );
     }
 
-    #[tokio::test]
-    async fn a_relay_log_is_not_discarded_on_what_a_dead_primary_once_said() {
-        let instance = tenure_agent::driver::InstanceAt {
-            service: "s".parse().unwrap(),
-            endpoint: tenure_core::Endpoint::new("127.0.0.1:2").unwrap(),
-            directory: "/nowhere".into(),
-        };
-        let table = "password = 'a'".parse().unwrap();
-        let settings = crate::settings::Settings::parse(&instance, table).unwrap();
-        let own = seen("No", "no such table", "0-1-7");
-        let mut stuck = Stuck::after(None, &own).unwrap();
-        stuck.at_primary = Some((Instant::now(), true));
-        let mut connections = Connections::new(&settings, None);
-        let replica = own.replica.clone().unwrap();
-        assert!(!stuck.may_discard(&mut connections, &own, &replica).await);
+    #[test]
+    fn a_relay_log_is_not_discarded_on_what_a_dead_primary_once_said() {
+        let mut own = Status::read(Dialect::MariaDb, &vec![vec![], vec![Row::default()]]).unwrap();
+        own.replication = seen("No", "no such table", "0-1-7");
+        own.replication.replica.as_mut().unwrap().receiving = "No".to_owned();
+        let mut stuck = Stuck::after(None, &own.replication).unwrap();
+        stuck.note_primary(true, Moment(0));
+        let due = stuck.retry_due(&own, Moment(0));
+        assert_eq!(due, Some(RetryDue::IfPrimaryHasAll));
     }
 
     #[test]
     fn a_stuck_replica_is_retried_at_intervals() {
         let stopped = seen("No", "no such table", "0-1-7");
         let mut stuck = Stuck::after(None, &stopped).unwrap();
-        let now = Instant::now();
+        let now = Moment(0);
         assert!(stuck.is_due(now, AGAIN_AFTER));
         stuck.tried = Some(now);
         let stuck = Stuck::after(Some(stuck), &stopped).unwrap();
-        assert!(!stuck.is_due(now + AGAIN_AFTER / 2, AGAIN_AFTER));
-        assert!(stuck.is_due(now + AGAIN_AFTER, AGAIN_AFTER));
+        assert!(!stuck.is_due(now.after(Millis(500)), AGAIN_AFTER));
+        assert!(stuck.is_due(now.after(AGAIN_AFTER), AGAIN_AFTER));
     }
 }
