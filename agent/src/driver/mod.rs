@@ -10,6 +10,7 @@
 //! | [`net`] | reaching an instance, also while the name server is down |
 //! | [`process`] | starting and stopping the store's process, and proving its exit |
 //! | [`health`] | test writes, and the checks that an instance could take over |
+//! | [`former_primary`] | fencing the primary before this one, and disconnecting its clients |
 //! | [`history`] | instances that have lost writes, or have too many |
 //! | [`datadir`], [`helper`] | replacing the data directory with a backup, also where that needs root |
 //! | [`machine`] | telling `tenure adopt` how to find the database, and what its unit needs |
@@ -20,6 +21,7 @@ mod command;
 pub mod datadir;
 pub mod disk;
 mod finding;
+pub mod former_primary;
 pub mod health;
 pub mod helper;
 pub mod history;

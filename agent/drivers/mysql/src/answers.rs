@@ -21,7 +21,7 @@ use crate::facts::gtid::Gtids;
 use crate::facts::row::{ResultSets, Row};
 use crate::facts::status::Status;
 use crate::facts::tables::Contents;
-use crate::facts::{Predecessor, Primary, Room, Tail, TailKey};
+use crate::facts::{Primary, Room, Tail, TailKey};
 
 /// The result of the first query of a reading.
 #[derive(Debug)]
@@ -245,7 +245,7 @@ pub(crate) enum Answer {
     Listing(Listing),
     ConnectionUse(Option<ConnectionUse>),
     /// A predecessor whose fence has failed. None unless it is time to try again.
-    Unfenced(Option<Predecessor>),
+    Unfenced(Option<Endpoint>),
     /// Whether a copy waits for a commit that waits for replicas.
     BlockedCopy(bool),
     /// Those that have answered soon.

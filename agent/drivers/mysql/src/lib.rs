@@ -73,7 +73,7 @@ use tokio::time::Instant;
 use connection::Connections;
 use facts::gtid::Gtids;
 pub use facts::variables::settings_table;
-use facts::{Notes, Predecessor, Reading, Tail, TailKey};
+use facts::{Notes, Reading, Tail, TailKey};
 use memory::{Effect, Memory, Task};
 use plan::Step;
 use read::{checks, primary_gtids, tables};
@@ -111,7 +111,6 @@ struct Mysql {
     logins: checks::Logins,
     pause: Option<pause::Pause>,
     /// The work of each [`Task`].
-    deposing: LongStep<Predecessor, ()>,
     saving: LongStep<TailKey, Tail>,
     keeping: LongStep<Gtids, PathBuf>,
     copier: LongStep<Endpoint, ()>,
@@ -171,7 +170,6 @@ impl Mysql {
             held_process: None,
             logins: checks::Logins::default(),
             pause: None,
-            deposing: LongStep::new(Duration::from_millis(250), seconds(2)),
             saving: LongStep::new(seconds(1), seconds(10)),
             keeping: LongStep::new(seconds(1), seconds(10)),
             copier: LongStep::new(seconds(10), seconds(300)),
@@ -218,7 +216,6 @@ impl Mysql {
             Effect::ListTables { primary, pause } => {
                 self.lister = tables::Lister::start(&connections.connector, &primary, pause);
             }
-            Effect::Forget(Task::Deposing) => self.deposing.forget(),
             Effect::Forget(Task::Saving) => self.saving.forget(),
             Effect::Forget(Task::Keeping) => self.keeping.forget(),
             Effect::Forget(Task::Copying) => self.copier.forget(),

@@ -26,11 +26,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_agent::driver::former_primary::OldClients;
 use tenure_agent::driver::health::{ConnectionLimit, Wait};
 use tenure_agent::driver::history::RejoinResult;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal, StoreRequest};
-use tenure_core::{Endpoint, Epoch, Millis, Moment, TestWrite};
+use tenure_core::{Endpoint, Epoch, Moment, TestWrite};
 
 use crate::answers::CopySize;
 use crate::facts::accounts::replica_user;
@@ -49,10 +50,6 @@ use stuck::Stuck;
 use table_check::TableComparison;
 use timer::Timer;
 
-/// How long a client's pool may still reconnect to a former primary by a cached address. Java
-/// caches one for 30 s.
-const CACHES_LAST: Millis = Millis(35_000);
-
 /// What the driver knows of one instance.
 #[derive(Debug, Clone)]
 pub(crate) struct Memory {
@@ -68,7 +65,7 @@ pub(crate) struct Memory {
     /// As primary: the replicas that may be attached. None until the core names them.
     members: Option<Vec<Endpoint>>,
     waits: AckWaits,
-    old_clients: Option<OldClients>,
+    old_clients: OldClients,
     /// As replica of MySQL: whether the primary has accepted the link.
     link: Link,
     limit: LimitWatch,
@@ -113,8 +110,6 @@ pub(crate) enum Effect {
 /// Work that outlasts one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Task {
-    /// Fences the primary before this one.
-    Deposing,
     /// Saves the transactions that only this instance has.
     Saving,
     /// Keeps the logs of an instance that has these transactions.
@@ -183,13 +178,6 @@ struct MaybeRestored {
     suspicion_before: Option<Suspicion>,
 }
 
-/// When a former primary must still disconnect its clients. That happens twice for each successor.
-#[derive(Debug, Clone)]
-struct OldClients {
-    successor: Epoch,
-    due: Vec<Moment>,
-}
-
 /// What the agent knows of `max_connections`.
 #[derive(Debug, Clone, Default)]
 struct LimitWatch {
@@ -210,7 +198,7 @@ impl Memory {
             is_fence_due: false,
             members: None,
             waits: AckWaits::default(),
-            old_clients: None,
+            old_clients: OldClients::default(),
             link: Link::default(),
             limit: LimitWatch::default(),
             checks: Checks::default(),
@@ -269,13 +257,8 @@ impl Memory {
         self.effects.push(Effect::TestWrites(None));
         self.members = None;
         self.notes.end_lapsed_order(epoch);
-        let old_clients = self.old_clients.as_ref();
-        let is_known = old_clients.is_some_and(|old| old.successor == epoch);
-        if self.notes.primary_role().is_some() && !is_known {
-            self.old_clients = Some(OldClients {
-                successor: epoch,
-                due: vec![now, now.after(CACHES_LAST)],
-            });
+        if self.notes.primary_role().is_some() {
+            self.old_clients.replaced_in(epoch, now);
         }
     }
 
@@ -329,11 +312,10 @@ impl Memory {
         Ok(())
     }
 
-    /// Notes that a fence begins. The former primary may get its role back, so its fence ends.
+    /// Notes that a fence begins.
     pub(crate) fn begin_fence(&mut self) {
         self.is_managed = true;
         self.members = None;
-        self.forget(Task::Deposing);
     }
 
     // ----- Steps -----
@@ -363,7 +345,7 @@ impl Memory {
             (Step::StartApplier(_), Some(Facts { own, .. })) => {
                 let replica = own.replica();
                 if replica.is_some_and(|replica| replica.discards_at_start(own.dialect)) {
-                    self.become_replica(own, true);
+                    self.notes.become_replica(own, true);
                 }
             }
             (
@@ -399,11 +381,8 @@ impl Memory {
             Step::ListEvents(_) => {
                 self.checks.listed_events_in = facts.notes.primary_role().map(|role| role.epoch);
             }
-            Step::EndOldClients => {
-                if let Some(old) = &mut self.old_clients {
-                    old.due.retain(|due| now < *due);
-                }
-            }
+            // The server does not count the writes that it refuses.
+            Step::EndOldClients => self.old_clients.disconnected(None, now),
             _ => {}
         }
     }
@@ -424,7 +403,7 @@ impl Memory {
     /// for somebody else's, so the notes must be on disk first.
     pub(crate) fn begin_reset(&mut self, own: &Status) {
         if own.replication.unapplied().is_some() {
-            self.become_replica(own, true);
+            self.notes.become_replica(own, true);
         }
         self.forget_readings();
         self.notes.had.clear();
@@ -479,22 +458,16 @@ impl Memory {
         let noted = self.notes.primary_role();
         if noted.is_none_or(|noted| noted.epoch != role.epoch) {
             self.members = None;
-            self.old_clients = None;
+            self.old_clients.promoted();
             self.earlier.source = None;
             self.checks.promoted_at = Some(now);
         }
         self.notes.become_primary(role);
     }
 
-    /// A replica fences no predecessor.
-    fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
-        self.forget(Task::Deposing);
-        self.notes.become_replica(own, discards_relay_log);
-    }
-
     fn begin_attach(&mut self, own: &Status, epoch: Epoch, primary: &Endpoint) {
         let applies = own.replica().is_some_and(|replica| replica.applies);
-        self.become_replica(own, !applies);
+        self.notes.become_replica(own, !applies);
         self.notes.note_attach(own);
         self.forget_table_comparison();
         self.forget_other_source(epoch, primary);

@@ -61,6 +61,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use tenure_agent::driver::former_primary::OldClients;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
 use tenure_client::store::{
@@ -77,11 +78,10 @@ use facts::members::Members;
 use facts::notes::{Fork, Notes, Rebuild};
 use facts::received::Received;
 use facts::tail::{DataMatch, DataPair, SaveOutcome};
-use facts::{Facts, FormerPrimary, Found, Pause};
+use facts::{Facts, Found, Pause};
 use plan::Step;
 use read::checks::Checks;
 use read::config_file::FileWatch;
-use read::old_clients::OldClients;
 use read::resync::Resync;
 use read::stream::StreamWatch;
 use run::probe::KeyWriter;
@@ -135,11 +135,7 @@ struct Redis {
     /// read this process, or has been locked out of it since.
     needs_test_write: Option<bool>,
     config_file: FileWatch,
-    /// At a former primary: the state for ending the clients' connections. None elsewhere.
-    old_clients: Option<OldClients>,
-    /// After a promotion: the fence of the primary before. It must be forgotten when this instance
-    /// loses its role, because the former one may then get the role back.
-    deposing: LongStep<FormerPrimary, ()>,
+    old_clients: OldClients,
     /// The pause that the agent has begun and not ended, and when.
     paused: Option<(Pause, Instant)>,
     checks: Checks,
@@ -206,8 +202,7 @@ impl Redis {
             continued: None,
             needs_test_write: None,
             config_file: FileWatch::default(),
-            old_clients: None,
-            deposing: LongStep::new(Duration::from_millis(250), Duration::from_secs(2)),
+            old_clients: OldClients::default(),
             paused: None,
             checks: Checks::default(),
             relinking: LongStep::new(relink::TRY_EVERY, relink::TRY_EVERY),

@@ -70,6 +70,12 @@ pub enum ConnectionError {
 }
 
 impl ConnectionError {
+    /// The error of a change that must go to the claimed connection for steps, which has ended.
+    #[must_use]
+    pub fn claim_lost() -> Self {
+        Self::Unreachable("the connection for steps has ended".to_owned())
+    }
+
     /// Whether the instance answered, even with an error. A process that hangs does not answer.
     pub fn is_answer(&self) -> bool {
         match self {

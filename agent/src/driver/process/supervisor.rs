@@ -15,6 +15,7 @@ use super::last_seen::LastSeen;
 use super::pid::LocalProcess;
 use super::program::{CommandSpec, run};
 use super::start::{StartFacts, Starter};
+use crate::driver::former_primary::Deposer;
 use crate::driver::health::{Probe, ProbeTimes, ProbeWriter, Readiness};
 use crate::driver::net::{Address, ConnectionError, by_address};
 use crate::driver::settings::ProcessSettings;
@@ -68,6 +69,8 @@ pub struct Supervisor {
     pub managed: bool,
     /// Whether the agent could change the role, and may.
     pub readiness: Readiness,
+    /// After a promotion: the fence of the primary before.
+    pub deposer: Deposer,
     /// The instance was restarted and is not fenced yet.
     pub fence_due: bool,
     /// Until when the instance may hold writes back on purpose.
@@ -110,6 +113,7 @@ impl Supervisor {
             silent_since: None,
             managed: false,
             readiness: Readiness::default(),
+            deposer: Deposer::default(),
             fence_due: false,
             quiesced_until: None,
             position: Position::Unknown,
@@ -153,6 +157,7 @@ impl Supervisor {
     /// # Errors
     /// Another agent manages the instance.
     pub async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
+        self.deposer.hear(request);
         self.readiness.allows()?;
         self.tasks();
         self.managed |= match request {
@@ -175,6 +180,7 @@ impl Supervisor {
     /// Records an observation. `process` is the id of a process on this machine. If a long command
     /// has just ended, this returns how long it kept the instance from answering.
     pub fn saw(&mut self, seen: &Observation, process: Option<i32>) -> Option<Duration> {
+        self.deposer.saw(seen);
         self.last_seen.saw(seen, process, self.presence.exits())
     }
 

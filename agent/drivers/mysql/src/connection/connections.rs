@@ -59,6 +59,8 @@ pub(crate) struct Connections {
     pub(crate) cut_off: Option<Instant>,
     pub(crate) watching: Option<Connection>,
     acting: Option<Acting>,
+    /// Whether a lost connection for steps is replaced.
+    may_claim: bool,
     other: Option<(Endpoint, Connection)>,
 }
 
@@ -72,8 +74,15 @@ impl Connections {
             cut_off: None,
             watching: None,
             acting: None,
+            may_claim: true,
             other: None,
         }
+    }
+
+    /// Makes every step fail once the present connection for steps has ended. At another agent's
+    /// instance, that agent may have ended it and changed the role.
+    pub(crate) fn never_claim_again(&mut self) {
+        self.may_claim = false;
     }
 
     /// Says goodbye on the connections that only read.
@@ -227,6 +236,7 @@ impl Connections {
     async fn take_acting(&mut self) -> Result<Acting, ConnectionError> {
         match self.acting.take() {
             Some(acting) => Ok(acting),
+            None if !self.may_claim => Err(ConnectionError::claim_lost()),
             None => Ok(Acting {
                 conn: self.connector.open().await?,
                 has_lock: false,

@@ -516,14 +516,6 @@ pub(crate) struct LimitRaise {
     pub(crate) to: u64,
 }
 
-/// The primary before a promotion, which its successor fences too.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Predecessor {
-    pub(crate) endpoint: Endpoint,
-    /// The epoch of the successor. An instance whose data have reached it is left alone.
-    pub(crate) replaced_in: Epoch,
-}
-
 /// What the leader must know of an instance that no agent has managed yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BeforeAdoption {
@@ -559,7 +551,7 @@ pub(crate) struct UpkeepFacts {
     /// At a former primary: whether it is time to disconnect its clients.
     pub(crate) has_old_clients: bool,
     /// At a new primary: a predecessor whose fence has failed, if it is time to try again.
-    pub(crate) unfenced: Option<Predecessor>,
+    pub(crate) unfenced: Option<Endpoint>,
     /// Whether the GTIDs have shrunk while the instance was read-only, and no step has judged that
     /// yet.
     pub(crate) may_be_restored: bool,
@@ -635,15 +627,11 @@ impl Facts {
         role.map(|role| role.epoch)
     }
 
-    /// The primary that this replica followed, if it is promoted in this epoch. A primary may still
-    /// have the settings of an older replication.
-    pub(crate) fn predecessor(&self, replaced_in: Epoch) -> Option<Predecessor> {
+    /// The primary that a promotion of this replica replaces. A primary may still have the settings
+    /// of an older replication.
+    pub(crate) fn predecessor(&self) -> Option<Endpoint> {
         let was_replica = self.notes.role == Some(Role::Replica);
-        let endpoint = self.own.replica().filter(|_| was_replica)?.primary()?;
-        Some(Predecessor {
-            endpoint,
-            replaced_in,
-        })
+        self.own.replica().filter(|_| was_replica)?.primary()
     }
 
     /// How the instance follows. A primary may still have old settings of replication, which do not

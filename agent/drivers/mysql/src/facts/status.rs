@@ -1,8 +1,9 @@
 //! What an instance reports in one observation.
 
+use tenure_agent::driver::former_primary::FormerState;
 use tenure_agent::driver::net::{endpoint_of, host_and_port};
 use tenure_client::store::StoreError;
-use tenure_core::Endpoint;
+use tenure_core::{Endpoint, Epoch};
 
 use super::dialect::Dialect;
 use super::gtid::Gtids;
@@ -297,6 +298,17 @@ pub(crate) struct Status {
 }
 
 impl Status {
+    /// What has become of the primary that was replaced in this epoch.
+    pub(crate) fn as_former_primary(&self, replaced_in: Epoch) -> FormerState {
+        if self.lineage.epoch() >= Some(replaced_in.0) {
+            FormerState::MovedOn
+        } else if self.read_only {
+            FormerState::Fenced
+        } else {
+            FormerState::Writable
+        }
+    }
+
     /// Reads the answers to `sql::status`, or those to `sql::status_without_epochs`.
     pub(crate) fn read(dialect: Dialect, answers: &ResultSets) -> Result<Self, StoreError> {
         let values = rows(answers, 1)

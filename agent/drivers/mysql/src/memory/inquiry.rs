@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
 
+use tenure_agent::driver::former_primary::OldClientsAction;
 use tenure_agent::driver::health::LimitAction;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal};
@@ -400,8 +401,7 @@ impl Round<'_> {
         if facts.settings.is_fence_due {
             return;
         }
-        let mut times = memory.old_clients.iter().flat_map(|old| &old.due);
-        facts.upkeep.has_old_clients = times.any(|due| now >= *due);
+        facts.upkeep.has_old_clients = memory.old_clients.next(now) == OldClientsAction::Disconnect;
         self.asked.push(Question::Unfenced);
         self.ask_about_waits();
         self.ask_about_relay_log();

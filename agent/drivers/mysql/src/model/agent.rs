@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use tenure_agent::driver::InstanceAt;
-use tenure_core::store::{Aspect, Goal, Observation, Observed, RequestError};
+use tenure_agent::driver::former_primary::Deposal;
+use tenure_core::store::{Aspect, Goal, Observation, Observed, RequestError, StoreRequest};
 use tenure_core::{Endpoint, Health, Moment, Position};
 use tenure_world::store::Process;
 use tenure_world::world::World;
@@ -43,6 +44,19 @@ pub(super) struct Tasks {
     pub(super) listing: Option<(Endpoint, Moment)>,
     /// The primary whose GTID sets are read.
     pub(super) asked_for_gtids: Option<Endpoint>,
+}
+
+impl Tasks {
+    /// Ends a deposal as the supervisor of the process does.
+    pub(super) fn hear(&mut self, request: impl FnOnce() -> StoreRequest) {
+        self.deposing
+            .take_if(|_| Deposal::is_ended_by_request(&request()));
+    }
+
+    fn saw(&mut self, seen: &Observation) {
+        self.deposing
+            .take_if(|deposing| deposing.deposal.is_ended_by_observation(seen));
+    }
 }
 
 impl Driver {
@@ -83,7 +97,6 @@ impl Driver {
                 Effect::ListTables { primary, pause } => {
                     tasks.listing = Some((primary, now.after(pause.into())));
                 }
-                Effect::Forget(Task::Deposing) => tasks.deposing = None,
                 Effect::Forget(Task::Saving) => tasks.tail = None,
                 Effect::Forget(Task::Copying) => tasks.copy = None,
                 Effect::Forget(Task::Listing) => tasks.listing = None,
@@ -134,6 +147,10 @@ impl Sql {
         let now = world.now;
         let driver = self.driver(node);
         driver.reading = None;
+        driver.tasks.hear(|| StoreRequest::Reach {
+            goal: goal.clone(),
+            aspect,
+        });
         driver.remember(now, |memory| memory.accept(goal, aspect, now));
         let answers = self.query_for_goal(world, node, goal, aspect)?;
         let mut reading = self.inquire(world, node, answers)?;
@@ -207,6 +224,7 @@ impl Sql {
         store.hides_position = seen.position == Position::Unknown;
         // The world drops the requests of a dead agent for a run that was not reported.
         store.run = seen.run;
+        self.driver(node).tasks.saw(&seen);
         self.driver(node).shown = Some((seen.role, seen.position.clone()));
         seen
     }
@@ -221,6 +239,7 @@ impl Sql {
         } else {
             seen.position = position;
         }
+        driver.tasks.saw(&seen);
         let server = ServerAnswers::Unanswered(Box::new(seen));
         driver.remember(now, |memory| {
             let inquiry = memory.interpret(Answers { copier, server }, now);

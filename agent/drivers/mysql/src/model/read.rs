@@ -113,8 +113,9 @@ impl Sql {
             Question::Listing => Answer::Listing(self.listing(world, node)),
             Question::ConnectionUse => Answer::ConnectionUse(None),
             Question::Unfenced => {
-                let deposing = tasks.deposing.as_ref();
-                Answer::Unfenced(deposing.and_then(|deposing| deposing.retry(world.now)))
+                let deposal = tasks.deposing.as_ref().map(|deposing| &deposing.deposal);
+                let due = deposal.filter(|deposal| deposal.is_retry_due(world.now));
+                Answer::Unfenced(due.map(|deposal| deposal.former().clone()))
             }
             Question::BlockedCopy => Answer::BlockedCopy(false),
             Question::Members(_) => Answer::Members(Vec::new()),

@@ -1,7 +1,8 @@
 //! What each step does to a server.
 
-use tenure_core::store::{FenceKind, RequestError};
-use tenure_core::{Endpoint, Millis, Moment, NodeId, Position};
+use tenure_agent::driver::former_primary::{Deposal, DeposalAction, DeposalLook, FormerState};
+use tenure_core::store::{FenceKind, RequestError, StoreRequest};
+use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position};
 use tenure_world::store::Process;
 use tenure_world::world::model::refused;
 use tenure_world::world::{World, node_of};
@@ -11,28 +12,15 @@ use super::server::{Channel, Receiver};
 use crate::facts::accounts::READER;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
-use crate::facts::{Facts, Predecessor, PrimaryRole};
+use crate::facts::{Facts, PrimaryRole};
 use crate::memory::Memory;
 use crate::plan::Step;
-
-/// How long the agent of a former primary gets for its own fence.
-const OWN_AGENT_WITHIN: Millis = Millis(2_000);
-const DEPOSE_AGAIN_AFTER: Millis = Millis(1_000);
 
 /// A new primary's fence of its predecessor.
 #[derive(Debug, Clone)]
 pub(super) struct Deposing {
-    former: Predecessor,
-    /// When the attempt ends, or when the next one may begin.
-    due: Moment,
-    has_failed: bool,
-}
-
-impl Deposing {
-    /// The predecessor, if another attempt is due.
-    pub(super) fn retry(&self, now: Moment) -> Option<Predecessor> {
-        (self.has_failed && now >= self.due).then(|| self.former.clone())
-    }
+    pub(super) deposal: Deposal,
+    replaced_in: Epoch,
 }
 
 impl Sql {
@@ -67,7 +55,11 @@ impl Sql {
                     store.cut_off();
                 }
             }
-            Step::Depose(former) => self.begin_deposing(world, node, former.clone()),
+            Step::Depose(_) => {
+                if let Some(deposing) = &mut self.driver(node).tasks.deposing {
+                    deposing.deposal.retry(world.now);
+                }
+            }
             Step::Open(role) | Step::WriteEpoch(role) => self.promote(world, node, *role, facts),
             Step::WaitForReplicas(acks) => {
                 server.variables.acknowledges = false;
@@ -152,6 +144,7 @@ impl Sql {
         let now = world.now;
         let driver = self.driver(node);
         driver.reading = None;
+        driver.tasks.hear(|| StoreRequest::Fence(kind));
         driver.remember(now, Memory::begin_fence);
         world.fence_store(self.at(node), kind);
         world.store_at(self.at(node)).pause(now, None);
@@ -169,8 +162,11 @@ impl Sql {
     fn promote(&mut self, world: &mut World, node: u64, role: PrimaryRole, facts: &Facts) {
         let at = self.at(node);
         let dialect = self.dialect();
-        if let Some(former) = facts.predecessor(role.epoch) {
-            self.begin_deposing(world, node, former);
+        if let Some(former) = facts.predecessor() {
+            self.driver(node).tasks.deposing = Some(Deposing {
+                deposal: Deposal::new(former, facts.notes.run),
+                replaced_in: role.epoch,
+            });
         }
         if facts.own.read_only {
             self.stop_replication(world, node);
@@ -197,43 +193,38 @@ impl Sql {
         self.admit_replicas(world, node);
     }
 
-    fn begin_deposing(&mut self, world: &World, node: u64, former: Predecessor) {
-        let has_agent = world.node(node_of(&former.endpoint).0).agent.is_some();
-        let wait = if has_agent {
-            OWN_AGENT_WITHIN
-        } else {
-            Millis(0)
-        };
-        self.driver(node).tasks.deposing = Some(Deposing {
-            former,
-            due: world.now.after(wait),
-            has_failed: false,
-        });
-    }
-
+    /// Does what the real [`Deposal`] asks for, until it has to wait.
     pub(super) fn go_on_deposing(&mut self, world: &mut World, node: u64) {
-        let deposing = &mut self.driver(node).tasks.deposing;
-        let Some(mut attempt) =
-            deposing.take_if(|attempt| !attempt.has_failed && world.now >= attempt.due)
-        else {
+        let Some(mut deposing) = self.driver(node).tasks.deposing.take() else {
             return;
         };
-        let former = node_of(&attempt.former.endpoint).0;
-        let store = self.store(world, former);
-        if store.process == Process::Gone {
-            return;
+        let deposal = &mut deposing.deposal;
+        let (former, now) = (node_of(deposal.former()).0, world.now);
+        loop {
+            match deposal.next(now) {
+                DeposalAction::Done => return,
+                DeposalAction::Wait(_) | DeposalAction::Retry(_) => break,
+                DeposalAction::Look(_) if self.store(world, former).process == Process::Gone => {
+                    deposal.saw(FormerState::Gone, now);
+                }
+                DeposalAction::Look(_) if !self.can_log_in(world, node, former) => {
+                    deposal.failed(now)
+                }
+                DeposalAction::Look(DeposalLook::First) if world.node(former).agent.is_some() => {
+                    deposal.saw(FormerState::Attended, now);
+                }
+                DeposalAction::Look(_) => {
+                    let status = self.status(world, former);
+                    deposal.saw(status.as_former_primary(deposing.replaced_in), now);
+                }
+                DeposalAction::Fence => {
+                    world.count("fenced by its successor");
+                    world.fence_store(self.at(former), FenceKind::Full);
+                    deposal.fenced();
+                }
+            }
         }
-        if !self.can_log_in(world, node, former) {
-            attempt.has_failed = true;
-            attempt.due = world.now.after(DEPOSE_AGAIN_AFTER);
-            self.driver(node).tasks.deposing = Some(attempt);
-            return;
-        }
-        let epoch = self.server(former).tables.lineage.epoch();
-        if store.is_open() && epoch < Some(attempt.former.replaced_in.0) {
-            world.count("fenced by its successor");
-            world.fence_store(self.at(former), FenceKind::Full);
-        }
+        self.driver(node).tasks.deposing = Some(deposing);
     }
 
     fn stop_receiver(&mut self, world: &mut World, node: u64) {

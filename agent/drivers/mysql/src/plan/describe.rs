@@ -15,7 +15,7 @@ impl Display for Step {
             Self::ConfirmReset => f.write_str("recording that the GTID set was reset"),
             Self::AcceptRestore => f.write_str("accepting the GTID set of a restored backup"),
             Self::EndOldClients => f.write_str("disconnecting the former primary's clients"),
-            Self::Depose(former) => write!(f, "fencing the former primary {}", former.endpoint),
+            Self::Depose(former) => write!(f, "fencing the former primary {former}"),
             Self::SetUp(changes) => match changes.first() {
                 Some(first) => first.fmt(f),
                 None => f.write_str("running statements"),

@@ -25,7 +25,7 @@ use tenure_core::{CopyNeed, Endpoint, Epoch, Position};
 use crate::facts::comparison::Comparison;
 use crate::facts::events::{Event, EventName};
 use crate::facts::gtid::Gtids;
-use crate::facts::{Facts, LimitRaise, Predecessor, PrimaryRole, Reading, Setup};
+use crate::facts::{Facts, LimitRaise, PrimaryRole, Reading, Setup};
 pub(crate) use repairs::repairs;
 pub(crate) use replica::filtered;
 
@@ -67,7 +67,7 @@ pub(crate) enum Step {
     /// Disconnects the applications from a former primary.
     EndOldClients,
     /// Tries again to fence the primary before this one.
-    Depose(Predecessor),
+    Depose(Endpoint),
     /// The whole fence.
     Fence,
     /// Makes the instance read-only. Without `gently`, this ends commits that wait for replicas at

@@ -889,7 +889,7 @@ fn each_repair_says_whether_it_belongs_to_the_fence() {
         ("none is left for the fence", |facts| { raise(facts, 101); facts.settings.is_fence_due = true; }, "raising max_connections: Fence; fencing the instance: Fence"),
         ("it was the primary", |facts| facts.upkeep.has_old_clients = true, "disconnecting the former primary's clients: Fence"),
         ("its predecessor was out of reach", |facts| {
-            facts.upkeep.unfenced = Some(Predecessor { endpoint: endpoint("old"), replaced_in: Epoch(2) });
+            facts.upkeep.unfenced = Some(endpoint("old"));
         }, "fencing the former primary old:1: Fence"),
         ("its applier is stuck", |facts| facts.upkeep.retry = Some(crate::facts::Retry { account: None }), "starting the replication SQL thread: Routine"),
         ("its GTIDs have shrunk", |facts| facts.upkeep.may_be_restored = true,

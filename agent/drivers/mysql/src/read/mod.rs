@@ -203,14 +203,7 @@ impl Mysql {
                 let answers = self.watch(&sql::connection_use()).await;
                 Answer::ConnectionUse(answers.as_ref().and_then(ConnectionUse::read))
             }
-            Question::Unfenced => Answer::Unfenced(match self.deposing.state() {
-                LongStepState::Failed {
-                    key, is_retry_due, ..
-                } => is_retry_due.then_some(key),
-                LongStepState::Idle
-                | LongStepState::Running { .. }
-                | LongStepState::Done { .. } => None,
-            }),
+            Question::Unfenced => Answer::Unfenced(self.supervisor.deposer.due()),
             Question::BlockedCopy => Answer::BlockedCopy(checks::blocks_a_copy(connections).await),
             Question::Members(members) => {
                 let mut answered = Vec::new();

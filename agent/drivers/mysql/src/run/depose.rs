@@ -1,86 +1,66 @@
-//! Fences a former primary whose own agent has not done so, and ends the connections of its
-//! clients.
+//! Reads and fences the primary before this instance. The agent's
+//! [`Deposal`](tenure_agent::driver::former_primary::Deposal) decides when.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_agent::driver::former_primary::{DeposalLook, FormerPrimary, FormerState};
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::{StoreError, WriteAccess};
-use tokio::time::sleep;
+use tenure_core::Epoch;
 
 use crate::connection::{Connections, On};
-use crate::facts::Predecessor;
 use crate::facts::dialect::Dialect;
-use crate::settings::Settings;
 use crate::sql;
 
-/// How long a connected agent gets for its own fence. Two agents that fence would end each other's
-/// statements.
-const OWN_AGENT_WITHIN: Duration = Duration::from_secs(2);
-
-/// One attempt. The leader does not count on this fence, because the instance may be out of reach.
-/// But without it, a client that is connected there would stay for ever. Where writes need no
-/// replica, it would go on writing.
-pub(super) async fn depose(
-    settings: Arc<Settings>,
-    former: Predecessor,
-    dialect: Dialect,
-    access: WriteAccess,
-) -> Result<(), StoreError> {
-    let mut connections = Connections::new(&settings, None);
-    connections.connector = connections.connector.to(&former.endpoint);
-    let fenced = fence(
-        &mut connections,
-        &former,
-        dialect,
-        settings.fence_within,
-        &access,
-    )
-    .await;
-    let why = match fenced {
-        // A port that refuses connections shows that the instance is gone.
-        Ok(()) | Err(Unfenced::Connection(ConnectionError::Refused)) => return Ok(()),
-        Err(Unfenced::Connection(error)) => connections.about("the fence", error),
-        Err(Unfenced::Store(error)) => error,
-    };
-    tracing::warn!(former = %former.endpoint, %why, "cannot check that the former primary is fenced; the agent keeps \
-        trying. If this lasts, check that the database there is down or takes no writes");
-    Err(why)
+/// The connections of one attempt.
+pub(super) struct FormerMysql {
+    pub(super) connections: Connections,
+    /// The epoch of the successor.
+    pub(super) replaced_in: Epoch,
+    pub(super) dialect: Dialect,
+    pub(super) fence_within: Duration,
 }
 
-/// Why an attempt has failed.
-#[derive(Debug, thiserror::Error)]
-enum Unfenced {
-    #[error(transparent)]
-    Connection(#[from] ConnectionError),
-    #[error(transparent)]
-    Store(#[from] StoreError),
-}
-
-async fn fence(
-    connections: &mut Connections,
-    former: &Predecessor,
-    dialect: Dialect,
-    time_limit: Duration,
-    access: &WriteAccess,
-) -> Result<(), Unfenced> {
-    let answers = connections.query(On::Watching, &sql::is_marked()).await?;
-    if answers.iter().flatten().any(|row| row.is_on("taken")) {
-        sleep(OWN_AGENT_WITHIN).await;
+impl FormerMysql {
+    /// The inner error is that of an answer which cannot be read.
+    async fn read(
+        &mut self,
+        look: DeposalLook,
+    ) -> Result<Result<FormerState, StoreError>, ConnectionError> {
+        let connections = &mut self.connections;
+        if look == DeposalLook::First {
+            let answers = connections.query(On::Watching, &sql::is_marked()).await?;
+            if answers.iter().flatten().any(|row| row.is_on("taken")) {
+                return Ok(Ok(FormerState::Attended));
+            }
+        }
+        let on = match look {
+            DeposalLook::First | DeposalLook::AfterWait => On::Watching,
+            DeposalLook::Claimed => On::Acting,
+        };
+        let status = connections.status(on, self.dialect).await?;
+        Ok(status.map(|status| status.as_former_primary(self.replaced_in)))
     }
-    // The second reading takes the lock for steps, which would disturb an agent that is at work
-    // there.
-    for on in [On::Watching, On::Acting] {
-        let own = connections.status(on, dialect).await??;
-        if own.read_only || own.lineage.epoch() >= Some(former.replaced_in.0) {
-            return Ok(());
+}
+
+impl FormerPrimary for FormerMysql {
+    async fn look(&mut self, look: DeposalLook) -> Result<FormerState, StoreError> {
+        match self.read(look).await {
+            Ok(state) => state,
+            Err(ConnectionError::Refused) => Ok(FormerState::Gone),
+            Err(error) => Err(self.connections.about("the fence", error)),
         }
     }
-    connections
-        .close(dialect, false, time_limit, access)
-        .await?;
-    connections.prove_fence(dialect, false, access).await?;
-    connections.end_applications(access).await?;
-    tracing::warn!(former = %former.endpoint, "fenced the former primary, because its own agent had not done so");
-    Ok(())
+
+    async fn fence(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
+        let (connections, dialect) = (&mut self.connections, self.dialect);
+        connections.never_claim_again();
+        let closed = connections
+            .close(dialect, false, self.fence_within, access)
+            .await;
+        closed.map_err(|error| connections.about("the fence", error))?;
+        connections.prove_fence(dialect, false, access).await?;
+        let ended = connections.end_applications(access).await;
+        ended.map_err(|error| connections.about("the fence", error))
+    }
 }

@@ -134,8 +134,8 @@ impl Mysql {
                 return Ok(());
             }
             Step::EndOldClients => return self.end_old_clients(access).await,
-            Step::Depose(former) => {
-                self.begin_deposing(former, dialect, access);
+            Step::Depose(_) => {
+                self.supervisor.deposer.retry(access);
                 return Ok(());
             }
             Step::SetUp(changes) => return self.set_up(own, changes, access).await,

@@ -3,34 +3,45 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_agent::driver::former_primary::Deposal;
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::{StoreError, WriteAccess};
-use tenure_core::Epoch;
+use tenure_core::{Endpoint, Epoch};
 use tokio::time::Instant;
 
+use super::depose::FormerMysql;
 use super::fence::{BACKUP_LOCK, HELD_UP_AFTER};
 use super::pause::Pause;
 use crate::Mysql;
-use crate::connection::NO_TABLE;
+use crate::connection::{Connections, NO_TABLE};
 use crate::facts::dialect::Dialect;
 use crate::facts::events::Event;
 use crate::facts::status::Status;
-use crate::facts::{Facts, Predecessor, PrimaryRole};
+use crate::facts::{Facts, PrimaryRole};
 use crate::sql::{self, Change};
 
-use super::depose;
-
 impl Mysql {
-    /// Begins to fence the former primary in the background.
-    pub(super) fn begin_deposing(
+    /// Begins to fence the former primary. The promotion does not wait for that.
+    fn depose(
         &mut self,
-        former: &Predecessor,
+        former: Endpoint,
+        replaced_in: Epoch,
         dialect: Dialect,
         access: &WriteAccess,
     ) {
         let settings = Arc::clone(&self.settings);
-        let work = |_, access| depose::depose(settings, former.clone(), dialect, access);
-        self.deposing.begin(former.clone(), access, work);
+        let deposal = Deposal::new(former.clone(), self.memory.notes().run);
+        let connect = move || {
+            let mut connections = Connections::new(&settings, None);
+            connections.connector = connections.connector.to(&former);
+            FormerMysql {
+                connections,
+                replaced_in,
+                dialect,
+                fence_within: settings.fence_within,
+            }
+        };
+        self.supervisor.deposer.begin(deposal, connect, access);
     }
 
     /// Writes the epoch into the data, and opens a read-only instance.
@@ -41,8 +52,8 @@ impl Mysql {
         access: &WriteAccess,
     ) -> Result<(), ConnectionError> {
         let own = &facts.own;
-        if let Some(former) = facts.predecessor(primary_role.epoch) {
-            self.begin_deposing(&former, own.dialect, access);
+        if let Some(former) = facts.predecessor() {
+            self.depose(former, primary_role.epoch, own.dialect, access);
         }
         let change = sql::promote(own, primary_role);
         let done = if own.read_only || !primary_role.is_adopting {

@@ -132,19 +132,11 @@ pub(crate) struct Chores {
     /// The members, while the agent may begin to help those that are not attached.
     pub(crate) members_to_help: Members,
     /// The former primary, if the latest attempt to fence it has failed and the next one is due.
-    pub(crate) to_depose: Option<FormerPrimary>,
+    pub(crate) to_depose: Option<Endpoint>,
     /// How fast the replication stream has flowed lately.
     pub(crate) bytes_per_second: u64,
     /// Whether the link is up, but does not deliver what the primary has.
     pub(crate) is_link_dead: bool,
-}
-
-/// The primary before this one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct FormerPrimary {
-    pub(crate) endpoint: Endpoint,
-    /// The replication id of the epoch that has ended.
-    pub(crate) history: String,
 }
 
 /// What a primary says of itself.
@@ -303,12 +295,9 @@ impl Facts {
     }
 
     /// The primary that a promotion of this instance replaces, if the instance has followed one.
-    pub(crate) fn former_primary(&self) -> Option<FormerPrimary> {
+    pub(crate) fn former_primary(&self) -> Option<&Endpoint> {
         self.own.replication.upstream.as_ref()?;
-        Some(FormerPrimary {
-            endpoint: self.notes.followed.as_ref()?.primary.clone(),
-            history: self.own.replication.track.history.clone(),
-        })
+        Some(&self.notes.followed.as_ref()?.primary)
     }
 
     /// Notes that these facts have proven the instance to follow this primary.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tenure_agent::driver::former_primary::FormerState;
 use tenure_core::TestWrite;
 use tenure_core::store::Acks;
 
@@ -50,6 +51,19 @@ impl Status {
 
     pub(crate) fn is_fenced(&self) -> bool {
         self.get("min-replicas-to-write") == FENCED
+    }
+
+    /// What has become of the primary of the epoch with this replication id.
+    pub(crate) fn as_former_primary(&self, history: &str) -> FormerState {
+        if self.replication.upstream.is_some() || self.replication.track.history != history {
+            FormerState::MovedOn
+        } else if !self.is_fenced() {
+            FormerState::Writable
+        } else if self.get("min-replicas-max-lag") == "0" {
+            FormerState::Paused
+        } else {
+            FormerState::Fenced
+        }
     }
 
     /// How many replicas Redis demands for a write, by an operator's settings.

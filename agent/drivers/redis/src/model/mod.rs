@@ -32,7 +32,7 @@ use tenure_world::world::model::{At, Model};
 use crate::facts::members::Members;
 use crate::facts::notes::{Fork, Notes};
 use crate::facts::tail::{DataMatch, DataPair, Tail};
-use crate::facts::{Facts, FormerPrimary, Found, Pause};
+use crate::facts::{Facts, Found, Pause};
 use crate::plan::{self, Step};
 use server::{Following, Server};
 
@@ -70,8 +70,8 @@ struct AgentMemory {
     fenced_at: Moment,
     saving: Option<Save>,
     compared: Option<(DataPair, DataMatch)>,
-    /// The former primary, while it could not be reached.
-    to_depose: Option<FormerPrimary>,
+    /// The former primary and its replication id, while it could not be reached.
+    to_depose: Option<(tenure_core::Endpoint, String)>,
     /// The replicas that have a login from this agent, and since when.
     loans: Vec<(At, Moment)>,
     /// The latest observation for which the facts were built. None after a step.

@@ -240,7 +240,7 @@ impl Instance {
         if facts.own.replication.upstream.is_none() {
             facts.attachments = self.attachments(world, at);
         }
-        facts.chores.to_depose = self.agent.to_depose.clone();
+        facts.chores.to_depose = self.agent.to_depose.clone().map(|(former, _)| former);
         if self.agent.loans.is_empty() {
             facts.chores.members_to_help = self.agent.members.clone().unwrap_or_default();
         }

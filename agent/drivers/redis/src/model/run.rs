@@ -18,7 +18,7 @@ use crate::facts::account::{account_of, replica_of};
 use crate::facts::members::{Admission, Members};
 use crate::facts::notes::Fork;
 use crate::facts::tail::{Counted, DataMatch, Tail};
-use crate::facts::{Facts, FormerPrimary, Pause, acks};
+use crate::facts::{Facts, Pause, acks};
 use crate::plan::Step;
 use crate::run::relink::may_reconnect;
 
@@ -40,7 +40,8 @@ impl RedisModel {
             Step::Promote { epoch, acks } => {
                 let promoted = instance.promote(world, at, *epoch, *acks, facts);
                 if let Some(former) = facts.former_primary() {
-                    self.depose(world, at, former);
+                    let history = facts.own.replication.track.history.clone();
+                    self.depose(world, at, former.clone(), history);
                 }
                 promoted?;
             }
@@ -79,7 +80,11 @@ impl RedisModel {
             Step::CloseLogin => instance.server.close_login(world, at),
             Step::Set(name, value) => instance.set(world, at, name, value),
             Step::Relink(away) => self.lend_logins(world, at, away, facts),
-            Step::Depose(former) => self.depose(world, at, former.clone()),
+            Step::Depose(_) => {
+                if let Some((former, history)) = instance.agent.to_depose.take() {
+                    self.depose(world, at, former, history);
+                }
+            }
             Step::CreateBacklog => instance.server.create_backlog(store_of(world, at)),
             Step::AbortFailover
             | Step::DropLink
@@ -135,18 +140,18 @@ impl RedisModel {
 
     /// Fences the primary before this one, if it still takes writes under the history that has
     /// ended.
-    fn depose(&mut self, world: &mut World, at: At, former: FormerPrimary) {
-        let node = node_of(&former.endpoint).0;
+    fn depose(&mut self, world: &mut World, at: At, former: Endpoint, history: String) {
+        let node = node_of(&former).0;
         let there = At { node, ..at };
         self.instance(at).agent.to_depose = None;
-        if !world.sees(at, &former.endpoint) {
+        if !world.sees(at, &former) {
             let is_refused = store_of(world, there).process == Process::Gone;
-            self.instance(at).agent.to_depose = (!is_refused).then_some(former);
+            self.instance(at).agent.to_depose = (!is_refused).then_some((former, history));
             return;
         }
         let other = self.current(world, there);
         let found = other.server.replication(world, there);
-        if store_of(world, there).is_open() && found.track.history == former.history {
+        if store_of(world, there).is_open() && found.track.history == history {
             world.count("former primary deposed");
             other.server.fence(world, there, FenceKind::Full);
         }

@@ -18,7 +18,7 @@ impl Display for Step {
             Self::CompareData { primary, .. } => {
                 write!(f, "comparing the data with those of {primary}")
             }
-            Self::Depose(former) => write!(f, "fencing the former primary {}", former.endpoint),
+            Self::Depose(former) => write!(f, "fencing the former primary {former}"),
             Self::Start => f.write_str("starting Redis"),
             Self::SaveTail(_) => f.write_str("saving the writes that the primary lacks"),
             Self::Attach { primary, .. } => write!(f, "setting up replication from {primary}"),

@@ -15,7 +15,7 @@ use tenure_core::{Endpoint, Epoch, Millis};
 use crate::facts::members::{Admission, Members};
 use crate::facts::notes::Fork;
 use crate::facts::tail::DataPair;
-use crate::facts::{Facts, FormerPrimary, Found, MoreClients, acks};
+use crate::facts::{Facts, Found, MoreClients, acks};
 use rejoin::as_replica;
 pub(crate) use repairs::repairs;
 
@@ -68,7 +68,7 @@ pub(crate) enum Step {
     /// Lends a login to each of these members, if its own agent is gone.
     Relink(Members),
     /// Tries again to fence the primary before this one.
-    Depose(FormerPrimary),
+    Depose(Endpoint),
     /// Runs the start program.
     Start,
 }

@@ -536,7 +536,7 @@ fn each_chore_is_a_step_of_its_kind() {
         ("", |facts| paused(facts, Pause::Adoption, 2_999)),
         ("Fence Unpause", |facts| paused(facts, Pause::Adoption, 3_000)),
     ]);
-    let deposing = changed(|facts| facts.chores.to_depose = Some(FormerPrimary { endpoint: endpoint("old"), history: "a".to_owned() }));
+    let deposing = changed(|facts| facts.chores.to_depose = Some(endpoint("old")));
     assert!(repairs_of(&deposing).starts_with("Fence Depose"));
     assert_eq!(repairs_of(&Found::Stopped(StartFacts { is_due: true })), "Routine Start");
     assert_eq!(repairs_of(&Found::Stopped(StartFacts { is_due: false })), "");

@@ -19,10 +19,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tenure_agent::driver::disk;
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::process::pid::{LocalProcess, is_local};
-use tenure_agent::driver::{LongStepState, disk};
+use tenure_client::clock;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal};
 use tenure_core::{Endpoint, Epoch};
@@ -42,7 +43,6 @@ use crate::facts::{
 };
 use crate::settings::OnRestart;
 use checks::Checks;
-use old_clients::OldClients;
 
 /// How often the agent checks the account of each connection while all members are attached. Redis
 /// walks through all its clients for each check.
@@ -191,7 +191,7 @@ impl Redis {
         }
         if !facts.is_attached_to(primary) {
             if facts.was_primary() {
-                OldClients::note_successor(&mut self.old_clients, epoch);
+                self.old_clients.replaced_in(epoch, clock::now());
             }
             return self.read_primary(primary).await.map(Some);
         }
@@ -316,7 +316,6 @@ impl Redis {
             // agent makes no accounts there yet.
             self.members = None;
             self.paused = None;
-            self.deposing.forget();
             self.received.forget();
             self.forget_tail();
             self.received.have_served = false;
@@ -436,18 +435,12 @@ impl Redis {
     }
 
     async fn read_chores(&mut self, facts: &Facts) -> Chores {
-        let mut chores = Chores::default();
-        if let Some(old) = &mut self.old_clients {
-            chores.has_old_clients = old.are_connected(&mut self.connections).await;
-        }
-        if let LongStepState::Failed {
-            key,
-            is_retry_due: true,
-            ..
-        } = self.deposing.state()
-        {
-            chores.to_depose = Some(key);
-        }
+        let mut chores = Chores {
+            has_old_clients: old_clients::must_leave(&mut self.old_clients, &mut self.connections)
+                .await,
+            to_depose: self.supervisor.deposer.due(),
+            ..Chores::default()
+        };
         if self.relinking.is_due(&()) {
             chores.members_to_help = self.members.clone().unwrap_or_default();
         }

@@ -37,8 +37,6 @@ impl Redis {
         if error == ConnectionError::Refused
             && let Some(start) = self.supervisor.note_refusal().await
         {
-            // The former primary may get its role back now.
-            self.deposing.forget();
             return Found::Stopped(start);
         }
         if matches!(error, ConnectionError::Denied(_)) {

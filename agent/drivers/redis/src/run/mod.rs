@@ -16,11 +16,13 @@ pub(crate) mod tail;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tenure_agent::driver::former_primary::Deposal;
 use tenure_agent::driver::history::RejoinResult;
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::process::KillOrder;
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_agent::driver::{LongStepState, disk};
+use tenure_client::clock;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::store::FenceKind;
 use tenure_core::{Endpoint, Epoch, Position};
@@ -35,10 +37,12 @@ use crate::facts::info::Process;
 use crate::facts::members::Admission;
 use crate::facts::notes::{Fork, Rebuild};
 use crate::facts::tail::{DataPair, SaveOutcome, Tail};
-use crate::facts::{CLOSED, Facts, FormerPrimary, Found, MoreClients, Pause};
+use crate::facts::{CLOSED, Facts, Found, MoreClients, Pause};
 use crate::plan::Step;
+use crate::read::old_clients::refused_writes;
 use crate::read::report::COMPARING;
 use config_file::IncludeLine;
+use depose::FormerRedis;
 use tail::TailSpec;
 
 /// How long one step waits for a comparison, or until the tail is saved.
@@ -85,7 +89,6 @@ impl Redis {
             Step::Detach => self.apply(&commands::detach(), facts, access).await?,
             Step::Fence => {
                 self.paused = None;
-                self.deposing.forget();
                 fence::proven(
                     &self
                         .connections
@@ -164,7 +167,7 @@ impl Redis {
                     )
                 });
             }
-            Step::Depose(former) => self.depose(former.clone(), access),
+            Step::Depose(_) => self.supervisor.deposer.retry(access),
         }
         Ok(())
     }
@@ -211,11 +214,11 @@ impl Redis {
     ) -> Result<(), StoreError> {
         // After each promotion, the agent gets a new list of members.
         self.members = None;
-        self.old_clients = None;
+        self.old_clients.promoted();
         self.supervisor.quiesced_until = None;
         let is_replica = facts.own.replication.upstream.is_some();
         if let Some(former) = facts.former_primary() {
-            self.depose(former, access);
+            self.depose(former, facts, access);
         }
         self.forget_tail();
         self.received.forget();
@@ -293,15 +296,19 @@ impl Redis {
         commands::pause(lasting)
     }
 
-    /// Begins an attempt to fence the former primary. The promotion does not wait for it.
-    fn depose(&mut self, former: FormerPrimary, access: &WriteAccess) {
-        let connector = self.connections.connector.to(&former.endpoint);
-        let connections = Connections::new(connector, self.connections.within);
-        let history = former.history.clone();
-        let max_lag = self.settings.min_replicas_max_lag;
-        self.deposing.begin(former, access, |_, access| {
-            depose::attempt(connections, history, max_lag, access)
-        });
+    /// Begins to fence the former primary. The promotion does not wait for that.
+    fn depose(&mut self, former: &Endpoint, facts: &Facts, access: &WriteAccess) {
+        let connector = self.connections.connector.to(former);
+        let history = facts.own.replication.track.history.clone();
+        let (within, max_lag_s) = (self.connections.within, self.settings.min_replicas_max_lag);
+        let connect = move || FormerRedis {
+            connections: Connections::new(connector.clone(), within),
+            history: history.clone(),
+            max_lag_s,
+            open: None,
+        };
+        let deposal = Deposal::new(former.clone(), self.latest_run());
+        self.supervisor.deposer.begin(deposal, connect, access);
     }
 
     /// Attaches the instance to a primary. An account gets a new password each time.
@@ -356,7 +363,6 @@ impl Redis {
         change.push(commands::unpause());
         self.resync.begin();
         self.save_avoided_since = None;
-        self.deposing.forget();
         self.supervisor.quiesced_until = None;
         self.journal.note(|notes| {
             notes.followed = Some(theirs.followed(epoch, primary));
@@ -484,9 +490,8 @@ impl Redis {
             .and(commands::info("errorstats"));
         let answers = self.connections.execute(&change, access).await?;
         answers.all_done()?;
-        if let Some(old) = &mut self.old_clients {
-            old.note_ended(&answers.text(2)?);
-        }
+        let refusals = refused_writes(&answers.text(2)?);
+        self.old_clients.disconnected(Some(refusals), clock::now());
         tracing::info!(
             "disconnected the former primary's clients, so that they reconnect to the new primary"
         );
@@ -514,9 +519,7 @@ impl Redis {
         access: &WriteAccess,
     ) -> Result<Position, StoreError> {
         self.supervisor.probe().turn(None);
-        // After this, the former primary may get its role back.
         self.members = None;
-        self.deposing.forget();
         self.paused = None;
         let fenced = match kind {
             FenceKind::Switchover => {
