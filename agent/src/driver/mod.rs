@@ -10,6 +10,7 @@
 //! | [`net`] | reaching an instance, also while the name server is down |
 //! | [`process`] | starting and stopping the store's process, and proving its exit |
 //! | [`health`] | test writes, and the checks that an instance could take over |
+//! | [`members`] | the members' accounts, and the connections of other replicas |
 //! | [`former_primary`] | fencing the primary before this one, and disconnecting its clients |
 //! | [`history`] | instances that have lost writes, or have too many |
 //! | [`datadir`], [`helper`] | replacing the data directory with a backup, also where that needs root |
@@ -28,6 +29,7 @@ pub mod history;
 mod journal;
 mod long_step;
 pub mod machine;
+pub mod members;
 pub mod net;
 mod peer;
 pub mod process;

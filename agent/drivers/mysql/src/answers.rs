@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::health::ProbeStatus;
+use tenure_agent::driver::members::ReplicaLinks;
 use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal, Observation, Precondition};
@@ -80,7 +81,7 @@ pub(crate) struct GoalAnswers<'a> {
     /// Read first, so that no replica whose account was locked can be missing from `attached`.
     pub(crate) accounts: Option<Accounts>,
     /// Read before `own`, so that its position covers all that a detached replica has acknowledged.
-    pub(crate) attached: Option<Attached>,
+    pub(crate) attached: Option<ReplicaLinks>,
     pub(crate) own: Status,
 }
 
@@ -108,22 +109,6 @@ pub(crate) struct Accounts {
     pub(crate) found: Vec<Account>,
     /// False unless the question was about the plug-in too.
     pub(crate) lacks_clone_plugin: bool,
-}
-
-/// The connections that read the binary log.
-#[derive(Debug)]
-pub(crate) struct Attached {
-    pub(crate) connections: Vec<LogReader>,
-    /// How many connections acknowledge. Read after the list, and only if that has a reader.
-    pub(crate) acknowledging: Option<u64>,
-}
-
-/// One connection that reads the binary log.
-#[derive(Debug)]
-pub(crate) struct LogReader {
-    pub(crate) id: u64,
-    pub(crate) user: String,
-    pub(crate) host: String,
 }
 
 /// The tables that a replica has lacked in one listing.
@@ -252,7 +237,7 @@ pub(crate) enum Answer {
     Members(Vec<Status>),
     /// The replicas that have registered at this server.
     Registered(Vec<Row>),
-    Attached(Option<Attached>),
+    Attached(Option<ReplicaLinks>),
     Glance(Glance, Option<Box<Status>>),
     /// Why a worker of MySQL's applier has stopped.
     WorkerError(Option<String>),

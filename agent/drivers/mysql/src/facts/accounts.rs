@@ -10,6 +10,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use tenure_agent::driver::members::{AccountOrder, AccountState, account_orders};
+
 use super::Setup;
 
 /// The name prefix of every replica's account.
@@ -43,9 +45,8 @@ pub(crate) struct Account {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct AccountSpec {
     user: String,
-
-    /// Whether the account may log in. None leaves the account locked or unlocked, as it is.
-    is_open: Option<bool>,
+    /// None leaves the account locked or unlocked, as it is.
+    order: Option<AccountOrder>,
 }
 
 /// One repair of an account.
@@ -123,7 +124,7 @@ fn changes(found: &[Account], spec: &AccountSpec, rules: AccountRules<'_>) -> Ve
         }
     }
     let Some(known) = known else {
-        let is_locked = spec.is_open == Some(false);
+        let is_locked = !matches!(spec.order, Some(AccountOrder::Create | AccountOrder::Open));
         changes.extend([AccountChange::Create { is_locked }, AccountChange::Grant]);
         return changes;
     };
@@ -140,9 +141,9 @@ fn changes(found: &[Account], spec: &AccountSpec, rules: AccountRules<'_>) -> Ve
     if !known.is_granted {
         changes.push(AccountChange::Grant);
     }
-    match spec.is_open {
-        Some(true) if known.is_locked => changes.push(AccountChange::Unlock),
-        Some(false) if !known.is_locked => changes.push(AccountChange::Lock),
+    match spec.order {
+        Some(AccountOrder::Open) if known.is_locked => changes.push(AccountChange::Unlock),
+        Some(AccountOrder::Close) => changes.push(AccountChange::Lock),
         Some(_) | None => {}
     }
     changes
@@ -157,24 +158,28 @@ pub(crate) fn replica_user(endpoint: &tenure_core::Endpoint) -> String {
 }
 
 fn wanted(found: &[Account], members: Option<&BTreeSet<String>>) -> Vec<AccountSpec> {
-    let replicas = found.iter().map(|account| account.user.clone());
-    let mut replicas: BTreeSet<String> = replicas
-        .filter(|user| user.starts_with(REPLICA_PREFIX))
-        .collect();
-    replicas.extend(members.into_iter().flatten().cloned());
-    let is_open = |user: &String| members.map(|members| members.contains(user) || user == READER);
-    let probe = AccountSpec {
-        user: PROBE.to_owned(),
-
-        is_open: Some(true),
+    let replicas = || {
+        let is_replicas = |account: &&Account| account.user.starts_with(REPLICA_PREFIX);
+        found.iter().filter(is_replicas)
     };
-    let replica = |user: String| AccountSpec {
-        is_open: is_open(&user),
-        user,
+    let state = |account: &Account| match account.is_locked {
+        true => (account.user.clone(), AccountState::Locked),
+        false => (account.user.clone(), AccountState::Open),
     };
-    std::iter::once(probe)
-        .chain(replicas.into_iter().map(replica))
-        .collect()
+    let of_members = replicas().filter(|account| account.host == "%" && account.user != READER);
+    let states = of_members.map(state).collect();
+    let orders = members.map(|members| account_orders(members, &states));
+    let mut users = BTreeSet::from_iter(replicas().map(|account| account.user.as_str()));
+    users.extend(members.into_iter().flatten().map(String::as_str));
+    let spec = |user: &str| AccountSpec {
+        user: user.to_owned(),
+        order: match (user, &orders) {
+            (PROBE, _) | (READER, Some(_)) => Some(AccountOrder::Open),
+            (_, Some(orders)) => orders.get(user).copied(),
+            (_, None) => None,
+        },
+    };
+    std::iter::once(PROBE).chain(users).map(spec).collect()
 }
 
 #[cfg(test)]

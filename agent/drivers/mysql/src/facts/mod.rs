@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use tenure_agent::driver::datadir::Aside;
 use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::history::{PendingRejoin, RejoinResult};
+pub(crate) use tenure_agent::driver::members::NonMember;
 use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Observation, Observed, Precondition};
@@ -346,13 +347,6 @@ pub(crate) struct Primary {
     pub(crate) purged: Option<Gtids>,
 }
 
-/// A connection that reads the binary log, and must not.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct NonMember {
-    pub(crate) id: u64,
-    pub(crate) name: String,
-}
-
 /// The operator's settings that steps depend on, and what the agent has found out about this server
 /// process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -388,6 +382,19 @@ pub(crate) enum Setup {
         user: String,
         change: AccountChange,
     },
+}
+
+impl Setup {
+    /// Whether this keeps a replica that is no member from logging in.
+    pub(crate) fn is_lockout(&self) -> bool {
+        matches!(
+            self,
+            Self::Account {
+                change: AccountChange::Lock,
+                ..
+            }
+        )
+    }
 }
 
 impl fmt::Display for Setup {

@@ -3,6 +3,7 @@
 //! This is where the data get a new run, and where their GTIDs come under suspicion.
 
 use tenure_agent::driver::LongStepState;
+use tenure_agent::driver::members::ReplicaLinks;
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_core::store::{Aspect, Goal};
 use tenure_core::{Endpoint, Millis, Moment, Position, ReplicaKind};
@@ -12,8 +13,7 @@ use super::inquiry::Inquiry;
 use super::stuck::Stuck;
 use super::{Checks, Effect, MaybeRestored, Memory, Task};
 use crate::answers::{
-    Accounts, Answers, Attached, CopyFiles, GoalAnswers, LogReader, ObservedAnswers, PrimaryGtids,
-    ServerAnswers,
+    Accounts, Answers, CopyFiles, GoalAnswers, ObservedAnswers, PrimaryGtids, ServerAnswers,
 };
 use crate::facts::accounts::{AccountRules, READER, repairs};
 use crate::facts::dialect::Dialect;
@@ -21,8 +21,8 @@ use crate::facts::events::Events;
 use crate::facts::gtid::Gtids;
 use crate::facts::status::{Replica, Status};
 use crate::facts::{
-    Baseline, CopyFacts, Facts, NonMember, PlanSettings, Reading, Role, Room, Setup, Stopped,
-    Suspicion, UpkeepFacts,
+    Baseline, CopyFacts, Facts, PlanSettings, Reading, Role, Room, Setup, Stopped, Suspicion,
+    UpkeepFacts,
 };
 
 /// How often the journal gets the instance's GTIDs.
@@ -446,26 +446,11 @@ impl Memory {
 
     /// Finds the non-members among the connections of replicas. It finds none while the members are
     /// unknown.
-    ///
-    /// A reader that acknowledges would let commits succeed that no member has. So if more
-    /// connections acknowledge than members are attached, readers count as non-members too.
-    pub(super) fn sort_attached(&self, attached: &Attached, facts: &mut Facts) {
+    pub(super) fn sort_attached(&self, attached: &ReplicaLinks, facts: &mut Facts) {
         let Some(members) = self.member_accounts() else {
             return;
         };
-        let connections = attached.connections.iter();
-        let (own, others): (Vec<&LogReader>, Vec<_>) =
-            connections.partition(|connection| members.contains(&connection.user));
-        let may_read = attached
-            .acknowledging
-            .is_some_and(|count| count <= own.len() as u64);
-        let non_members = others
-            .into_iter()
-            .filter(|connection| !(may_read && self.settings.is_reader(&connection.user)));
-        facts.upkeep.has_attached_member = !own.is_empty();
-        facts.non_members = Vec::from_iter(non_members.map(|connection| NonMember {
-            id: connection.id,
-            name: format!("{} at {}", connection.user, connection.host),
-        }));
+        facts.upkeep.has_attached_member = attached.attached_members(&members) > 0;
+        facts.non_members = attached.non_members(&members);
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::health::ProbeStatus;
+use tenure_agent::driver::members::{LinkClaim, ReplicaLink, ReplicaLinks};
 use tenure_client::store::StoreError;
 use tenure_core::Endpoint;
 use tenure_core::store::{Aspect, Goal, RequestError};
@@ -14,8 +15,8 @@ use tenure_world::world::{World, node_of};
 use super::Sql;
 use super::server::{Channel, Receiver};
 use crate::answers::{
-    Accounts, Answer, Answers, Attached, CopyFiles, GoalAnswers, Listing, LogReader, MissingTables,
-    ObservedAnswers, PrimaryGtids, Question, ServerAnswers,
+    Accounts, Answer, Answers, CopyFiles, GoalAnswers, Listing, MissingTables, ObservedAnswers,
+    PrimaryGtids, Question, ServerAnswers,
 };
 use crate::facts::dialect::Dialect;
 use crate::facts::events::Events;
@@ -305,15 +306,16 @@ impl Sql {
     }
 
     /// The id of a replica's connection is the number of its node.
-    fn log_readers(&self, world: &World, node: u64) -> Attached {
-        let reader = |id| LogReader {
+    fn log_readers(&self, world: &World, node: u64) -> ReplicaLinks {
+        let link = |id| ReplicaLink {
             id,
-            user: self.instances[&id].account.clone(),
-            host: String::new(),
+            account: self.instances[&id].account.clone(),
+            name: self.instances[&id].account.clone(),
+            claim: LinkClaim::None,
         };
-        Attached {
-            connections: self.attached(world, node).map(reader).collect(),
-            acknowledging: None,
+        ReplicaLinks {
+            links: self.attached(world, node).map(link).collect(),
+            ..ReplicaLinks::default()
         }
     }
 }

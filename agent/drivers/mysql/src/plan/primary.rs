@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use tenure_agent::driver::members::{MembersAction, MembersProgress};
 use tenure_core::store::{Attempt, Next, Proof};
 use tenure_core::{Epoch, Position};
 
@@ -22,8 +23,6 @@ use crate::facts::{Facts, PrimaryRole, Suspicion};
 /// How long the agent holds writes back until a replica acknowledges. Commits would wait for that
 /// replica anyway.
 const ADOPTION_PAUSE: Duration = Duration::from_secs(5);
-/// How often one request ends the connections of replicas that keep reconnecting.
-const DETACHES_MAX: usize = 8;
 
 pub(super) fn as_primary(
     facts: &Facts,
@@ -161,29 +160,20 @@ fn applying_all(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
 /// To stop a replica from acknowledging, the agent locks its account and ends its connection. The
 /// goal is reached only after the connection is gone, so no acknowledgement can follow.
 pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
-    let own = &facts.own;
-    if !facts.setup.is_empty() {
-        return take(Step::SetUp(facts.setup.clone()));
-    }
-    if facts.non_members.is_empty() {
-        return Next::Reached(Proof::at(facts.position()));
-    }
+    let names = facts.non_members.iter().map(|link| link.name.as_str());
+    let progress = MembersProgress {
+        are_accounts_right: facts.setup.is_empty(),
+        non_members: names.collect(),
+        rounds: attempt.count(|step| matches!(step, Step::EndConnections(_))),
+    };
     let role = facts.notes.primary_role();
-    if role.is_some_and(|role| role.is_adopting && role.acks > 0) && own.pause().is_none() {
-        return take(Step::Pause(ADOPTION_PAUSE));
+    let needs_pause =
+        role.is_some_and(|role| role.is_adopting && role.acks > 0) && facts.own.pause().is_none();
+    match progress.next() {
+        MembersAction::Proven => Next::Reached(Proof::at(facts.position())),
+        MembersAction::RepairAccounts => take(Step::SetUp(facts.setup.clone())),
+        MembersAction::EndLinks if needs_pause => take(Step::Pause(ADOPTION_PAUSE)),
+        MembersAction::EndLinks => Next::Take(ending_non_members(facts)),
+        MembersAction::NotYet(why) => Next::NotYet(why),
     }
-    if attempt.count(|step| matches!(step, Step::EndConnections(_))) < DETACHES_MAX {
-        return Next::Take(ending_non_members(facts));
-    }
-    let names = Vec::from_iter(
-        facts
-            .non_members
-            .iter()
-            .map(|non_member| non_member.name.as_str()),
-    )
-    .join(", ");
-    Next::NotYet(format!(
-        "the agent is detaching {names}, which is still attached or keeps reconnecting with another account. If this \
-         lasts, stop replication there"
-    ))
 }

@@ -149,12 +149,7 @@ fn of_running(facts: &Facts, maintenance: Maintenance) -> Vec<Repair<Step>> {
     if let Some(primary_role) = primary_role {
         repairs.extend(of_the_wait(facts, primary_role));
     }
-    if !facts.non_members.is_empty() {
-        repairs.push(Repair::new(
-            "replicas that are not members of the service could acknowledge writes",
-            ending_non_members(facts),
-        ));
-    }
+    repairs.extend(of_members(facts));
     // Let clients in only if the instance is read-only or commits wait. Otherwise a commit would
     // succeed without a replica.
     let is_safe =
@@ -174,6 +169,27 @@ fn of_running(facts: &Facts, maintenance: Maintenance) -> Vec<Repair<Step>> {
     }
     if !facts.is_busy() {
         repairs.extend(of_upkeep(facts, primary_role));
+    }
+    repairs
+}
+
+/// A non-member with an open account would be back at once. So its lock comes first, and does not
+/// wait for the end of maintenance as the other repairs of accounts do.
+fn of_members(facts: &Facts) -> Vec<Repair<Step>> {
+    const ERROR: &str = "replicas that are not members of the service could acknowledge writes";
+    let mut repairs = Vec::new();
+    let locks = Vec::from_iter(
+        facts
+            .setup
+            .iter()
+            .filter(|setup| setup.is_lockout())
+            .cloned(),
+    );
+    if !locks.is_empty() {
+        repairs.push(of_fence(ERROR, Step::SetUp(locks)));
+    }
+    if !facts.non_members.is_empty() {
+        repairs.push(Repair::new(ERROR, ending_non_members(facts)));
     }
     repairs
 }
@@ -246,10 +262,17 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
     for (name, value) in variables::to_repair(own) {
         repairs.push(routine(REPAIR_FAILED, Step::SetVariable { name, value }));
     }
-    if !facts.setup.is_empty() {
+    let setup = Vec::from_iter(
+        facts
+            .setup
+            .iter()
+            .filter(|setup| !setup.is_lockout())
+            .cloned(),
+    );
+    if !setup.is_empty() {
         repairs.push(routine(
             "the accounts that the agent manages need a repair",
-            Step::SetUp(facts.setup.clone()),
+            Step::SetUp(setup),
         ));
     }
     if let Some(step) = of_relay_log(facts) {

@@ -919,6 +919,25 @@ fn a_primary_whose_commits_stop_waiting_is_closed() {
 }
 
 #[test]
+fn a_non_member_is_locked_out_before_it_is_detached_even_in_maintenance() {
+    let mut facts = primary();
+    facts.setup = vec![Setup::Account {
+        user: "x".to_owned(),
+        change: crate::facts::accounts::AccountChange::Lock,
+    }];
+    facts.non_members.push(NonMember {
+        id: 7,
+        name: "x".to_owned(),
+    });
+    let repairs = repairs_of(&running(&facts)).into_iter();
+    let of_fence = repairs.filter(|repair| repair.planned.kind == StepKind::Fence);
+    assert_eq!(
+        Vec::from_iter(of_fence.map(|repair| repair.planned.step)),
+        [Step::SetUp(facts.setup), Step::EndConnections(vec![7])]
+    );
+}
+
+#[test]
 fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
     let mut facts = primary();
     facts.notes.role = Some(Role::Primary(PrimaryRole {

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tenure_agent::driver::LongStepState;
+use tenure_agent::driver::members::{LinkClaim, ReplicaLink, ReplicaLinks};
 use tenure_agent::driver::net::ConnectionError;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal};
@@ -24,8 +25,8 @@ use tenure_core::{Endpoint, Presence};
 use tokio::time::timeout;
 
 use crate::answers::{
-    Accounts, Answer, Answers, Attached, ConnectionUse, CopyFiles, GoalAnswers, LogReader,
-    ObservedAnswers, PrimaryGtids, Question, ServerAnswers,
+    Accounts, Answer, Answers, ConnectionUse, CopyFiles, GoalAnswers, ObservedAnswers,
+    PrimaryGtids, Question, ServerAnswers,
 };
 use crate::connection::process::is_same;
 use crate::connection::{On, at_login};
@@ -376,30 +377,31 @@ impl Mysql {
         Ok(accounts)
     }
 
-    async fn read_attached(&mut self, dialect: Dialect) -> Result<Attached, StoreError> {
+    async fn read_attached(&mut self, dialect: Dialect) -> Result<ReplicaLinks, StoreError> {
         let answers = self
             .connections
             .read("listing the attached replicas", &sql::attached_replicas())
             .await?;
-        let reader = |row: &Row| {
-            Some(LogReader {
+        let link = |row: &Row| {
+            let user = row.text("user");
+            Some(ReplicaLink {
                 id: row.number("id")?,
-                user: row.text("user").to_owned(),
-                host: row.text("host").to_owned(),
+                account: user.to_owned(),
+                name: format!("{user} at {}", row.text("host")),
+                claim: match self.settings.is_reader(user) {
+                    true => LinkClaim::Reader,
+                    false => LinkClaim::None,
+                },
             })
         };
-        let connections = Vec::from_iter(rows(&answers, 0).iter().filter_map(reader));
-        let mut acknowledging = None;
-        if connections
-            .iter()
-            .any(|connection| self.settings.is_reader(&connection.user))
-        {
-            acknowledging = Some(self.connections.own_status(dialect).await?.semi.clients);
+        let mut attached = ReplicaLinks {
+            links: rows(&answers, 0).iter().filter_map(link).collect(),
+            ..ReplicaLinks::default()
+        };
+        if attached.has_readers() {
+            attached.acknowledging = Some(self.connections.own_status(dialect).await?.semi.clients);
         }
-        Ok(Attached {
-            connections,
-            acknowledging,
-        })
+        Ok(attached)
     }
 
     async fn read_files(&self, facts: &Facts) -> Answer {

@@ -1,16 +1,15 @@
-//! Detaches replicas that are not members from a primary and locks them out, so that only members
-//! acknowledge writes.
+//! Describes a primary's replicas and accounts to [`tenure_agent::driver::members`], which decides
+//! who may stay.
 //!
-//! A replica reconnects within a millisecond after its connection is closed, so closing it is not
-//! enough. The primary's agent makes one account for each member ([`super::account`]). When a
-//! member may no longer acknowledge, the agent deletes its account. Redis then closes the member's
-//! connections and refuses new ones. If all replicas share one login, the agent can only detach a
-//! non-member each time it appears.
-//!
-//! Accounts can vanish (`ACL LOAD`, `ACL DELUSER`). So each observation compares the attached
-//! replicas with the permitted ones.
+//! Redis closes the connections of an account when that is deleted, so the agent never locks one.
+//! If all replicas share one login, the agent can only detach a non-member each time it appears.
 
 use std::collections::BTreeSet;
+
+use tenure_agent::driver::members::{
+    AccountOrder, AccountState, LinkClaim, MembersAction, MembersProgress, ReplicaLink,
+    ReplicaLinks, account_orders,
+};
 
 use super::account::{PREFIX, account_of, replica_of};
 use super::info::Attached;
@@ -40,6 +39,19 @@ impl Client {
     /// Whether it has logged in with an account that no agent has made.
     pub(crate) fn is_by_hand(&self) -> bool {
         !self.user.starts_with(PREFIX)
+    }
+
+    fn as_link(&self, claim: LinkClaim) -> ReplicaLink {
+        ReplicaLink {
+            id: self.id,
+            account: self.user.clone(),
+            name: if self.is_by_hand() {
+                format!("a replica logged in as {}", self.user)
+            } else {
+                replica_of(&self.user).to_owned()
+            },
+            claim,
+        }
     }
 }
 
@@ -72,10 +84,31 @@ pub(crate) struct Admission {
 impl Admission {
     /// Whether only members are attached, and only they have accounts.
     pub(crate) fn is_done(&self) -> bool {
-        self.missing.is_empty()
-            && self.stale.is_empty()
-            && self.kill.is_empty()
-            && self.non_members.is_empty()
+        self.progress(0).next() == MembersAction::Proven
+    }
+
+    fn add_accounts(&mut self, members: &Members, run: &str, users: &BTreeSet<String>) {
+        let account = |(host, port): &(String, u16)| account_of(host, *port, run);
+        self.accounts = members.iter().map(account).collect();
+        let found = users.iter().filter(|user| user.starts_with(PREFIX));
+        let found = found.map(|user| (user.clone(), AccountState::Open));
+        for (account, order) in account_orders(&self.accounts, &found.collect()) {
+            match order {
+                AccountOrder::Create | AccountOrder::Open => {
+                    self.missing.push(replica_of(&account).to_owned());
+                }
+                AccountOrder::Close => self.stale.push(account),
+            }
+        }
+    }
+
+    /// How far a request has come that has taken this many admissions.
+    pub(crate) fn progress(&self, rounds: usize) -> MembersProgress<'_> {
+        MembersProgress {
+            are_accounts_right: self.missing.is_empty() && self.stale.is_empty(),
+            non_members: self.non_members.iter().map(String::as_str).collect(),
+            rounds,
+        }
     }
 }
 
@@ -102,51 +135,48 @@ impl Attachments {
                 .collect(),
             ..Admission::default()
         };
-        let Some(users) = &self.users else {
-            admission.kill = whom_to_kill(&self.attached, &self.connections, &self.members);
-            for connection in &self.connections {
-                let is_trusted =
-                    shared_user == Some(&connection.user) || connection.id <= adopted_up_to;
-                if !is_trusted && !admission.kill.contains(&connection.id) {
-                    admission.kill.push(connection.id);
-                    admission
-                        .non_members
-                        .insert(format!("a replica logged in as {}", connection.user));
-                }
+        let links = match &self.users {
+            Some(users) => {
+                admission.add_accounts(&self.members, run, users);
+                // A member that has left may be behind any connection that is older than that.
+                let adopted_up_to = Some(adopted_up_to).filter(|_| admission.stale.is_empty());
+                self.links_by_account(run, adopted_up_to)
             }
-            return admission;
+            None => self.links_by_address(shared_user, adopted_up_to),
         };
-        admission.accounts = self
-            .members
-            .iter()
-            .map(|(host, port)| account_of(host, *port, run))
-            .collect();
-        admission.missing = admission
-            .accounts
-            .difference(users)
-            .map(|account| replica_of(account).to_owned())
-            .collect();
-        admission.stale = users
-            .difference(&admission.accounts)
-            .filter(|user| user.starts_with(PREFIX))
-            .cloned()
-            .collect();
-        let addresses: Members = self.attached.iter().map(Attached::address).collect();
-        let has_members_alone = admission.non_members.is_empty()
-            && admission.stale.is_empty()
-            && addresses.len() == self.connections.len();
-        for connection in &self.connections {
-            let is_adopted = has_members_alone && connection.id <= adopted_up_to;
-            if !is_adopted && !admission.accounts.contains(&connection.user) {
-                admission.kill.push(connection.id);
-                admission.non_members.insert(if connection.is_by_hand() {
-                    format!("a replica logged in as {}", connection.user)
-                } else {
-                    replica_of(&connection.user).to_owned()
-                });
-            }
+        for non_member in links.non_members(&admission.accounts) {
+            admission.kill.push(non_member.id);
+            admission.non_members.insert(non_member.name);
         }
         admission
+    }
+
+    fn links_by_account(&self, run: &str, adopted_up_to: Option<u64>) -> ReplicaLinks {
+        let link = |client: &Client| match Some(client.id) <= adopted_up_to {
+            true => client.as_link(LinkClaim::Adopted),
+            false => client.as_link(LinkClaim::None),
+        };
+        let account = |replica: &Attached| account_of(&replica.host, replica.port, run);
+        ReplicaLinks {
+            links: self.connections.iter().map(link).collect(),
+            acknowledging: None,
+            announced: self.attached.iter().map(account).collect(),
+        }
+    }
+
+    fn links_by_address(&self, shared_user: Option<&str>, adopted_up_to: u64) -> ReplicaLinks {
+        let foreign = whom_to_kill(&self.attached, &self.connections, &self.members);
+        let link = |client: &Client| {
+            let has_login = shared_user == Some(&client.user) || client.id <= adopted_up_to;
+            match has_login && !foreign.contains(&client.id) {
+                true => client.as_link(LinkClaim::SharedLogin),
+                false => client.as_link(LinkClaim::None),
+            }
+        };
+        ReplicaLinks {
+            links: self.connections.iter().map(link).collect(),
+            ..ReplicaLinks::default()
+        }
     }
 }
 

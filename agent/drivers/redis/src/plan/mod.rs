@@ -9,6 +9,7 @@ mod tests;
 mod tuning;
 
 use tenure_agent::driver::history::RejoinResult;
+use tenure_agent::driver::members::MembersAction;
 use tenure_core::store::{Aspect, Attempt, Goal, Next, PrimaryGoal, Proof, StepKind};
 use tenure_core::{Endpoint, Epoch, Millis};
 
@@ -18,9 +19,6 @@ use crate::facts::tail::DataPair;
 use crate::facts::{Facts, Found, MoreClients, acks};
 use rejoin::as_replica;
 pub(crate) use repairs::repairs;
-
-/// How often one request detaches a replica that keeps reconnecting.
-const ADMISSIONS_MAX: usize = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -157,16 +155,15 @@ fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
     if facts.own.replication.upstream.is_some() {
         return not_the_primary();
     }
-    let admission = admission(facts).unwrap_or_default();
-    if admission.is_done() {
-        return reached(facts);
+    let Some(admission) = admission(facts) else {
+        return Next::NotYet("the agent has not listed the replicas yet".to_owned());
+    };
+    match admission.progress(attempt.taken.len()).next() {
+        MembersAction::Proven => reached(facts),
+        // One round trip does both, the accounts first.
+        MembersAction::RepairAccounts | MembersAction::EndLinks => {
+            Next::step(StepKind::Fence, Step::Admit(admission))
+        }
+        MembersAction::NotYet(why) => Next::NotYet(why),
     }
-    if attempt.taken.len() < ADMISSIONS_MAX {
-        return Next::step(StepKind::Fence, Step::Admit(admission));
-    }
-    let non_members = Vec::from_iter(admission.non_members).join(", ");
-    Next::NotYet(format!(
-        "the agent cannot detach {non_members}, which keeps reconnecting because it does not log in with its own \
-         account. Stop that replica"
-    ))
 }

@@ -457,6 +457,7 @@ fn only_members_stay_attached() {
     const ONE: &str = "tenure-replica@one:1/r";
     const TWO: &str = "tenure-replica@two:1/r";
     check(&primary(None), &Attempt::new(Aspect::Members), &[
+        ("has not listed the replicas", |_| ()),
         ("Reached", |facts| attached(facts, "one", ONE, &[ONE])),
         ("missing: [\"one:1\"]", |facts| attached(facts, "one", ONE, &[])),
         ("stale: [\"tenure-replica@two:1/r\"], kill: [7]", |facts| attached(facts, "two", TWO, &[ONE, TWO])),
