@@ -8,21 +8,24 @@ use tenure_core::{Endpoint, Period};
 
 use tenure_agent::driver::helper::{CopyLogin, Donor, Helper};
 use tenure_agent::driver::settings::{
-    OnDiverged, ProcessSettings, Secret, StoreLogin, Tls, TlsSettings, program, read_secret, typed,
-    within,
+    CommonSettings, OnDiverged, ProcessSettings, Secret, StoreDefaults, StoreLogin, Tls, program,
+    read_secret, within,
 };
-use tenure_agent::driver::{InstanceAt, SettingsError, disk};
+use tenure_agent::driver::{InstanceAt, SettingsError};
 
 use crate::facts::CopyMethod;
 use crate::facts::accounts::{PROBE, READER};
 use crate::facts::dialect::Dialect;
 
-/// The table as an operator writes it.
+const DEFAULTS: StoreDefaults = StoreDefaults {
+    answer_within: Period::from_millis(500),
+    start_within: Period::from_millis(30_000),
+};
+
+/// The keys that only this driver has, as an operator writes them.
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 struct RawSettings {
-    /// Where the agent reaches the instance. By default this is the address that everybody uses.
-    endpoint: Option<Endpoint>,
     username: String,
     password: Option<String>,
     password_file: Option<PathBuf>,
@@ -30,23 +33,9 @@ struct RawSettings {
     /// default the agent's own password.
     replication_password: Option<String>,
     replication_password_file: Option<PathBuf>,
-    tls: Option<TlsSettings>,
-    start: Option<Vec<String>>,
-    stop: Option<Vec<String>>,
-    kill_when_stuck: bool,
-    connect_within: Period,
-    answer_within: Period,
-    fence_within: Period,
-    link_within: Period,
-    may_differ: Vec<String>,
     apply_within: Period,
-    start_within: Period,
-    probe_every: Period,
-    on_diverged: OnDiverged,
     /// Accounts that read the binary log and acknowledge nothing, such as those of change capture.
     readers: Vec<String>,
-    save_dir: Option<PathBuf>,
-    saved_bytes_max: u64,
     helper: Option<Helper>,
     backup: Option<Vec<String>>,
     reclone: Option<Vec<String>>,
@@ -56,28 +45,13 @@ struct RawSettings {
 impl Default for RawSettings {
     fn default() -> Self {
         Self {
-            endpoint: None,
             username: "tenure".to_owned(),
             password: None,
             password_file: None,
             replication_password: None,
             replication_password_file: None,
-            tls: None,
-            start: None,
-            stop: None,
-            kill_when_stuck: false,
-            connect_within: Period::from_millis(250),
-            answer_within: Period::from_millis(500),
-            fence_within: Period::from_millis(500),
-            link_within: Period::from_millis(100),
-            may_differ: Vec::new(),
             apply_within: Period::from_millis(2_000),
-            start_within: Period::from_millis(30_000),
-            probe_every: Period::from_millis(250),
-            on_diverged: OnDiverged::SaveAndResync,
             readers: Vec::new(),
-            save_dir: None,
-            saved_bytes_max: disk::SAVED_BYTES_MAX,
             helper: None,
             backup: None,
             reclone: None,
@@ -162,7 +136,7 @@ impl Settings {
 
     /// Reads and checks the table.
     pub(crate) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
-        let raw: RawSettings = typed(table)?;
+        let (common, raw) = CommonSettings::parse::<RawSettings>(instance, table, DEFAULTS)?;
         let password = read_secret("password", raw.password, raw.password_file.as_ref())?;
         let replication_password = read_secret(
             "replication_password",
@@ -181,31 +155,23 @@ impl Settings {
         };
         let argv = |key, argv: Option<Vec<String>>| argv.map(|argv| program(key, argv)).transpose();
         Ok(Self {
-            endpoint: raw.endpoint.unwrap_or(instance.endpoint.clone()),
+            endpoint: common.endpoint,
             login: Login {
                 username: raw.username,
                 password,
             },
             replication_password,
-            process: ProcessSettings {
-                start: argv("start", raw.start)?,
-                stop: argv("stop", raw.stop)?,
-                kill_when_stuck: raw.kill_when_stuck,
-                start_within: within("start_within", raw.start_within, 100, 600_000)?,
-                probe_every: within("probe_every", raw.probe_every, 20, 60_000)?,
-                connect_within: within("connect_within", raw.connect_within, 10, 10_000)?,
-                needs_host_names: raw.tls.is_some(),
-            },
-            tls: raw.tls.map(Tls::load).transpose()?,
-            answer_within: within("answer_within", raw.answer_within, 10, 10_000)?,
-            fence_within: within("fence_within", raw.fence_within, 10, 60_000)?,
-            link_within: within("link_within", raw.link_within, 1, 10_000)?,
-            may_differ: raw.may_differ.clone(),
+            process: common.process,
+            tls: common.tls,
+            answer_within: common.answer_within,
+            fence_within: common.fence_within,
+            link_within: common.link_within,
+            may_differ: common.may_differ,
             apply_within: within("apply_within", raw.apply_within, 10, 60_000)?,
-            on_diverged: raw.on_diverged,
+            on_diverged: common.on_diverged,
             readers: raw.readers,
-            saved_bytes_max: raw.saved_bytes_max,
-            save_dir: raw.save_dir.unwrap_or(instance.directory.join("tails")),
+            saved_bytes_max: common.saved_bytes_max,
+            save_dir: common.save_dir,
             helper: raw.helper,
             backup: argv("backup", raw.backup)?,
             reclone: argv("reclone", raw.reclone)?,

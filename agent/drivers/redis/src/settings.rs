@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use tenure_agent::driver::settings::{
-    OnDiverged, ProcessSettings, StoreLogin, Tls, TlsSettings, program, read_secret, typed, within,
+    CommonSettings, OnDiverged, ProcessSettings, StoreDefaults, StoreLogin, Tls, read_secret,
+    within,
 };
-use tenure_agent::driver::{InstanceAt, SettingsError, disk};
+use tenure_agent::driver::{InstanceAt, SettingsError};
 use tenure_core::{Endpoint, Period};
 
 /// What the agent does if a restart would make the instance take writes without a promotion.
@@ -36,12 +37,15 @@ impl Renamed {
     }
 }
 
-/// The table as the operator writes it.
+const DEFAULTS: StoreDefaults = StoreDefaults {
+    answer_within: Period::from_millis(250),
+    start_within: Period::from_millis(10_000),
+};
+
+/// The keys that only this driver has, as an operator writes them.
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 struct RawSettings {
-    /// Where the agent reaches the instance. By default the address that clients use.
-    endpoint: Option<Endpoint>,
     username: Option<String>,
     password: Option<String>,
     password_file: Option<PathBuf>,
@@ -51,52 +55,23 @@ struct RawSettings {
     replication_username: Option<String>,
     replication_password: Option<String>,
     replication_password_file: Option<PathBuf>,
-    tls: Option<TlsSettings>,
     renamed: Renamed,
-    start: Option<Vec<String>>,
-    stop: Option<Vec<String>>,
-    kill_when_stuck: bool,
-    connect_within: Period,
-    answer_within: Period,
-    fence_within: Period,
-    link_within: Period,
-    may_differ: Vec<String>,
-    start_within: Period,
-    probe_every: Period,
     min_replicas_max_lag: Period,
     on_restart: OnRestart,
-    on_diverged: OnDiverged,
-    save_dir: Option<PathBuf>,
-    saved_bytes_max: u64,
 }
 
 impl Default for RawSettings {
     fn default() -> Self {
         Self {
-            endpoint: None,
             username: None,
             password: None,
             password_file: None,
             replication_username: None,
             replication_password: None,
             replication_password_file: None,
-            tls: None,
             renamed: Renamed::default(),
-            start: None,
-            stop: None,
-            kill_when_stuck: false,
-            connect_within: Period::from_millis(250),
-            answer_within: Period::from_millis(250),
-            fence_within: Period::from_millis(500),
-            link_within: Period::from_millis(100),
-            may_differ: Vec::new(),
-            start_within: Period::from_millis(10_000),
-            probe_every: Period::from_millis(250),
             min_replicas_max_lag: Period::from_millis(3_000),
             on_restart: OnRestart::Fence,
-            on_diverged: OnDiverged::SaveAndResync,
-            save_dir: None,
-            saved_bytes_max: disk::SAVED_BYTES_MAX,
         }
     }
 }
@@ -136,7 +111,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// Reads the table.
     pub(crate) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
-        let raw: RawSettings = typed(table)?;
+        let (common, raw) = CommonSettings::parse::<RawSettings>(instance, table, DEFAULTS)?;
         // With 0, Redis does not check replicas at all. Then no fence would work.
         let lag = within(
             "min_replicas_max_lag",
@@ -150,9 +125,8 @@ impl Settings {
                 raw.min_replicas_max_lag
             )));
         }
-        let argv = |key, argv: Option<Vec<String>>| argv.map(|argv| program(key, argv)).transpose();
         Ok(Self {
-            endpoint: raw.endpoint.unwrap_or(instance.endpoint.clone()),
+            endpoint: common.endpoint,
             login: login("", raw.username, raw.password, raw.password_file)?,
             replication: login(
                 "replication_",
@@ -160,26 +134,18 @@ impl Settings {
                 raw.replication_password,
                 raw.replication_password_file,
             )?,
-            process: ProcessSettings {
-                start: argv("start", raw.start)?,
-                stop: argv("stop", raw.stop)?,
-                kill_when_stuck: raw.kill_when_stuck,
-                start_within: within("start_within", raw.start_within, 100, 600_000)?,
-                probe_every: within("probe_every", raw.probe_every, 20, 60_000)?,
-                connect_within: within("connect_within", raw.connect_within, 10, 10_000)?,
-                needs_host_names: raw.tls.is_some(),
-            },
-            tls: raw.tls.map(Tls::load).transpose()?,
+            process: common.process,
+            tls: common.tls,
             renamed: raw.renamed,
-            answer_within: within("answer_within", raw.answer_within, 10, 10_000)?,
-            fence_within: within("fence_within", raw.fence_within, 10, 60_000)?,
-            link_within: within("link_within", raw.link_within, 1, 10_000)?,
-            may_differ: raw.may_differ.clone(),
+            answer_within: common.answer_within,
+            fence_within: common.fence_within,
+            link_within: common.link_within,
+            may_differ: common.may_differ,
             min_replicas_max_lag: lag.as_secs(),
             on_restart: raw.on_restart,
-            on_diverged: raw.on_diverged,
-            saved_bytes_max: raw.saved_bytes_max,
-            save_dir: raw.save_dir.unwrap_or(instance.directory.join("tails")),
+            on_diverged: common.on_diverged,
+            saved_bytes_max: common.saved_bytes_max,
+            save_dir: common.save_dir,
         })
     }
 }

@@ -1,9 +1,11 @@
 //! Reads a driver's settings, and checks the values that their types do not check.
 
+mod common;
 mod secret;
 mod store;
 mod tls;
 
+pub use common::{CommonSettings, StoreDefaults};
 pub use secret::{Secret, StoreLogin, read_secret};
 pub use store::{OnDiverged, ProcessSettings, StoreSetting, Treatment, settings_table};
 pub use tls::{Pem, Tls, TlsCheck, TlsSettings, days_left};
