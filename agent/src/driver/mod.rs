@@ -15,6 +15,7 @@
 //! | [`history`] | instances that have lost writes, or have too many |
 //! | [`datadir`], [`helper`] | replacing the data directory with a backup, also where that needs root |
 //! | [`machine`] | telling `tenure adopt` how to find the database, and what its unit needs |
+//! | [`release`] | giving an instance back, with the operator's settings |
 //! | [`disk`], [`Journal`], [`LongStep`] | free space, notes that outlive the agent, and steps that take long |
 
 mod barrier;
@@ -34,6 +35,7 @@ pub mod net;
 mod peer;
 pub mod process;
 mod profile;
+pub mod release;
 mod session;
 pub mod settings;
 mod state_file;
@@ -46,7 +48,7 @@ pub use long_step::{LongStep, LongStepState, StepProgress};
 pub use profile::{ClockReading, Profile};
 pub use session::{Forward, Interruption, Opaque, Session, SessionActivity};
 pub use settings::SettingsError;
-pub use tools::{DESERTED, Inspection, OperatorTools, Prepared, StoreFile};
+pub use tools::{Inspection, OperatorTools, Prepared, StoreFile};
 
 use std::future::Future;
 use std::path::PathBuf;

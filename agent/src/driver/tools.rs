@@ -9,11 +9,6 @@ use super::finding::InspectionFinding;
 use super::helper::HelperConfig;
 use super::{DriverFuture, Profile, net::ConnectionError};
 
-/// Why a primary without the replicas that its writes need is not released. It would take writes
-/// beside its successor.
-pub const DESERTED: &str = "this primary lacks the replicas that its writes need, so another instance may be primary by now. Run the agent \
-     until `tenure status` shows this instance's role, or set mode=synchronous if it is still the primary";
-
 /// The tools for one instance.
 pub trait OperatorTools: Send + Sync {
     /// Reads this node's instance, or the one at `other` with the same login. It changes nothing,

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::DESERTED;
+use tenure_agent::driver::release::{FinalRole, RoleAtRelease};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep};
@@ -46,14 +46,6 @@ pub(crate) struct Release<'a> {
     notes: Notes,
     dialect: Dialect,
     connections: Connections,
-}
-
-/// The role in which an instance is given back.
-pub(crate) enum FinalRole {
-    /// The agent has never changed the instance.
-    Untouched,
-    Primary,
-    ReplicaOf(Endpoint),
 }
 
 impl<'a> Release<'a> {
@@ -128,57 +120,66 @@ impl<'a> Release<'a> {
             return Ok(FinalRole::Untouched);
         }
         if !own.read_only {
-            if own.semi.enabled && own.semi.clients == 0 {
-                return Err(StoreError::Blocked(DESERTED.to_owned()));
-            }
-            return Ok(FinalRole::Primary);
+            // The server's own number may be one higher, to protect a shutdown.
+            let acks = self.notes.primary_role().map_or(0, |role| role.acks);
+            let found = RoleAtRelease::Primary {
+                needed: if own.semi.enabled {
+                    acks.max(1).into()
+                } else {
+                    0
+                },
+                attached: own.semi.clients,
+            };
+            return found.final_role();
         }
         let Some(primary) = own
             .replica()
             .filter(|replica| replica.has_receiver())
             .and_then(|replica| replica.primary())
         else {
-            return Err(StoreError::Blocked(
-                "this instance is fenced and replicates from no primary. Run the agent until `tenure status` shows \
-                 the instance's role, then try again".to_owned(),
-            ));
+            return RoleAtRelease::Fenced.final_role();
         };
         let is_yes = |rows: Vec<Row>| {
             rows.first()
                 .is_some_and(|row| !["", "0"].contains(&row.first()))
         };
-        let is_released = !is_yes(self.read(&primary, &sql::is_marked()).await?)
+        let is_primary_released = !is_yes(self.read(&primary, &sql::is_marked()).await?)
             && is_yes(
                 self.read(&primary, &sql::has_account(PLAIN_ACCOUNT))
                     .await?,
             );
-        if !is_released {
-            return Err(StoreError::Blocked(format!(
-                "Tenure still manages the primary {primary}, whose commits may wait for this replica. That instance must \
-                 leave first"
-            )));
+        RoleAtRelease::Replica {
+            primary,
+            is_primary_released,
         }
-        Ok(FinalRole::ReplicaOf(primary))
+        .final_role()
     }
 
     /// Returns sentences on what was done, and on what is left for the operator.
     pub(crate) async fn run(mut self, access: &WriteAccess) -> Result<Vec<String>, StoreError> {
         let here = &self.settings.endpoint;
-        let mut restored = self.notes.former;
+        let record = self
+            .notes
+            .former
+            .restored(Former::default(), "rpl_semi_sync_master_timeout");
+        let former = record.values;
+        let mut restored = former;
         let keeps_own_account = self.keeps_own_account(here).await?;
-        let (said, cleaned) = match self.check().await? {
+        let role = self.check().await?;
+        let unrecorded = record.remark.filter(|_| role != FinalRole::Untouched);
+        let (said, cleaned) = match role {
             FinalRole::Untouched => (
                 "Tenure had not changed this instance's role".to_owned(),
                 self.drop_accounts(here, access).await,
             ),
             FinalRole::Primary => {
-                restored = self.as_primary(access).await?;
+                restored = self.as_primary(former, access).await?;
                 let said = "this instance stays the primary. Make sure that its own option files do not set read-only. \
                     While any replica has yet to leave, Tenure's accounts stay here";
                 (said.to_owned(), self.clean_primary(here, access).await)
             }
             FinalRole::ReplicaOf(primary) => {
-                restored = self.as_replica(&primary, access).await?;
+                restored = self.as_replica(&primary, former, access).await?;
                 let said = format!(
                     "this instance keeps replicating from {primary}, as the user {PLAIN_ACCOUNT}. Make sure that its own \
                      option files do not set skip-slave-start or skip-replica-start"
@@ -192,8 +193,8 @@ impl<'a> Release<'a> {
         let left = cleaned.err().map(|why| {
             format!("accounts named tenure* may be left, so drop them yourself after `SET sql_log_bin = 0` ({why})")
         });
-        let adjusted = (restored != self.notes.former).then(|| ADJUSTED.to_owned());
-        Ok([Some(said), adjusted, locked, left]
+        let adjusted = (restored != former).then(|| ADJUSTED.to_owned());
+        Ok([Some(said), unrecorded, adjusted, locked, left]
             .into_iter()
             .flatten()
             .collect())
@@ -216,7 +217,11 @@ impl<'a> Release<'a> {
     }
 
     /// Returns the semi-synchronous settings that the instance now has.
-    async fn as_primary(&mut self, access: &WriteAccess) -> Result<Former, StoreError> {
+    async fn as_primary(
+        &mut self,
+        former: Former,
+        access: &WriteAccess,
+    ) -> Result<Former, StoreError> {
         let Settings {
             endpoint,
             replication_password,
@@ -224,7 +229,7 @@ impl<'a> Release<'a> {
             ..
         } = self.settings;
         let own = self.status().await?;
-        let former = self.notes.former.for_primary(&own.semi);
+        let former = former.for_primary(&own.semi);
         self.restore_semi_sync(&own, former, access).await?;
         // A primary that was a replica once would follow its old primary again after a restart.
         if own.replica().is_some() {
@@ -251,6 +256,7 @@ impl<'a> Release<'a> {
     async fn as_replica(
         &mut self,
         primary: &Endpoint,
+        former: Former,
         access: &WriteAccess,
     ) -> Result<Former, StoreError> {
         let Settings {
@@ -259,7 +265,6 @@ impl<'a> Release<'a> {
             tls,
             ..
         } = self.settings;
-        let former = self.notes.former;
         let former = former.for_replica_of(&self.status_of(primary).await?.semi);
         // A replica that does not acknowledge uses a shared account, so nothing else would show
         // that it has yet to leave.

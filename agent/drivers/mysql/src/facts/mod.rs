@@ -26,6 +26,7 @@ use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::history::{PendingRejoin, RejoinResult};
 pub(crate) use tenure_agent::driver::members::NonMember;
 use tenure_agent::driver::process::StartFacts;
+use tenure_agent::driver::release::OperatorSettings;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Observation, Observed, Precondition};
 use tenure_core::{CopyNeed, Endpoint, Epoch, Position, Unmanaged};
@@ -150,7 +151,7 @@ pub(crate) struct Notes {
     /// GTIDs that this process had some seconds ago.
     pub(crate) had: String,
     pub(crate) rejoin: PendingRejoin,
-    pub(crate) former: Former,
+    pub(crate) former: OperatorSettings<Former>,
 }
 
 impl Notes {

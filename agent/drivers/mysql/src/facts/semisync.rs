@@ -1,8 +1,10 @@
 //! Whether a primary's commits wait for its replicas.
 
 use serde::{Deserialize, Serialize};
+use tenure_agent::driver::release::FoundSettings;
 
 use super::Setup;
+use super::accounts::REPLICA_PREFIX;
 use super::row::Row;
 
 /// In milliseconds: the longest timeout that both dialects accept.
@@ -164,21 +166,29 @@ impl SemiSync {
         }
     }
 
-    /// The operator's settings. None without a plug-in. `epoch` is the latest that Tenure has
-    /// written into the data.
-    ///
-    /// After a lost journal, the agent finds its own settings. A primary that got those back would
-    /// wait for its released replicas for 49 days.
-    pub(crate) fn former(&self, epoch: Option<u64>) -> Option<Former> {
-        let are_tenures = epoch.is_some() && self.timeout == SEMI_TIMEOUT;
-        let former = Former {
+    /// Whether these settings may be the operator's. `epoch` is the latest that Tenure has written
+    /// into the data, and `account` the one with which the instance replicates.
+    pub(crate) fn former(
+        &self,
+        epoch: Option<u64>,
+        account: Option<&str>,
+    ) -> FoundSettings<Former> {
+        let is_marked = (epoch.is_some() && self.timeout == SEMI_TIMEOUT)
+            || account.is_some_and(|account| account.starts_with(REPLICA_PREFIX));
+        if is_marked {
+            return FoundSettings::Marked;
+        }
+        let as_primary = self.plugins.source.map(|_| Former {
             enabled: self.enabled,
             timeout: self.timeout,
             waits_alone: self.alone,
             count: self.count,
+            ..Former::default()
+        });
+        FoundSettings::Unmarked(Former {
             acknowledges: self.acknowledges,
-        };
-        (self.plugins.source.is_some() && !are_tenures).then_some(former)
+            ..as_primary.unwrap_or_default()
+        })
     }
 
     /// For how many replicas the commits of an instance wait before its adoption.
@@ -255,8 +265,13 @@ mod tests {
             timeout: SEMI_TIMEOUT,
             ..SemiSync::read(&Row::of(&[("rpl_semi_sync_master_enabled", "ON")]))
         };
-        assert!(firm.former(None).is_some_and(|former| former.enabled));
-        assert_eq!(firm.former(Some(3)), None);
+        let found = firm.former(None, Some("by-hand"));
+        assert!(matches!(found, FoundSettings::Unmarked(former) if former.enabled));
+        assert_eq!(firm.former(Some(3), None), FoundSettings::Marked);
+        // A replica that was never primary has no timeout of Tenure's.
+        let replica = SemiSync::read(&Row::of(&[("rpl_semi_sync_slave_enabled", "ON")]));
+        let found = replica.former(Some(3), Some("tenure-replica-1"));
+        assert_eq!(found, FoundSettings::Marked);
     }
 
     #[test]

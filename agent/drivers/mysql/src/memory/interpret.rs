@@ -89,11 +89,9 @@ impl Memory {
         if !std::mem::replace(&mut self.checks.is_observed, true) {
             self.effects.push(Effect::WatchProcess);
         }
-        if !self.is_managed
-            && let Some(former) = own.semi.former(own.lineage.epoch())
-        {
-            self.notes.former = former;
-        }
+        let account = own.replica().map(|replica| replica.user.as_str());
+        let found = own.semi.former(own.lineage.epoch(), account);
+        self.notes.former.see(found, self.is_managed);
         self.give_up_unused_backup(&own, copy_files);
         if self.has_new_data(&own, copy_files) {
             self.note_new_data();

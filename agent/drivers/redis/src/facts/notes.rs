@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tenure_agent::driver::history::PendingRejoin;
+use tenure_agent::driver::release::{FoundSettings, OperatorSettings};
 use tenure_core::{Endpoint, Epoch};
 
-use super::Pause;
+use super::account::PREFIX;
 use super::received::Received;
 use super::status::Status;
 use super::synced::SyncedRun;
+use super::{CLOSED, FENCED, Pause, acks};
 
 /// The parameters that the agent sets, with the defaults of Redis.
 pub(crate) const CHANGED: [(&str, &str); 8] = [
@@ -80,7 +82,7 @@ pub(crate) struct Notes {
     /// [`Status::rejected`](super::status::Status::rejected) for the present data.
     /// `CONFIG RESETSTAT` and a restart reset Redis's own count.
     pub(crate) rejected: u64,
-    pub(crate) former: Former,
+    pub(crate) former: OperatorSettings<Parameters>,
     /// The highest id among the replicas' connections when the agent first listed them. An operator
     /// has set those up.
     pub(crate) adopted_up_to: Option<u64>,
@@ -183,14 +185,22 @@ impl Notes {
     }
 }
 
-/// The values of [`CHANGED`] before the agent's first step.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Former(pub(crate) BTreeMap<String, String>);
+/// The values of [`CHANGED`], by their names.
+pub(crate) type Parameters = BTreeMap<String, String>;
 
-/// Leaves out the values, because one is a password.
-impl std::fmt::Debug for Former {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_set().entries(self.0.keys()).finish()
+/// Judges the values of [`CHANGED`]. `value` reads one by its index there.
+pub(crate) fn found_settings(value: impl Fn(usize) -> Option<String>) -> FoundSettings<Parameters> {
+    let read = |(at, (name, _)): (usize, (&str, _))| Some((name.to_owned(), value(at)?));
+    let found: Option<Parameters> = CHANGED.into_iter().enumerate().map(read).collect();
+    let is_marked = |value: &String| {
+        [FENCED, CLOSED].contains(&value.as_str())
+            || value.starts_with(PREFIX)
+            || acks::read(value.as_bytes()).is_some()
+    };
+    match found {
+        None => FoundSettings::Incomplete,
+        Some(found) if found.values().any(is_marked) => FoundSettings::Marked,
+        Some(found) => FoundSettings::Unmarked(found),
     }
 }
 
@@ -205,5 +215,20 @@ impl Status {
             return Some(Pause::SwitchoverFence);
         }
         (acks > 0 && self.get("min-replicas-to-write") == "0").then_some(Pause::WaitingForReplicas)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_an_agents_settings_nor_half_of_them_are_taken_for_the_operators() {
+        let with_first = |first: Option<&str>| {
+            found_settings(|at| if at == 0 { first } else { Some("1") }.map(str::to_owned))
+        };
+        assert!(matches!(with_first(Some("2")), FoundSettings::Unmarked(_)));
+        assert_eq!(with_first(Some(FENCED)), FoundSettings::Marked);
+        assert_eq!(with_first(None), FoundSettings::Incomplete);
     }
 }

@@ -88,12 +88,13 @@ impl Status {
 
     /// Whether this many replicas are attached.
     pub(crate) fn has_replicas(&self, count: u32) -> bool {
-        let attached = self
-            .replication
-            .attached
-            .iter()
-            .filter(|replica| !replica.waits());
-        attached.count() >= count as usize
+        self.replicas() >= count as usize
+    }
+
+    /// How many replicas are attached, without those that wait for their data.
+    pub(crate) fn replicas(&self) -> usize {
+        let attached = self.replication.attached.iter();
+        attached.filter(|replica| !replica.waits()).count()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

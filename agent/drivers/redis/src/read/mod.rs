@@ -15,7 +15,6 @@ pub(crate) mod stream;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -32,15 +31,13 @@ use tokio::time::Instant;
 use crate::Redis;
 use crate::commands::{self, Query};
 use crate::connection::answer::{AnswerError, another_run};
-use crate::facts::account::{PREFIX, account_of};
+use crate::facts::account::account_of;
 use crate::facts::info::{Attached, Persistence, Process, keys};
 use crate::facts::members::{Attachments, Members, replicas};
-use crate::facts::notes::{CHANGED, Former, Notes};
+use crate::facts::notes::{CHANGED, Notes, found_settings};
 use crate::facts::status::Status;
 use crate::facts::synced::SyncedRun;
-use crate::facts::{
-    CLOSED, Chores, FENCED, Facts, Found, Pause, Paused, PlanSettings, Primary, Restart, acks,
-};
+use crate::facts::{Chores, Facts, Found, Pause, Paused, PlanSettings, Primary, Restart};
 use crate::settings::OnRestart;
 use checks::Checks;
 
@@ -516,17 +513,10 @@ impl Redis {
             query.push(commands::get_parameter(name));
         }
         let answers = self.connections.query(&query).await.ok()?;
-        let read = |(at, (name, _)): (usize, (&str, _))| {
-            Some((name.to_owned(), answers.parameter(at).ok()?))
-        };
-        let found = BTreeMap::from_iter(CHANGED.into_iter().enumerate().filter_map(read));
-        // An agent that has lost its journal finds the settings of an earlier agent.
-        let is_ours = |value: &String| {
-            [FENCED, CLOSED].contains(&value.as_str())
-                || value.starts_with(PREFIX)
-                || acks::read(value.as_bytes()).is_some()
-        };
-        (!found.values().any(is_ours))
-            .then(|| self.journal.note(|notes| notes.former = Former(found)))
+        let found = found_settings(|at| answers.parameter(at).ok());
+        let is_managed = self.supervisor.managed;
+        self.journal
+            .note(|notes| notes.former.see(found, is_managed));
+        Some(())
     }
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redis::Value;
+use tenure_agent::driver::InstanceAt;
 use tenure_agent::driver::health::MARK;
 use tenure_agent::driver::net::{endpoint_of, host_and_port};
-use tenure_agent::driver::{DESERTED, InstanceAt};
+use tenure_agent::driver::release::{FinalRole, RoleAtRelease};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep};
@@ -37,18 +38,6 @@ pub(crate) struct Release<'a> {
     pub(crate) connections: Connections,
 }
 
-/// The role in which an instance is given back.
-pub(crate) enum FinalRole {
-    /// The agent has never changed the instance.
-    Untouched,
-    Primary,
-    /// With its account at the primary.
-    Replica {
-        primary: Endpoint,
-        account: String,
-    },
-}
-
 impl Release<'_> {
     pub(crate) async fn status(&self) -> Result<Status, StoreError> {
         let answers = self
@@ -73,33 +62,29 @@ impl Release<'_> {
         let primary = upstream
             .filter(|_| own.follows())
             .and_then(|upstream| endpoint_of(&upstream.host, upstream.port));
-        if primary.is_none() && (upstream.is_some() || own.is_fenced()) {
-            return Err(StoreError::Blocked(
-                "this instance is fenced and replicates from no primary. Run the agent until `tenure status` shows \
-                 the instance's role, then try again".to_owned(),
-            ));
-        }
-        let needed = own.get("min-replicas-to-write").parse().unwrap_or(0);
-        if primary.is_none() && !own.has_replicas(needed) {
-            return Err(StoreError::Blocked(DESERTED.to_owned()));
-        }
-        let Some(primary) = primary else {
-            return Ok((own, FinalRole::Primary));
+        let found = match primary {
+            Some(primary) => RoleAtRelease::Replica {
+                is_primary_released: !self.is_managed(&primary).await?,
+                primary,
+            },
+            None if upstream.is_some() || own.is_fenced() => RoleAtRelease::Fenced,
+            None => RoleAtRelease::Primary {
+                needed: own.get("min-replicas-to-write").parse().unwrap_or(0),
+                attached: own.replicas() as u64,
+            },
         };
-        if self.is_managed(&primary).await? {
-            return Err(StoreError::Blocked(format!(
-                "Tenure still manages the primary {primary}, whose agent would detach this replica. That instance \
-                 must leave first"
-            )));
-        }
+        Ok((own, found.final_role()?))
+    }
+
+    /// The instance's account at its primary.
+    async fn account_at(&mut self, primary: &Endpoint) -> Result<String, StoreError> {
         let server = self
             .connections
-            .query_primary(&primary, &commands::info("server"))
+            .query_primary(primary, &commands::info("server"))
             .await?
             .text(0)?;
         let (host, port) = host_and_port(&self.instance.endpoint);
-        let account = account_of(&host, port, &Process::read(&server).run);
-        Ok((own, FinalRole::Replica { primary, account }))
+        Ok(account_of(&host, port, &Process::read(&server).run))
     }
 
     /// The release of a primary ends with the removal of the test write.
@@ -141,8 +126,8 @@ impl Release<'_> {
             .execute(&restore, access)
             .await?
             .all_done()?;
-        if let FinalRole::Replica { primary, account } = role {
-            self.relink(&primary, &account, access).await?;
+        if let FinalRole::ReplicaOf(primary) = role {
+            self.relink(&primary, access).await?;
             said.push(format!("this instance keeps replicating from {primary}"));
         } else {
             let answers = self
@@ -188,15 +173,11 @@ impl Release<'_> {
 
     /// The settings to restore, and what the operator must know about them.
     async fn former_settings(&self) -> (BTreeMap<&'static str, String>, Vec<String>) {
-        let former = &self.notes.former.0;
-        let mut said = Vec::new();
-        if former.is_empty() {
-            said.push(
-                "the agent has no record of the former settings, so Redis gets its defaults. If you had your own \
-                 values for settings such as min-replicas-to-write, set them again"
-                    .to_owned(),
-            );
-        }
+        let restored = self
+            .notes
+            .former
+            .restored(BTreeMap::new(), "min-replicas-to-write");
+        let (former, mut said) = (restored.values, Vec::from_iter(restored.remark));
         let value =
             |name: &str, default: &str| former.get(name).map_or(default, String::as_str).to_owned();
         let mut settings =
@@ -219,15 +200,11 @@ impl Release<'_> {
     }
 
     /// Only a new link proves that the former login works.
-    async fn relink(
-        &mut self,
-        primary: &Endpoint,
-        account: &str,
-        access: &WriteAccess,
-    ) -> Result<(), StoreError> {
+    async fn relink(&mut self, primary: &Endpoint, access: &WriteAccess) -> Result<(), StoreError> {
         if self.settings.replication.username.is_none() {
+            let account = self.account_at(primary).await?;
             self.connections
-                .execute_at_primary(primary, &commands::delete_account(account), access)
+                .execute_at_primary(primary, &commands::delete_account(&account), access)
                 .await?
                 .all_done()?;
         }
