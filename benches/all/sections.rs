@@ -53,7 +53,8 @@ const SENTINEL: Column = column(Side::Peer, "sentinel-500", "Sentinel");
 
 const FAULTS: &[Line] = &[
     line("kill: Served", "The primary is killed"),
-    line("stop: Served", "The primary freezes"),
+    line("stop: Served", "Its machine freezes"),
+    line("hang: Served", "It hangs, its agent runs"),
     line("cut: Served", "Its machine is cut off"),
     line("switchover: Pause", "A switchover"),
 ];
@@ -92,7 +93,7 @@ const REDIS: Section = Section {
             SENTINEL,
             column(Side::Peer, "valkey-300", "Valkey Cluster"),
         ],
-        "--rounds 5 --only switchover,kill,stop,cut --tls --skip tenure --lease-ms 300 --sentinel-down-after 500",
+        "--rounds 5 --only switchover,kill,stop,hang,cut --tls --skip tenure --lease-ms 300 --sentinel-down-after 500",
     )
 };
 
@@ -211,8 +212,8 @@ pub const SECTIONS: [Section; 10] = [
     failover(
         "redis-zones",
         &[TENURE, SHORT_LEASE, SENTINEL],
-        "--round-trip-ms 2 --rounds 3 --only switchover,kill,stop,cut --tls --skip tenure,valkey --lease-ms 300 \
-         --sentinel-down-after 500",
+        "--round-trip-ms 2 --rounds 3 --only switchover,kill,stop,hang,cut --tls --skip tenure,valkey \
+         --lease-ms 300 --sentinel-down-after 500",
     ),
     failover(
         "mariadb-zones",

@@ -21,6 +21,8 @@ pub struct Aim(&'static [Fault], Metric, Limit);
 const AT_ONCE: Limit = Limit::MedianAndMaxBelow(50.0, 250.0);
 /// The limit for a failover that must wait for the lease to expire.
 const AFTER_LEASE: Limit = Limit::MedianAndMaxBelow(1_300.0, 2_000.0);
+/// The limit for the failover of a store that hangs: the default `stuck_after`, and 300 ms.
+const AFTER_STUCK: Limit = Limit::MedianBelow(2_300.0);
 /// On two busy cores, scheduling alone delays a writer by this much.
 const NO_GAP: Limit = Limit::AtMost(50.0);
 
@@ -29,6 +31,8 @@ pub const REDIS: &[Aim] = &[
     Aim(&[Fault::Stop], Metric::Served, AFTER_LEASE),
     Aim(&[Fault::Stop], Metric::StalePlain, Limit::Zero),
     Aim(&[Fault::Stop], Metric::Stale, Limit::Zero),
+    Aim(&[Fault::Hang], Metric::Served, AFTER_STUCK),
+    Aim(&[Fault::Hang], Metric::Stale, Limit::Zero),
     Aim(&[Fault::Cut], Metric::Served, AFTER_LEASE),
     Aim(&[Fault::Cut], Metric::StalePlain, Limit::Zero),
     Aim(&[Fault::Cut], Metric::Stale, Limit::Zero),
@@ -46,6 +50,7 @@ pub const REDIS: &[Aim] = &[
 
 pub const MARIADB: &[Aim] = &[
     Aim(&[Fault::Kill], Metric::Served, Limit::MedianBelow(150.0)),
+    Aim(&[Fault::Hang], Metric::Served, AFTER_STUCK),
     Aim(
         &[Fault::Switchover],
         Metric::Pause,

@@ -204,7 +204,7 @@ async fn round(stack: &mut impl Stack, apps: &mut [App], fault: Fault) -> Result
             SETTLE.until("a switchover", ask).await?;
             followed.await?;
         }
-        Fault::Cut | Fault::ServerLoss => {
+        Fault::Hang | Fault::Cut | Fault::ServerLoss => {
             return Err(Error::Refused("--clients does not have this fault".into()));
         }
     }

@@ -77,7 +77,7 @@ pub async fn measure<S: Measured>(
     let pace = Duration::from_millis(options.pace_ms);
     let mut writers = Writers::start(S::write(options), stack.follow().await?, names, pace);
     let mut stale = Vec::new();
-    if matches!(fault, Fault::Stop | Fault::Cut) {
+    if matches!(fault, Fault::Stop | Fault::Hang | Fault::Cut) {
         let (host, address) = (&context.network.hosts[old], stack.store(old).address());
         let (waited, plain) = S::stale_writes(options);
         let plain = plain.map(|write| (Metric::StalePlain, write));
@@ -165,8 +165,9 @@ async fn inflict(
             stack.readmit(old, moved.first.by)?;
             (moved, signal)
         }
-        Fault::Stop => {
-            stack.agent(old).map_or(Ok(()), Process::freeze)?;
+        Fault::Stop | Fault::Hang => {
+            let agent = stack.agent(old).filter(|_| fault == Fault::Stop);
+            agent.map_or(Ok(()), Process::freeze)?;
             stack.store(old).freeze()?;
             let moved = moved.await?;
             sleep(frozen).await;
@@ -282,7 +283,7 @@ impl Observed {
                 self.max(Metric::Pause, gap);
                 self.add(Metric::Refused, refusals.values().sum());
             }
-            Fault::Kill | Fault::Stop | Fault::Cut => {}
+            Fault::Kill | Fault::Stop | Fault::Hang | Fault::Cut => {}
         }
         self.max(Metric::Changes, trace.changes_since(signal) as f64);
         self.add(Metric::Unknown, trace.unknown_since(signal));

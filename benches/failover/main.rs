@@ -1,5 +1,6 @@
-//! Measures failover under Tenure: the primary is killed, stopped, cut off or switched over, or a
-//! server is lost. For Redis, the same run measures Redis Sentinel and a Valkey cluster.
+//! Measures failover under Tenure: the primary is killed, stopped with or without its agent, cut
+//! off or switched over, or a server is lost. For Redis, the same run measures Redis Sentinel and a
+//! Valkey cluster.
 //!
 //! The bench always stops its processes and removes its data, even when it is killed.
 

@@ -154,17 +154,20 @@ pub enum Fault {
     Kill,
     /// SIGSTOP of the primary's store and its agent, SIGCONT after the failover.
     Stop,
+    /// The same for the store alone, while its agent runs.
+    Hang,
     /// The primary's node is cut off from all others, and comes back after the failover.
     Cut,
 }
 
 impl Fault {
     /// All faults, the mildest first.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::ServerLoss,
         Self::Switchover,
         Self::Kill,
         Self::Stop,
+        Self::Hang,
         Self::Cut,
     ];
 
@@ -175,6 +178,7 @@ impl Fault {
             Self::Switchover => "switchover",
             Self::Kill => "kill",
             Self::Stop => "stop",
+            Self::Hang => "hang",
             Self::Cut => "cut",
         }
     }
@@ -294,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn by_default_mariadb_suffers_eighty_faults_without_sentinel() {
+    fn by_default_mariadb_suffers_a_hundred_faults_without_sentinel() {
         let options = Options::try_parse_from(["failover", "--store=mariadb"]).expect("valid");
         assert_eq!(options.faults(), Fault::ALL[1..]);
         assert_eq!((options.rounds, options.writers), (20, 2));

@@ -122,8 +122,8 @@ fn method(options: &Options) -> Vec<String> {
          Writers: {writers}, each with one write in flight and a pause of {pace} ms. A writer follows the primary and \
          retries each write until it is acknowledged.\n\
          Notice: the writer learns of a new primary, from Tenure's watch, any Sentinel or a voter of Valkey.\n\
-         Old primary: during stop and cut, more writers stay on its node. It wakes or reconnects {frozen} ms after the \
-         new primary's first write. Its acknowledgements count after waking, or while the new primary serves, if the \
+         Old primary: during stop, hang and cut, more writers stay on its node. It wakes or reconnects {frozen} ms \
+         after the new primary's first write. Its acknowledgements count after waking, or while the new primary serves, if the \
          write was sent after the signal or is lost.\n\
          Lost: after each fault, the bench reads every acknowledged write back from the primary.\n\
          Changes of primary: server-loss should cause none, every other fault one."
