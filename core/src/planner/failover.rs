@@ -56,7 +56,7 @@ pub struct Candidate {
     /// The latest test write in its data.
     pub test_write: Option<TestWrite>,
     /// Whether the instance has answered the survey, after the old primary was fenced. Without a
-    /// survey, this says whether the leader hears its agent.
+    /// survey, this says whether the leader hears its agent, and its store has a process.
     pub answered: bool,
     /// The identity of its data. None if that is unknown.
     pub data: Option<DataId>,

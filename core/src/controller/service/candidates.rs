@@ -4,8 +4,8 @@ use super::{View, flapping, observed::Observed, replicas};
 use crate::decision::{Blocker, Excluded, PassedOver};
 use crate::planner::failover::{Candidate, FailoverInput};
 use crate::{
-    AckControl, InstanceRole, Member, NodeId, NodeRecord, Permission, PinKind, Position, Presence,
-    Scope,
+    AckControl, InstanceRole, InstanceStatus, Member, NodeId, NodeRecord, Permission, PinKind,
+    Position, Presence, Scope,
 };
 
 /// Who wants the change of primary.
@@ -132,6 +132,9 @@ fn candidate(
         Some(_) => answer.map(|answer| &answer.position),
         None => status.map(|status| &status.report.position),
     };
+    // A store that has exited answers no survey. A dry run that counted it would have the primary
+    // fenced in vain.
+    let can_answer = survey_id.is_some() || status.is_some_and(InstanceStatus::has_process);
     let facts = status.map(|status| &status.report.facts);
     let version = facts.and_then(|facts| facts.version.as_ref());
     let barred = forbidden(view, record, initiator).or_else(|| replicas::opt_out(view, node));
@@ -152,7 +155,7 @@ fn candidate(
             .position(reported.unwrap_or(&Position::Unknown))
             .clone(),
         test_write: facts.and_then(|facts| facts.test_write),
-        answered: reported.is_some() && !pledged,
+        answered: reported.is_some() && can_answer && !pledged,
         data: view.data(node),
         is_volatile: facts.is_some_and(|facts| facts.is_volatile),
         failed_in: flapping::failed_in(view, node),
