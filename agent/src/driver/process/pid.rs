@@ -159,6 +159,8 @@ fn has_run_for(id: i32, seconds: u64) -> bool {
 pub struct Work {
     /// Whether the process runs on a CPU, or waits only for one.
     runs: bool,
+    /// Whether a signal or a debugger has stopped the process.
+    is_stopped: bool,
     /// Its CPU time so far, in hundredths of a second.
     ticks: u64,
     at: Instant,
@@ -166,13 +168,14 @@ pub struct Work {
 
 impl Work {
     /// Whether the process runs now, or has run for a fifth of the time since an earlier sample.
+    /// A stopped process is not busy, however much it worked before it was stopped.
     pub fn is_busy_since(self, before: Option<Self>) -> bool {
         let busy = before.is_some_and(|before| {
             let ticks = self.ticks.saturating_sub(before.ticks);
             let passed = self.at.saturating_duration_since(before.at);
             ticks > 0 && u128::from(ticks) * 50 >= passed.as_millis()
         });
-        self.runs || busy
+        self.runs || (busy && !self.is_stopped)
     }
 }
 
@@ -185,6 +188,7 @@ pub fn work(of: &str) -> Option<Work> {
     let stat = stat(id)?;
     Some(Work {
         runs: stat.state == 'R',
+        is_stopped: matches!(stat.state, 'T' | 't'),
         ticks: stat.utime.saturating_add(stat.stime),
         at: Instant::now(),
     })
@@ -342,6 +346,20 @@ mod tests {
         assert!(name(own).and_then(|name| work(&name)).is_some());
         assert!(name(own).and_then(|name| super::began(&name)).is_some());
         assert_eq!(name(own).and_then(|name| work(&format!("{name}0"))), None);
+    }
+
+    #[test]
+    fn a_process_that_is_stopped_in_the_middle_of_its_work_is_not_busy() {
+        let sample = |ticks, is_stopped, at| Work {
+            runs: false,
+            is_stopped,
+            ticks,
+            at,
+        };
+        let began = Instant::now();
+        let (before, later) = (sample(0, false, began), began + Duration::from_millis(350));
+        assert!(sample(10, false, later).is_busy_since(Some(before)));
+        assert!(!sample(10, true, later).is_busy_since(Some(before)));
     }
 
     /// Asks a question about a running program, by its process id.
