@@ -290,7 +290,8 @@ pub struct Directive {
     pub membership_record: Option<MembershipRecord>,
     /// The role that the instance should have.
     pub wanted: DesiredRole,
-    /// As primary: the service's own lease, which replaces that of the grant unless that is 0.
+    /// As primary: the service's own lease, which replaces that of the grant unless that is 0. It
+    /// is [`Self::NO_LEASE`] for a primary that hangs.
     pub lease: Option<Millis>,
     /// As primary: hold writes back, for this long at most.
     pub quiesce: Option<Millis>,
@@ -312,6 +313,18 @@ pub struct Directive {
     /// As holder of copies: the complete list of orders. The holder cancels every order that is no
     /// longer in the list.
     pub orders: Vec<CopyOrder>,
+}
+
+impl Directive {
+    /// The [`lease`](Self::lease) of a primary that keeps its role only for the time that it has
+    /// left. It asks for no pledges either, because they would delay its failover.
+    pub const NO_LEASE: Millis = Millis(0);
+
+    /// Whether the directive lets a primary go on beyond the time that it has left.
+    #[must_use]
+    pub fn renews_lease(&self) -> bool {
+        matches!(self.wanted, DesiredRole::Primary { .. }) && self.lease != Some(Self::NO_LEASE)
+    }
 }
 
 /// The role that an instance should have.

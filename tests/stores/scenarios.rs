@@ -1,6 +1,7 @@
 //! What Tenure promises for every store. Each scenario ends by reading back all acknowledged
 //! writes.
 
+use tenure_core::decision::Evidence;
 use tenure_core::{Cause, Completeness, Era, FenceProof, Millis, Phase};
 use testkit::failover::moment::Moment;
 use testkit::small_disk::SmallDisk;
@@ -56,6 +57,9 @@ pub async fn hangs<S: Kind>(
     assert!(proven, "{receipt:?}");
     let evidence = receipt.account.evidence[0].to_string();
     assert!(evidence.contains("made no progress"), "{evidence}");
+    // With this evidence, the leader has tried no switchover and has let the lease run out.
+    let is_missed = matches!(receipt.account.evidence[1], Evidence::DoesNotAnswer { .. });
+    assert!(is_missed, "{receipt:?}");
     load.acknowledged(200).await;
     wake(deployment).await;
     deployment.rejoined(&receipt).await;

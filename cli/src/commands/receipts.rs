@@ -320,7 +320,7 @@ mod tests {
 redis-server failed over from db-1 to db-2 at 2000-02-28T23:59:59Z (epoch 5), because the primary's node stopped responding.
   data         No write that a replica had acknowledged was lost.
                Writes that had not reached a replica may be lost, and it is unknown how many.
-  old primary  db-1 did not confirm that it had stopped. Its lease expired after 1 s without a heartbeat.
+  old primary  db-1 did not confirm that it had stopped. Its lease expired after 1 s without a sign of life.
                db-1 has not come back as a replica yet.
   candidates   db-2 was chosen (position 8f3a:1234)
                db-3 is behind by 34 in its replication position (position 8f3a:1200)

@@ -359,10 +359,11 @@ impl Agent {
             let Some(epoch) = instance.primary_by(now) else {
                 continue;
             };
-            let own = instance
-                .directive
-                .as_ref()
-                .and_then(|directive| directive.lease);
+            let directive = instance.directive.as_ref();
+            if directive.is_some_and(|directive| !directive.renews_lease()) {
+                continue;
+            }
+            let own = directive.and_then(|directive| directive.lease);
             let lasting = own.unwrap_or(self.rules.lease);
             let half = Millis(lasting.0 / 2);
             let granted = instance.lease.until > now.after(half);

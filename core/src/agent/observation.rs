@@ -3,8 +3,8 @@
 use super::{KnownData, instance::Instance};
 use crate::store::{Conclusion, Observed, Promotion, StoreReport};
 use crate::{
-    Epoch, InstanceFacts, InstanceRole, InstanceStatus, Millis, Moment, Position, Presence, Report,
-    ServiceName, Surveyed, Writes,
+    Epoch, Health, InstanceFacts, InstanceRole, InstanceStatus, Millis, Moment, Position, Presence,
+    Report, ServiceName, Surveyed, Writes,
 };
 
 /// A driver that hangs makes no new observation. So the test write of an older one counts as
@@ -130,9 +130,16 @@ impl Instance {
     fn stalled(&self, now: Moment) -> Millis {
         let unpromoted = self.work.promotion_fails_since;
         let unpromoted = unpromoted.filter(|_| self.promoted_in().is_none());
+        let seen = &self.report.seen;
+        let is_unanswered = seen.role == Observed::Nothing && seen.health == Health::Failing;
         match self.seen.strayed_at.or(unpromoted) {
             Some(since) => now.since(since).max(Millis(1)),
-            None => self.report.seen.stalled,
+            // Each observation of such a store lasts until its timeout, and the failover would be
+            // late by as much.
+            None if is_unanswered && seen.stalled > Millis(0) => {
+                seen.stalled.plus(now.since(self.seen.at))
+            }
+            None => seen.stalled,
         }
     }
 

@@ -243,7 +243,10 @@ impl Display for FenceProof {
             Self::LeaseRanOut => write!(f, "Its lease ran out before its program had stopped."),
             Self::Exited => write!(f, "Its agent saw the process exit."),
             Self::LeaseOver { silent } => {
-                write!(f, "Its lease expired after {silent} without a heartbeat.")
+                write!(
+                    f,
+                    "Its lease expired after {silent} without a sign of life."
+                )
             }
             Self::Operator => write!(f, "An operator stated that it is off (--fenced)."),
         }

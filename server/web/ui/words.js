@@ -52,7 +52,7 @@ export const fence = ({ fence, from }) => ({
   nobody: 'There was no primary to stop.',
   confirmed: `The agent of ${from} confirmed that it takes no more writes.`,
   exited: `The agent of ${from} saw the process exit.`,
-  lease_over: `The lease of ${from} expired after ${length(fence.silent_ms)} without a heartbeat. It did not confirm that it had stopped.`,
+  lease_over: `The lease of ${from} expired after ${length(fence.silent_ms)} without a sign of life. It did not confirm that it had stopped.`,
   operator: `An operator stated that ${from} is off (--fenced).`,
 })[fence.proof] ?? fence.proof;
 

@@ -8,6 +8,7 @@
 //! | node lost | Neither the leader nor a majority of the servers receives heartbeats, and the instance responds to no replica. | when the lease has expired (1 s) |
 //! | agent lost | The heartbeats have stopped in the same way, but the instance still responds to a replica. | after `agent_grace` (10 s) |
 //! | stuck | A real write makes no progress for 2 s, and no replica advances. | by switchover, or by failover if that fails |
+//! | stuck | The same, and the instance *hangs*: it responds neither to its agent nor to a replica. | after these 2 s, during which its lease runs out |
 //! | stuck | The promotion has kept failing for 2 s. | after these 2 s |
 //! | stuck | Grants reach the agent, but its instance has not served for 2 s. | after these 2 s |
 //! | cut off | Writes fail because too few replicas keep up, while `acks` replicas reach a successor that would lose nothing. | after 2 s, or after `agent_grace` if the replicas still reach the primary |
@@ -128,30 +129,41 @@ fn exited(view: &View<'_>, known: &MemberState, status: &InstanceStatus) -> Opti
     }))
 }
 
-/// The primary's write makes no progress. If a linked replica still advances, the primary works and
-/// only the probe's own write is stuck.
+/// For how long the primary has made no progress. If a linked replica still advances, the primary
+/// works and only the probe's own write is stuck.
+pub(super) fn without_progress(
+    view: &View<'_>,
+    observed: &Observed,
+    status: &InstanceStatus,
+) -> Millis {
+    // A store that refuses all writes still replicates the barriers of its proxies.
+    let is_refusing = status.report.facts.unfit == Some(crate::Unfit::Writes);
+    let linked = view
+        .others()
+        .filter(|node| !is_refusing && view.is_linked(*node));
+    let advances = linked.filter_map(|node| view.heard(node)?.moved_at(view.name));
+    // A stall from before the promotion does not count. Otherwise two instances that were stuck
+    // would replace each other before either has tried a write.
+    let signs_of_life = advances.chain(observed.promoted_at);
+    let ages = signs_of_life.map(|at| view.now.since(at));
+    ages.fold(status.stalled, Millis::min)
+}
+
+/// Whether the primary answers neither its own agent nor a replica's. Like a lost machine, it can
+/// then neither hand its role over nor confirm a fence. A store that is busy with a long command
+/// does not hang, because its agent does not report it as failing.
+pub(super) fn hangs(view: &View<'_>) -> bool {
+    view.is_primary_failing() && view.is_primary_missed()
+}
+
+/// The primary's writes have made no progress for `stuck_after`.
 fn stuck(
     view: &View<'_>,
     observed: &Observed,
     primary: Member,
     status: &InstanceStatus,
 ) -> Option<Assessment> {
-    let time_limit = view.stuck_after();
-    // A stall from before the promotion does not count. Otherwise two instances that were stuck
-    // would replace each other before either has tried a write.
-    if observed
-        .promoted_at
-        .is_some_and(|at| view.now.since(at) < time_limit)
-    {
-        return None;
-    }
-    let advances = |node| {
-        let moved_at = view.heard(node).and_then(|known| known.moved_at(view.name));
-        view.is_linked(node) && moved_at.is_some_and(|at| view.now.since(at) < time_limit)
-    };
-    // A store that refuses all writes still replicates the barriers of its proxies.
-    let is_refusing = status.report.facts.unfit == Some(crate::Unfit::Writes);
-    if status.stalled < time_limit || (!is_refusing && view.others().any(advances)) {
+    if without_progress(view, observed, status) < view.stuck_after() {
         return None;
     }
     let micros = status.stalled.0.saturating_mul(1_000);
@@ -166,11 +178,14 @@ fn stuck(
             note,
         },
     };
+    let unanswered = hangs(view).then(|| Evidence::DoesNotAnswer {
+        replicas: view.missing_primary(),
+    });
     Some(Assessment::Failed(Failed {
         cause: Cause::Stuck,
         base: Moment(view.now.0.saturating_sub(micros)),
         fence: None,
-        evidence: vec![evidence],
+        evidence: std::iter::once(evidence).chain(unanswered).collect(),
     }))
 }
 
@@ -243,15 +258,14 @@ pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Blocker> {
     else {
         return Ok(());
     };
-    let replicas = view.reaching_primary();
-    if replicas.is_empty() && !view.missing_primary().is_empty() {
+    if view.is_primary_missed() {
         return Ok(());
     }
     let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
     Err(Blocker::NotStopped {
         service,
         node,
-        replicas,
+        replicas: view.reaching_primary(),
     })
 }
 
@@ -336,8 +350,7 @@ fn is_silent_alone(view: &View<'_>) -> bool {
 /// replicas either.
 fn is_lost_with_leader(view: &View<'_>, silent: Millis) -> bool {
     let lease = view.primary_lease();
-    let is_missed = view.reaching_primary().is_empty() && !view.missing_primary().is_empty();
     view.primary().is_none()
         && view.cluster.lease.has_followed_closely()
-        && (silent >= lease || (is_missed && silent.plus(silent) >= lease))
+        && (silent >= lease || (view.is_primary_missed() && silent.plus(silent) >= lease))
 }

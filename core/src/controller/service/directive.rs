@@ -1,6 +1,6 @@
 //! Directives: what each instance of a service should be. Nothing here changes any state.
 
-use super::{ServiceState, Stage, View, replicas, restraint};
+use super::{ServiceState, Stage, View, replicas, restraint, start};
 use crate::store::Acks;
 use crate::{
     Cause, DesiredRole, Directive, Epoch, InstanceRole, Member, MembershipRecord, Millis, NodeId,
@@ -70,9 +70,13 @@ impl ServiceState {
         if contested || is_outdated || has_ended || view.has_primary_lost_data() {
             return standby;
         }
+        let lease = match start::is_replaced_within_lease(view, &self.observed) {
+            true => Some(Directive::NO_LEASE),
+            false => view.own_lease(),
+        };
         Directive {
             quiesce,
-            lease: view.own_lease(),
+            lease,
             survey: self.members.survey_id().filter(|_| quiesce.is_none()),
             wanted: as_primary(view, self.members.acks(view), self.members.detached),
             ..standby
@@ -177,11 +181,11 @@ fn as_replica(view: &View<'_>, node: NodeId, acks: u32) -> Option<DesiredRole> {
     })
 }
 
-/// Whether the leader has not heard the primary for three heartbeats. Then it asks the replicas
-/// whether the primary answers them.
+/// Whether the leader has not heard the primary for three heartbeats, or has heard that it fails.
+/// Then it asks the replicas whether the primary answers them.
 fn is_suspect(view: &View<'_>) -> bool {
     view.primary()
-        .is_none_or(|known| known.is_suspect(view.ctx))
+        .is_none_or(|known| known.is_suspect(view.ctx) || view.is_primary_failing())
 }
 
 impl Directive {

@@ -626,8 +626,8 @@ fn objective_fact(view: &View<'_>, observed: &Observed) -> Fact {
         node_lost,
         with_leader,
         exited: TAKEOVER,
-        // A frozen store fails the switchover and confirms no fence. Then the leader waits for its
-        // lease.
+        // The worst case is a store that still answers, as on a frozen disk. It fails the
+        // switchover and confirms no fence, and only then does the leader wait for its lease.
         stuck: view
             .stuck_after()
             .plus(view.switchover_budget())

@@ -195,12 +195,17 @@ impl Failover {
         }
     }
 
-    /// Whether the old primary has stopped, as far as the leader knows. Without its agent, nothing
+    /// Whether the old primary has stopped, as far as the leader knows. Without a fence, nothing
     /// stops one that still answers.
     fn is_stopped(&self, view: &View<'_>) -> bool {
         let is_seen = matches!(self.fence, Some(FenceProof::Confirmed | FenceProof::Exited));
         let is_agent_gone = view.status(self.change.primary.node).is_none();
-        is_seen || self.vouched || (self.change.cause == Cause::NodeLost && is_agent_gone)
+        let is_missed = |evidence: &Evidence| matches!(evidence, Evidence::DoesNotAnswer { .. });
+        let is_lost = self.change.cause == Cause::NodeLost && is_agent_gone;
+        let hangs = self.change.cause == Cause::Stuck
+            && self.evidence.iter().any(is_missed)
+            && view.is_primary_failing();
+        is_seen || self.vouched || is_lost || hangs
     }
 
     /// Bounds in time the writes that only the old primary may have. None if it was not seen to

@@ -48,9 +48,7 @@ pub(super) use view::View;
 
 use super::{Moved, OperatorRequest, effects::Effects};
 use crate::decision::{Blocker, BlockerKind, Notice, SwitchoverStep};
-use crate::{
-    Cause, DesiredRole, Directive, Member, Millis, Moment, NodeId, Outcome, Position, ServiceName,
-};
+use crate::{Cause, Directive, Member, Millis, Moment, NodeId, Outcome, Position, ServiceName};
 use assessment::Assessment;
 use change::{Change, Unconfirmed};
 use cut_off::CutOff;
@@ -423,7 +421,7 @@ impl ServiceState {
     pub fn issue(&mut self, view: &View<'_>, member: Member) -> Option<Directive> {
         let is_silent = matches!(self.stage, Stage::RollCall(_)) || roll_call::is_due(view);
         let directive = self.directives.get(&member.node).filter(|_| !is_silent)?;
-        if matches!(directive.wanted, DesiredRole::Primary { .. }) && view.may_grant() {
+        if directive.renews_lease() && view.may_grant() {
             // The member counts from the heartbeat that the grant answers. If the leader counted
             // from now, each new order for another service on a lost node would put the failover
             // off.

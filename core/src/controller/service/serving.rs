@@ -45,8 +45,7 @@ fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
     let is_unobserved = |status: &InstanceStatus| status.presence == Presence::Unknown;
     let silent = members.filter(|node| view.status(*node).is_none_or(is_unobserved));
     let may_go_on = (1..=silent.count()).contains(&acks_needed(view));
-    let is_gone =
-        view.reaching_primary().is_empty() && !view.missing_primary().is_empty() && !may_go_on;
+    let is_gone = view.is_primary_missed() && !may_go_on;
     // The agent may have repaired the store after its last report. Then the replicas receive writes
     // again.
     let is_reported = view.ctx.state.unheard_health(view.name, primary) == Health::Failing

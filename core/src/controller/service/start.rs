@@ -8,7 +8,7 @@ use super::failed::Failed;
 use super::failover::Failover;
 use super::observed::Observed;
 use super::switchover::Switchover;
-use super::{Stage, View, flapping, restraint};
+use super::{Stage, View, assessment, flapping, restraint};
 use crate::controller::{OperatorRequest, effects::Effects};
 use crate::decision::{Blocker, Evidence, Notice, ProofGap};
 use crate::planner::failover::choose;
@@ -43,20 +43,19 @@ pub(super) fn on_failure(
     // a dry run on the latest reports.
     let still_holds = cause == Cause::Stuck && failed.fence.is_none();
     let expected = if is_blocked || cause == Cause::Stuck {
-        let mut input = candidates::from_heartbeats(view, observed);
-        input.only = only;
-        choose_after_failure(view, observed, input).map(drop)
+        dry_run(view, observed, only)
     } else {
         Ok(())
     };
+    let may_cooperate = still_holds && !assessment::hangs(view);
     // A switchover loses nothing, so it need not wait for instances that may have more.
-    let may_switch = still_holds && matches!(expected, Err(Blocker::MayHaveMore { .. }));
+    let may_switch = may_cooperate && matches!(expected, Err(Blocker::MayHaveMore { .. }));
     if (is_blocked || still_holds) && !may_switch {
         expected.clone()?;
     }
-    // A stuck primary may still cooperate, and then a switchover loses no write.
+    // A stuck primary that answers may still cooperate, and then a switchover loses no write.
     let tried = is_blocked && aborted_at.is_some_and(|at| view.now.since(at) < SWITCHOVER_TRIED);
-    if still_holds
+    if may_cooperate
         && !tried
         && only.is_none()
         && let Ok(switchover) = Switchover::begin(view, None, cause, None, effects)
@@ -92,6 +91,26 @@ pub(super) fn on_failure(
         },
         ..Failover::new(change, failed.evidence, view.now)
     }))
+}
+
+/// Whether a failover would find a successor, if the latest heartbeats answered its survey.
+fn dry_run(view: &View<'_>, observed: &Observed, only: Option<NodeId>) -> Result<(), Blocker> {
+    let mut input = candidates::from_heartbeats(view, observed);
+    input.only = only;
+    choose_after_failure(view, observed, input).map(drop)
+}
+
+/// Whether the primary hangs, and will be replaced before a new lease would end. Such a lease would
+/// only delay the failover, because no fence can be confirmed. A primary that cannot be replaced
+/// keeps its lease, so that its clients keep their connections if it recovers.
+pub(super) fn is_replaced_within_lease(view: &View<'_>, observed: &Observed) -> bool {
+    let Some(status) = view.primary_status().filter(|_| assessment::hangs(view)) else {
+        return false;
+    };
+    let lasted = assessment::without_progress(view, observed, status);
+    lasted.plus(view.primary_lease()) > view.stuck_after()
+        && restraint::check(view).is_ok()
+        && dry_run(view, observed, None).is_ok()
 }
 
 /// The node that becomes the first primary of a stateless service. With no data at stake, no

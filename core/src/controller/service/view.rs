@@ -5,9 +5,9 @@ use crate::controller::{
     cluster::{Cluster, MemberState},
 };
 use crate::{
-    Assignment, ControlLoss, DataId, Epoch, Instance, InstanceFacts, InstanceRole, InstanceStatus,
-    Member, Millis, Moment, NodeId, NodeName, Policy, Position, Presence, PrimaryPolicy,
-    ServiceName, Surveyed, limits::CONSIDERED_MAX,
+    Assignment, ControlLoss, DataId, Epoch, Health, Instance, InstanceFacts, InstanceRole,
+    InstanceStatus, Member, Millis, Moment, NodeId, NodeName, Policy, Position, Presence,
+    PrimaryPolicy, ServiceName, Surveyed, limits::CONSIDERED_MAX,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -344,6 +344,13 @@ impl<'a> View<'a> {
             .filter(|answer| answer.survey_id == survey_id)
     }
 
+    /// Whether the primary's agent says that the instance fails, and that no write makes progress.
+    pub fn is_primary_failing(&self) -> bool {
+        self.primary_status().is_some_and(|status| {
+            status.report.health == Health::Failing && status.stalled > Millis(0)
+        })
+    }
+
     /// The replicas that say that the primary answers them.
     pub fn reaching_primary(&self) -> Vec<NodeName> {
         self.replicas_that_see_primary(Some(true))
@@ -352,6 +359,11 @@ impl<'a> View<'a> {
     /// The replicas that say that the primary does not answer them.
     pub fn missing_primary(&self) -> Vec<NodeName> {
         self.replicas_that_see_primary(Some(false))
+    }
+
+    /// Whether a replica says that the primary does not answer it, and none says that it does.
+    pub fn is_primary_missed(&self) -> bool {
+        self.reaching_primary().is_empty() && !self.missing_primary().is_empty()
     }
 
     /// A receipt may keep the list, so its length is bounded.

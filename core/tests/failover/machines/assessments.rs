@@ -5,8 +5,8 @@ use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::{Setup, service};
 use crate::fixture::set_primary;
 use tenure_core::{
-    Cause, DesiredRole, FenceProof, Health, InstanceStatus, Millis, Mode, Policy, Presence,
-    PrimaryPolicy, ProgramLease, ServerId, Severity,
+    Cause, DesiredRole, Directive, FenceProof, Health, InstanceStatus, Millis, Mode, Policy,
+    Presence, PrimaryPolicy, ProgramLease, ServerId, Severity,
     controller::{Blocker, ControllerInput},
     decision::{Activity, Evidence},
 };
@@ -124,6 +124,45 @@ fn a_stuck_primary_gets_one_switchover_and_then_a_failover() {
     assert!(matches!(scene.after(0), Ok(Activity::Switchover { .. })));
     scene.run(1_600);
     assert!(matches!(scene.after(0), Ok(Activity::Fencing { .. })));
+}
+
+/// A scene in which the primary has not answered its agent for this long, while the links of its
+/// replicas are still up. The replicas say whether it answers them.
+fn unanswered(stalled: u64, sees_primary: [Option<bool>; 2]) -> (Scene, Directive) {
+    let mut scene = Scene::steady(&strict());
+    scene.run(2_000);
+    for (node, sees_primary) in (2..).zip(sees_primary) {
+        scene.statuses.get_mut(&node).unwrap().sees_primary = sees_primary;
+    }
+    scene.run(100);
+    let status = InstanceStatus {
+        stalled: Millis(stalled),
+        ..with(serving(1), Presence::Running, Health::Failing)
+    };
+    let directive = scene.says(1, status);
+    (scene, directive)
+}
+
+#[test]
+fn a_primary_that_hangs_gets_no_lease_that_would_outlast_the_wait() {
+    let missed = [Some(false), None];
+    assert!(unanswered(988, missed).1.renews_lease());
+    assert_eq!(unanswered(989, missed).1.lease, Some(Directive::NO_LEASE));
+}
+
+#[test]
+fn a_primary_that_hangs_gets_no_switchover() {
+    let (scene, _) = unanswered(2_000, [Some(false), None]);
+    assert!(matches!(scene.after(0), Ok(Activity::Fencing { .. })));
+}
+
+#[test]
+fn a_failing_primary_that_may_answer_a_replica_keeps_its_lease_and_its_switchover() {
+    for sees_primary in [[None, None], [Some(false), Some(true)]] {
+        let (scene, directive) = unanswered(2_000, sees_primary);
+        assert!(directive.renews_lease());
+        assert!(matches!(scene.after(0), Ok(Activity::Switchover { .. })));
+    }
 }
 
 #[test]

@@ -157,6 +157,7 @@ fn a_primary_whose_writes_are_stuck_is_moved() {
     world.jam_store(1);
     world.run_until(Millis(6_000), |world| world.moved_to(2));
     assert_eq!(world.cause(), Cause::Stuck);
+    assert_eq!(world.receipt().account.completeness, Completeness::Equal);
     done(world);
 }
 
@@ -189,16 +190,6 @@ fn a_replica_that_refuses_its_agents_login_is_passed_over() {
     assert_eq!(world.primary(), 3);
     world.let_agent_in(2);
     world.restart_store(1);
-    world.run_until(Millis(5_000), World::is_whole);
-    done(world);
-}
-
-#[test]
-fn a_frozen_store_with_a_running_agent_is_replaced() {
-    let mut world = world(13);
-    world.freeze_store(1);
-    world.run_until(Millis(8_000), |world| world.moved_to(2));
-    world.thaw_store(1);
     world.run_until(Millis(5_000), World::is_whole);
     done(world);
 }

@@ -6,6 +6,7 @@ mod evidence;
 mod fence_restarts;
 mod forbids;
 mod foresight;
+mod hangs;
 mod leaders;
 mod leases;
 mod loss;

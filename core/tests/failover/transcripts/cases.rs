@@ -130,7 +130,7 @@ pub const ALL: &[Case] = &[
     },
     Case {
         name: "frozen",
-        title: "The primary is frozen, but its agent runs: the fence gets no answer, so the lease must expire.",
+        title: "The primary is frozen, but its agent runs: it answers nobody, so its lease runs out during the wait.",
         setup: strict,
         happens: |world| {
             befalls(world, "n1's process is stopped");
