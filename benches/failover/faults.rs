@@ -155,9 +155,9 @@ async fn inflict(
     let (moved, deposed) = match fault {
         Fault::ServerLoss => return lose_server(stack).await,
         Fault::Switchover => {
-            let (asked, moved) = tokio::join!(stack.switchover(), moved);
+            let ((), moved) = tokio::try_join!(stack.switchover(), moved)?;
             sleep(AFTER_CHANGE).await;
-            (asked.and(moved)?, signal)
+            (moved, signal)
         }
         Fault::Kill => {
             stack.store(old).kill()?;
