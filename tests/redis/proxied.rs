@@ -173,6 +173,31 @@ async fn a_switchover_keeps_each_connection_and_runs_each_command_once() {
     deployment.stop().await;
 }
 
+/// A pool sends each step of a scan on any of its connections, including one that was moved.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn the_cursor_of_a_former_primary_gets_an_error_on_another_connection() {
+    let mut deployment = Deployment::start().await;
+    let address = Host::LOOPBACK.free_address().expect("a port");
+    deployment.start_proxies(address).await;
+    let mut moved = eventually("a connection", async || link::patient(address).await.ok()).await;
+    let mut fill = redis::cmd("MSET");
+    fill.arg(Vec::from_iter(0..400));
+    fill.exec_async(&mut moved).await.expect("stored");
+    let begin = async || {
+        link::ask::<(String, Vec<String>)>(address, &["SCAN", "0"])
+            .await
+            .ok()
+    };
+    let (cursor, _) = eventually("a cursor", begin).await;
+    deployment.guarded().await;
+    deployment.switchover(None).await.expect("moved");
+    let next = redis::cmd("SCAN").arg(&cursor).exec_async(&mut moved).await;
+    let error = next.expect_err("a cursor of the former primary");
+    assert_eq!(error.detail(), Some("invalid cursor"));
+    deployment.stop().await;
+}
+
 /// A worker that waits for a job at the proxy. Returns once this many are blocked at the primary.
 async fn worker(proxy: SocketAddr, primary: SocketAddr, queue: &str, blocked: usize) -> TcpStream {
     let mut worker = eventually("a connection", async || {
@@ -244,6 +269,8 @@ async fn a_stall_of_the_replicas_loses_no_job_whether_its_worker_waits_or_gives_
     assert!(early.is_err(), "neither a reply nor a reset: {early:?}");
     let mut gone = TcpStream::connect(address).await.expect("connected");
     gone.write_all(b"SET given-up 1\r\n").await.expect("sent");
+    let early = tokio::time::timeout(stall / 4, gone.read_u8()).await;
+    assert!(early.is_err(), "neither a reply nor a reset: {early:?}");
     drop(gone);
     let early = tokio::time::timeout(stall, patient.read_buf(&mut reply)).await;
     assert!(early.is_err(), "neither a reply nor a reset: {early:?}");

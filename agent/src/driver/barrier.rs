@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tenure_core::Endpoint;
 
-use super::{DriverFuture, Opaque, Session, SettingsError};
+use super::{DriverFuture, Opaque, Sessions, SettingsError};
 
 /// Proves that replicas have all that one primary has done so far.
 ///
@@ -35,6 +35,10 @@ pub trait Barrier: Send {
         Box::pin(std::future::pending())
     }
 
+    /// Says whether a pause has been announced. Only then must a barrier wait in that pause, as a
+    /// write does. The proxy would otherwise take it for a sign that the switchover is cancelled.
+    fn expect_pause(&mut self, _is_announced: bool) {}
+
     /// Asks the primary to answer the blocked requests on the connections from these addresses now.
     /// It may fail or take long. Only an answer on the connection itself proves anything.
     fn recall(&mut self, _connections: BTreeSet<SocketAddr>) -> DriverFuture<'_, ()> {
@@ -45,8 +49,8 @@ pub trait Barrier: Send {
     fn show_ports(&mut self, _ports: PortSet) {}
 
     /// The function that makes a [`Session`] for each client.
-    fn sessions(&self) -> fn() -> Box<dyn Session> {
-        || Box::new(Opaque::default())
+    fn sessions(&self) -> Sessions {
+        Box::new(|| Box::new(Opaque::default()))
     }
 }
 

@@ -46,7 +46,10 @@ pub use finding::InspectionFinding;
 pub use journal::{Journal, JournalIntents, Notes};
 pub use long_step::{LongStep, LongStepState, StepProgress};
 pub use profile::{ClockReading, Profile};
-pub use session::{Forward, Interruption, Opaque, Session, SessionActivity};
+pub use session::{
+    Caching, Forward, Interruption, Leftover, Opaque, PrimaryId, PutBackError, Session,
+    SessionActivity, Sessions,
+};
 pub use settings::SettingsError;
 pub use tools::{Inspection, OperatorTools, Prepared, StoreFile};
 

@@ -10,14 +10,29 @@ use super::DriverFuture;
 /// Follows the protocol on one client's connection. Durability never depends on it: the proxy holds
 /// every reply.
 pub trait Session: Send + Sync {
-    /// Notes the first bytes of `requests` as forwarded, and returns their number.
-    fn forward(&mut self, requests: &[u8], how: Forward) -> usize;
+    /// Notes that the following requests go to this primary.
+    fn attach(&mut self, _primary: PrimaryId) {}
+
+    /// Notes the first bytes of `requests` as forwarded, and returns their number. It may spoil a
+    /// request to which this primary would give a wrong reply, so that the client gets an error.
+    fn forward(&mut self, requests: &mut [u8], how: Forward) -> usize;
 
     /// Notes that the client gets these bytes.
     fn deliver(&mut self, replies: &[u8]);
 
     /// What the client is waiting for.
     fn activity(&self) -> SessionActivity;
+
+    /// Whether the session matches each reply to its request. If not, [`Self::activity`] is a
+    /// guess.
+    fn is_followed(&self) -> bool {
+        false
+    }
+
+    /// Whether the client keeps values until the instance tells it that they have changed.
+    fn caching(&self) -> Caching {
+        Caching::Unknown
+    }
 
     /// Whether these replies, which were not delivered, may say that the instance took no writes
     /// just then.
@@ -51,17 +66,65 @@ pub trait Session: Send + Sync {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Whether a reply that begins with this byte says that the request of [`Self::undo`] has
-    /// succeeded.
-    fn is_undone(&self, _reply_type: u8) -> bool {
-        false
+    /// What these replies contain, which a client that has gone will never get.
+    fn leftover(&self, _undelivered: &[u8]) -> Leftover {
+        Leftover::Nothing
     }
 
-    /// The request that puts a job back into its queue, if `undelivered` has one for a client that
-    /// has gone.
-    fn undo(&self, _undelivered: &[u8]) -> Option<Vec<u8>> {
-        None
+    /// Puts a [`Leftover::Job`] back into its queue, on a new connection and with the client's
+    /// login. It has no time limit.
+    ///
+    /// # Errors
+    /// [`PutBackError`] says whether a retry is safe.
+    fn put_back<'a>(
+        &'a self,
+        _undelivered: &'a [u8],
+        _instance: &'a mut TcpStream,
+    ) -> DriverFuture<'a, Result<(), PutBackError>> {
+        Box::pin(async { Err(PutBackError::Unanswered(io::ErrorKind::Unsupported.into())) })
     }
+}
+
+/// Makes the [`Session`] of each client of one proxy.
+pub type Sessions = Box<dyn Fn() -> Box<dyn Session> + Send + Sync>;
+
+/// Tells apart the primaries to which one proxy has led. A restarted process is another primary.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PrimaryId(pub u64);
+
+/// Whether a client relies on the instance to invalidate the values that it has cached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Caching {
+    /// It has not asked for invalidations.
+    No,
+    /// The session cannot read all requests.
+    Unknown,
+    /// It has asked for invalidations, or receives those of another connection.
+    Yes,
+}
+
+/// What a client that has gone leaves behind in the proxy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Leftover {
+    /// Nothing that a blocked request has taken out of the store.
+    Nothing,
+    /// Only the rest of the reply can tell.
+    Incomplete,
+    /// A job for [`Session::put_back`].
+    Job,
+    /// Perhaps a job, which the session cannot put back.
+    Irreversible,
+}
+
+/// Why a job was not put back.
+#[derive(Debug, thiserror::Error)]
+pub enum PutBackError {
+    /// The job is certainly not in its queue, so a retry is safe.
+    #[error("{0}")]
+    Refused(#[source] io::Error),
+    /// The job may be in its queue, so a retry could make it run twice.
+    #[error("the primary did not reply when the proxy put it back ({0})")]
+    Unanswered(#[source] io::Error),
 }
 
 /// How much of a client's requests the proxy forwards.
@@ -100,7 +163,7 @@ pub struct Opaque {
 }
 
 impl Session for Opaque {
-    fn forward(&mut self, requests: &[u8], how: Forward) -> usize {
+    fn forward(&mut self, requests: &mut [u8], how: Forward) -> usize {
         if how == Forward::Unfinished {
             return 0;
         }

@@ -17,6 +17,7 @@ use tenure_core::Endpoint;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::dialer::Dialer;
 use super::listener::{Listener, reset};
 use super::output_commit::{BarrierState, Condition, OutputCommit};
 use super::refusal::{RefusalDelay, is_refusal};
@@ -24,7 +25,7 @@ use super::relay::{Downstream, Stop, Upstream};
 use super::report::Counters;
 use super::routes::Routes;
 use crate::config::ProxyConfig;
-use crate::driver::{Barriers, Forward, Interruption};
+use crate::driver::{Barriers, Caching, Forward, Interruption};
 
 /// The pause after a failure. New routes end it early.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -38,6 +39,7 @@ const DELIVERED_WITHIN: Duration = Duration::from_secs(30);
 pub(super) struct Proxy {
     config: ProxyConfig,
     routes: watch::Receiver<Routes>,
+    dialer: Arc<Dialer>,
     pub(super) counters: Mutex<Counters>,
     tested: Mutex<probe::Tested>,
     refusal_delay: RefusalDelay,
@@ -93,10 +95,12 @@ impl Proxy {
         config: ProxyConfig,
         barriers: BTreeMap<&'static str, Barriers>,
         routes: watch::Receiver<Routes>,
+        dialer: Arc<Dialer>,
     ) -> Arc<Self> {
         Arc::new(Self {
             config,
             routes,
+            dialer,
             counters: Mutex::default(),
             tested: Mutex::default(),
             refusal_delay: RefusalDelay::default(),
@@ -124,7 +128,7 @@ impl Proxy {
             counters.accepted += 1;
             let (proxy, mut stage) = (self.clone(), self.stage.subscribe());
             tokio::spawn(async move {
-                let mut client = Downstream::new(socket);
+                let mut client = Downstream::new(socket, proxy.config.wait);
                 let next = proxy.carry(&mut client, number, &mut stage).await;
                 let flushed = timeout(
                     proxy.config.wait,
@@ -173,16 +177,16 @@ impl Proxy {
             client.session = (participant.commit.new_session)();
         }
         loop {
-            let next = self.relay(client, &mut upstream, stage).await;
-            match next {
-                Next::Close => return next,
-                Next::Abandoned => Box::pin(self.put_job_back(client, &mut upstream)).await,
-                Next::Reconnect | Next::Reset => {}
+            if let Some(participant) = &upstream.participant {
+                client.session.attach(participant.commit.primary);
             }
-            reset(upstream.stream.as_fd());
-            drop(upstream);
-            if next != Next::Reconnect {
-                return next;
+            match self.relay(client, &mut upstream, stage).await {
+                Next::Reconnect => drop(upstream),
+                Next::Abandoned => {
+                    Box::pin(self.put_job_back(&*client.session, upstream, stage)).await;
+                    return Next::Abandoned;
+                }
+                next @ (Next::Close | Next::Reset) => return next,
             }
             match Box::pin(self.reconnect(client, number, stage)).await {
                 Some(new) => upstream = new,
@@ -289,13 +293,28 @@ impl Proxy {
             barriers,
         } = orders.condition;
         let otherwise = match stop {
-            Poll::Ready(Stop::ClientGone) => return Some(Next::Abandoned),
+            Poll::Ready(Stop::ClientGone) => {
+                if client.has_requests() {
+                    let why = "the client left while its request waited for the primary";
+                    self.note_failure(&mut self.counters.lock().timed_out, &why);
+                }
+                return Some(Next::Abandoned);
+            }
+            Poll::Ready(Stop::Finished) => return Some(Next::Close),
             Poll::Ready(Stop::Rewound) => return Some(Next::Reconnect),
             Poll::Ready(Stop::InstanceClosed) => Next::Close,
             Poll::Ready(Stop::InstanceBroke) => Next::Reset,
             Poll::Pending if orders.is_dropped || barriers == BarrierState::Ended => Next::Reset,
             Poll::Pending if barriers == BarrierState::GivenUp && client.is_held_up(upstream) => {
                 Next::Reset
+            }
+            Poll::Pending
+                if matches!(barriers, BarrierState::Overdue | BarrierState::GivenUp)
+                    && may_serve_stale_values(client, upstream) =>
+            {
+                let why = "it may cache values, and the primary may have been replaced";
+                self.note_failure(&mut self.counters.lock().cut, &why);
+                return Some(Next::Reset);
             }
             Poll::Pending => {
                 return (orders.stage != Stage::Serving && client.is_answered(upstream))
@@ -332,5 +351,15 @@ impl Proxy {
         (self.config.delay_refusals && is_refusal(answer)).then_some(())?;
         let epoch = self.routes.borrow().epoch?;
         self.refusal_delay.until(epoch, Instant::now())
+    }
+}
+
+/// Whether a client may take the silence of its connection for news that nothing has changed. An
+/// unknown client that waits for a reply is spared, because that reply may be a job.
+fn may_serve_stale_values(client: &Downstream, upstream: &Upstream) -> bool {
+    match client.session.caching() {
+        Caching::No => false,
+        Caching::Unknown => client.is_answered(upstream),
+        Caching::Yes => true,
     }
 }

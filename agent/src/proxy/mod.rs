@@ -6,6 +6,7 @@
 //! servers itself, and needs nothing from the agent.
 
 mod connection;
+mod dialer;
 mod follow;
 mod listener;
 mod output_commit;
@@ -33,6 +34,7 @@ use crate::control::{self, ControlSocket};
 use crate::driver::net::prefetch_addresses;
 use crate::error::Error;
 use connection::Proxy;
+use dialer::Dialer;
 use follow::Follower;
 use listener::Listener;
 pub use report::ProxyReport;
@@ -79,6 +81,7 @@ pub struct Proxies {
     config: AgentConfig,
     client: Client,
     control: ControlSocket<ProxyRequest>,
+    dialer: Arc<Dialer>,
     running: Vec<Running>,
     /// The proxies that could not be started.
     failed: Vec<ProxyReport>,
@@ -109,6 +112,7 @@ impl Proxies {
             client: config.client()?,
             config: unpublished(config),
             control,
+            dialer: Arc::default(),
             running: Vec::new(),
             failed: Vec::new(),
             draining: JoinSet::new(),
@@ -223,7 +227,7 @@ impl Proxies {
             connections_max: self.connections_possible(config),
             ..config.clone()
         };
-        let proxy = Proxy::new(limited, barriers, routes);
+        let proxy = Proxy::new(limited, barriers, routes, self.dialer.clone());
         let (mut accepting, mut background) = (JoinSet::new(), JoinSet::new());
         background
             .spawn(Follower::new(&self.config, config, publish.clone()).run(self.client.clone()));

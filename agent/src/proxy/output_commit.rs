@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::routes::Routes;
 use crate::driver::health::Every;
-use crate::driver::{Barrier, PortSet, Session, Unconfirmed};
+use crate::driver::{Barrier, PortSet, PrimaryId, Sessions, Unconfirmed};
 
 /// The pause after a failed barrier doubles from the first to the second. A promotion takes about a
 /// millisecond.
@@ -28,6 +28,9 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(1
 const STOPPED_WITHIN: Duration = Duration::from_millis(250);
 /// An announced pause begins sooner than this.
 const BEFORE_PAUSE: Duration = Duration::from_millis(500);
+/// For how long a confirmed barrier admits new connections. After that the primary may have hung,
+/// and a request that waits in the proxy is better off than one in doubt.
+const ADMITS_FOR: Duration = Duration::from_millis(20);
 const SHOW_PORTS_EVERY: Duration = Duration::from_secs(1);
 /// The primary's agent looks every few seconds, and must see short connections too.
 const PORTS_SHOWN_FOR: Duration = Duration::from_secs(15);
@@ -35,7 +38,8 @@ const PORTS_SHOWN_FOR: Duration = Duration::from_secs(15);
 /// The output commit of one primary. It ends for good when that primary may have lost data.
 pub(super) struct OutputCommit {
     shared: Arc<Shared>,
-    pub(super) new_session: fn() -> Box<dyn Session>,
+    pub(super) primary: PrimaryId,
+    pub(super) new_session: Sessions,
     tasks: [JoinHandle<()>; 2],
 }
 
@@ -56,6 +60,9 @@ pub(super) enum BarrierState {
     #[default]
     Working,
     Failing,
+    /// No barrier has been confirmed for the proxy's `wait`. Another primary may take writes by
+    /// now, and this one would not tell the clients that cache values.
+    Overdue,
     /// The instance has not acted as a primary for the proxy's `wait`. The proxy may be cut off
     /// from the servers, and so never hear of a successor.
     GivenUp,
@@ -75,6 +82,8 @@ struct State {
     wanted: u64,
     sent: u64,
     confirmed: u64,
+    /// When the latest barrier was confirmed. None if it has failed.
+    confirmed_at: Option<Instant>,
     waiting: Vec<Waker>,
     /// Why the latest barrier has failed.
     error: Option<Unconfirmed>,
@@ -153,6 +162,7 @@ impl Shared {
             if result.is_ok() {
                 state.confirmed = state.sent;
             }
+            state.confirmed_at = result.is_ok().then(Instant::now);
             state.error = result.err();
             std::mem::take(&mut state.waiting)
         };
@@ -171,14 +181,16 @@ impl Drop for OutputCommit {
 
 impl OutputCommit {
     /// `routes` says which replicas can confirm a barrier. `give_up_after` is the time until
-    /// [`BarrierState::GivenUp`].
+    /// [`BarrierState::Overdue`] and [`BarrierState::GivenUp`].
     pub(super) fn new(
+        primary: PrimaryId,
         barrier: impl Fn() -> Box<dyn Barrier>,
         routes: watch::Receiver<Routes>,
         give_up_after: Duration,
     ) -> Self {
         let (shared, sender) = (Arc::<Shared>::default(), barrier());
         Self {
+            primary,
             new_session: sender.sessions(),
             tasks: [
                 tokio::spawn(send_barriers(sender, routes, shared.clone(), give_up_after)),
@@ -188,10 +200,23 @@ impl OutputCommit {
         }
     }
 
+    /// Whether a barrier has just been confirmed, and no switchover is announced. Under load a new
+    /// connection then needs no barrier of its own.
+    pub(super) fn is_ready(&self) -> bool {
+        let confirmed_at = self.shared.state.lock().confirmed_at;
+        confirmed_at.is_some_and(|at| at.elapsed() < ADMITS_FOR)
+            && !self.shared.condition.borrow().is_switching
+    }
+
+    /// Has a barrier sent, for which nobody waits.
+    pub(super) fn ask(&self) {
+        self.shared.ticket(&mut self.shared.state.lock());
+    }
+
     /// Waits for a barrier that is sent after this call, and after any switchover. None if the
     /// output commit ends first.
     pub(super) async fn pass(&self) -> Option<()> {
-        let (mut ending, mut switching) = (self.condition(), self.condition());
+        let mut switching = self.condition();
         let passing = async {
             drop(
                 switching
@@ -202,8 +227,15 @@ impl OutputCommit {
         };
         tokio::select! {
             () = passing => Some(()),
-            _ = ending.wait_for(|condition| condition.barriers == BarrierState::Ended) => None,
+            () = self.ended() => None,
         }
+    }
+
+    /// Waits until no barrier can be confirmed any more.
+    pub(super) async fn ended(&self) {
+        let mut condition = self.condition();
+        let has_ended = |condition: &Condition| condition.barriers == BarrierState::Ended;
+        drop(condition.wait_for(has_ended).await);
     }
 
     pub(super) fn condition(&self) -> watch::Receiver<Condition> {
@@ -338,12 +370,13 @@ async fn send_barriers(
         shared.wanted.notified().await;
         // Without this, the first answer of a batch would get a barrier of its own.
         yield_now().await;
-        let (mut pause, mut refused_since) = (least, None);
+        let (began, mut pause, mut refused_since) = (Instant::now(), least, None);
         while shared.state.lock().is_due() {
             if showing.is_due(SHOW_PORTS_EVERY) {
                 barrier.show_ports(shared.ports());
             }
             shared.state.lock().sent += 1;
+            barrier.expect_pause(shared.condition.borrow().is_switching);
             let needed = routes.borrow().durability.clone();
             let result = match needed {
                 Some(needed) => barrier.confirm(&needed.instances).await,
@@ -359,6 +392,9 @@ async fn send_barriers(
                 Err(Unconfirmed::Ended) => return shared.note(result, BarrierState::Ended),
                 Err(_) if refused_since.is_some_and(|since| since.elapsed() >= give_up_after) => {
                     shared.note(result, BarrierState::GivenUp);
+                }
+                Err(_) if began.elapsed() >= give_up_after => {
+                    shared.note(result, BarrierState::Overdue);
                 }
                 Err(_) => shared.note(result, BarrierState::Failing),
             }

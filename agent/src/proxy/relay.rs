@@ -3,7 +3,9 @@
 
 use std::cell::RefCell;
 use std::io;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -12,13 +14,16 @@ use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::listener::Socket;
-use super::output_commit::{Participant, Ticket};
+use super::dialer::Dialer;
+use super::listener::{Socket, reset};
+use super::output_commit::{OutputCommit, Participant, Ticket};
 use crate::driver::{Forward, Interruption, Opaque, Session, SessionActivity};
 
 const BUFFER_BYTES: usize = 128 * 1024;
-/// A client that closes its side right after a request still wants the reply. One that has waited
-/// this long has given up.
+/// A client that closes this soon after a request has not timed out. It relies on the request being
+/// carried out, and may still want the reply.
+const PROMPTLY: Duration = Duration::from_millis(20);
+/// Any other client that has closed counts as gone this long after its request.
 const GIVES_UP_AFTER: Duration = Duration::from_millis(250);
 /// How often one request is repeated after a refusal.
 const REPEATS_MAX: u8 = 6;
@@ -36,6 +41,8 @@ thread_local! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
     ClientGone,
+    /// The client has closed, and has the reply to each of its requests.
+    Finished,
     InstanceClosed,
     InstanceBroke,
     /// The session was rewound, and needs another connection.
@@ -53,10 +60,14 @@ pub(super) struct Downstream {
     asked_at: Instant,
     /// Once the client has closed its side: the time from which it counts as gone.
     closed: Option<Pin<Box<Sleep>>>,
+    /// The client takes no more replies. Its last requests must be carried out all the same.
+    is_deaf: bool,
+    /// How long the requests of a client that has closed promptly may wait.
+    wait: Duration,
     repeats: u8,
 }
 
-/// The instance's side of a connection.
+/// The instance's side of a connection. Dropping it resets what is left of that connection.
 pub(super) struct Upstream {
     pub(super) target: Endpoint,
     pub(super) stream: TcpStream,
@@ -67,6 +78,8 @@ pub(super) struct Upstream {
     /// At most one chunk of replies. The relay reads no more until it is gone.
     held: Option<(Vec<u8>, Hold)>,
     is_shut_down: bool,
+    port: u16,
+    dialer: Arc<Dialer>,
 }
 
 enum Hold {
@@ -74,19 +87,33 @@ enum Hold {
     Delay(Pin<Box<Sleep>>),
 }
 
+impl Drop for Upstream {
+    fn drop(&mut self) {
+        // A reset leaves the port free, unless both sides have closed before it.
+        reset(self.stream.as_fd());
+        if self.is_shut_down {
+            self.dialer.recycle(self.port);
+        }
+    }
+}
+
 impl Upstream {
     pub(super) fn new(
         target: Endpoint,
         stream: TcpStream,
-        participant: Option<Participant>,
+        commit: Option<Arc<OutputCommit>>,
+        dialer: Arc<Dialer>,
     ) -> Self {
+        let own = stream.local_addr().unwrap_or(([0; 4], 0).into());
         Self {
             target,
             stream,
-            participant,
+            participant: commit.map(|commit| commit.enter(own)),
             unsent: Vec::new(),
             held: None,
             is_shut_down: false,
+            port: own.port(),
+            dialer,
         }
     }
 
@@ -111,7 +138,8 @@ impl Upstream {
         }
     }
 
-    fn poll_released(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    /// Ready once the held replies may go.
+    pub(super) fn poll_released(&mut self, context: &mut Context<'_>) -> Poll<()> {
         match (&mut self.held, &self.participant) {
             (Some((_, Hold::Barrier(ticket))), Some(participant)) => {
                 participant.poll_confirmed(*ticket, context)
@@ -124,7 +152,7 @@ impl Upstream {
 }
 
 impl Downstream {
-    pub(super) fn new(socket: Box<dyn Socket>) -> Self {
+    pub(super) fn new(socket: Box<dyn Socket>, wait: Duration) -> Self {
         Self {
             socket,
             session: Box::new(Opaque::default()),
@@ -132,6 +160,8 @@ impl Downstream {
             unsent: Vec::new(),
             asked_at: Instant::now(),
             closed: None,
+            is_deaf: false,
+            wait,
             repeats: 0,
         }
     }
@@ -146,8 +176,8 @@ impl Downstream {
         delay: impl Fn(&[u8]) -> Option<Instant>,
     ) -> Poll<Stop> {
         // Requests come first, so that no job goes to a client whose close has already arrived.
-        if self.poll_requests(context, upstream, how).is_ready() {
-            return Poll::Ready(Stop::ClientGone);
+        if let Poll::Ready(stop) = self.poll_requests(context, upstream, how) {
+            return Poll::Ready(stop);
         }
         let stop = self.poll_replies(context, upstream, delay);
         if let Some(participant) = &mut upstream.participant {
@@ -170,9 +200,14 @@ impl Downstream {
         (self.repeats > 1).then(|| REPEAT_STEP * u32::from(self.repeats - 1))
     }
 
+    /// Whether requests wait in the proxy.
+    pub(super) fn has_requests(&self) -> bool {
+        !self.held.is_empty()
+    }
+
     /// Whether the proxy itself keeps the client waiting.
     pub(super) fn is_held_up(&self, upstream: &Upstream) -> bool {
-        !self.held.is_empty() || upstream.held.is_some()
+        self.has_requests() || upstream.held.is_some()
     }
 
     /// Whether the client has the reply to all that was forwarded.
@@ -194,18 +229,19 @@ impl Downstream {
 
     /// Keeps the client's requests while there is no instance. Ready if the client has gone.
     pub(super) fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if let Poll::Ready(Err(_)) = self.poll_flush(context) {
-            return Poll::Ready(());
+        let _goes_on_later = self.poll_flush(context);
+        while !self.has_given_up(context) {
+            ready!(self.poll_read(context));
         }
-        loop {
-            if self.has_given_up(context) || ready!(self.poll_read(context)).is_err() {
-                return Poll::Ready(());
-            }
-        }
+        Poll::Ready(())
     }
 
-    pub(super) fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        flush(context, &mut *self.socket, &mut self.unsent)
+    /// Ready once the client has taken the replies, or cannot take them.
+    pub(super) fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if ready!(flush(context, &mut *self.socket, &mut self.unsent)).is_err() {
+            (self.is_deaf, self.unsent) = (true, Vec::new());
+        }
+        Poll::Ready(())
     }
 
     fn has_given_up(&mut self, context: &mut Context<'_>) -> bool {
@@ -214,39 +250,52 @@ impl Downstream {
         })
     }
 
-    /// A request that its client has given up must not run much later, and a job must not go to a
-    /// closed connection.
-    fn is_gone(&mut self, context: &mut Context<'_>, upstream: &Upstream) -> bool {
-        self.closed.is_some()
-            && self.is_held_up(upstream)
-            && (self.session.activity() == SessionActivity::Blocked || self.has_given_up(context))
+    /// A job must not go to a closed connection, and a request that its client has given up must
+    /// not run much later. Nor must the instance go on with a large reply that nobody reads.
+    fn is_gone(&mut self, context: &mut Context<'_>, upstream: &Upstream, how: Forward) -> bool {
+        if self.closed.is_none() {
+            return false;
+        }
+        if self.session.is_followed() && self.session.activity() == SessionActivity::Blocked {
+            return self.is_held_up(upstream);
+        }
+        let is_stalled = how == Forward::Unfinished && self.is_held_up(upstream);
+        (is_stalled || self.is_deaf) && self.has_given_up(context)
     }
 
-    /// Reads one chunk of requests, or the client's close.
-    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Reads one chunk of requests, or the client's close. A client that closes without reading its
+    /// replies sends a reset, so an error is a close too.
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.closed.is_some() || self.held.len() >= BUFFER_BYTES {
             return Poll::Pending;
         }
-        read(context, &mut *self.socket, |_, bytes| {
-            if bytes.is_empty() {
-                self.closed = Some(Box::pin(sleep_until(self.asked_at + GIVES_UP_AFTER)));
-            } else {
-                self.asked_at = Instant::now();
-                self.held.extend_from_slice(bytes);
-            }
-        })
+        let count = ready!(read(context, &mut *self.socket, |_, bytes| {
+            self.held.extend_from_slice(bytes);
+            bytes.len()
+        }));
+        if let Ok(1..) = count {
+            self.asked_at = Instant::now();
+            return Poll::Ready(());
+        }
+        let grace = if self.asked_at.elapsed() < PROMPTLY {
+            self.wait
+        } else {
+            GIVES_UP_AFTER
+        };
+        self.closed = Some(Box::pin(sleep_until(self.asked_at + grace)));
+        self.is_deaf |= count.is_err();
+        Poll::Ready(())
     }
 
-    /// Ready if the client has gone.
     fn poll_requests(
         &mut self,
         context: &mut Context<'_>,
         upstream: &mut Upstream,
         how: Forward,
-    ) -> Poll<()> {
+    ) -> Poll<Stop> {
         loop {
-            if self.is_gone(context, upstream) {
-                return Poll::Ready(());
+            if self.is_gone(context, upstream, how) {
+                return Poll::Ready(Stop::ClientGone);
             }
             if ready!(flush(context, &mut upstream.stream, &mut upstream.unsent)).is_err() {
                 // The instance's last replies may still be there to read.
@@ -255,7 +304,7 @@ impl Downstream {
             let forwarded = if self.held.is_empty() {
                 0
             } else {
-                self.session.forward(&self.held, how)
+                self.session.forward(&mut self.held, how)
             };
             if forwarded > 0 {
                 let rest = self.held.split_off(forwarded);
@@ -263,11 +312,13 @@ impl Downstream {
                 continue;
             }
             if self.closed.is_some() && self.held.is_empty() {
+                // Only then can a reset discard nothing. It is cheaper than a close.
+                if self.session.is_followed() && self.is_answered(upstream) {
+                    return Poll::Ready(Stop::Finished);
+                }
                 upstream.shut_down();
             }
-            if ready!(self.poll_read(context)).is_err() {
-                return Poll::Ready(());
-            }
+            ready!(self.poll_read(context));
         }
     }
 
@@ -278,9 +329,7 @@ impl Downstream {
         delay: impl Fn(&[u8]) -> Option<Instant>,
     ) -> Poll<Stop> {
         loop {
-            if ready!(self.poll_flush(context)).is_err() {
-                return Poll::Ready(Stop::ClientGone);
-            }
+            ready!(self.poll_flush(context));
             // The client has not asked for a timeout now, and may have asked for none at all.
             if upstream
                 .participant

@@ -1,8 +1,9 @@
 //! A proxy with routes that the test sets, and the routes of some records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use tenure_core::{
@@ -16,7 +17,10 @@ use tokio::time::{Instant, timeout};
 
 use super::*;
 use crate::config::ProxyConfig;
-use crate::driver::{Barrier, Barriers, DriverFuture, Unconfirmed};
+use crate::driver::{
+    Barrier, Barriers, Caching, DriverFuture, Forward, Leftover, Opaque, PrimaryId, PutBackError,
+    Session, SessionActivity, Sessions, Unconfirmed,
+};
 
 const BOUND: Duration = Duration::from_secs(30);
 
@@ -31,19 +35,89 @@ struct Rig {
 type Confirm = oneshot::Sender<Result<(), Unconfirmed>>;
 
 /// A barrier that the test answers.
-struct ByHand(mpsc::UnboundedSender<Confirm>);
+struct ByHand {
+    sent: mpsc::UnboundedSender<Confirm>,
+    new_session: fn() -> Box<dyn Session>,
+}
 
 impl Barrier for ByHand {
     fn confirm<'a>(&'a mut self, _: &'a [Endpoint]) -> DriverFuture<'a, Result<(), Unconfirmed>> {
         let (confirm, answer) = oneshot::channel();
-        self.0.send(confirm).unwrap();
+        self.sent.send(confirm).unwrap();
         Box::pin(async { answer.await.unwrap_or(Err(Unconfirmed::Ended)) })
+    }
+
+    fn sessions(&self) -> Sessions {
+        Box::new(self.new_session)
+    }
+}
+
+fn opaque() -> Box<dyn Session> {
+    Box::new(Opaque::default())
+}
+
+/// A session in which each request takes a job. Only an instance that greets with 2 takes one back.
+struct Worker {
+    turns: Opaque,
+    caching: Caching,
+}
+
+fn worker(caching: Caching) -> Box<dyn Session> {
+    let turns = Opaque::default();
+    Box::new(Worker { turns, caching })
+}
+
+impl Session for Worker {
+    fn forward(&mut self, requests: &mut [u8], how: Forward) -> usize {
+        self.turns.forward(requests, how)
+    }
+
+    fn deliver(&mut self, replies: &[u8]) {
+        self.turns.deliver(replies);
+    }
+
+    fn activity(&self) -> SessionActivity {
+        self.turns.activity()
+    }
+
+    fn is_followed(&self) -> bool {
+        true
+    }
+
+    fn caching(&self) -> Caching {
+        self.caching
+    }
+
+    fn leftover(&self, _: &[u8]) -> Leftover {
+        Leftover::Job
+    }
+
+    fn put_back<'a>(
+        &'a self,
+        job: &'a [u8],
+        instance: &'a mut TcpStream,
+    ) -> DriverFuture<'a, Result<(), PutBackError>> {
+        Box::pin(async {
+            if instance.read_u8().await.unwrap() != 2 {
+                return Err(PutBackError::Refused(ErrorKind::OutOfMemory.into()));
+            }
+            instance.write_all(job).await.unwrap();
+            Ok(())
+        })
     }
 }
 
 impl Rig {
     /// Starts a proxy with a limit of two connections.
     fn start(wait: Duration, targets: &[&Endpoint]) -> Self {
+        Self::with_sessions(wait, targets, opaque)
+    }
+
+    fn with_sessions(
+        wait: Duration,
+        targets: &[&Endpoint],
+        new_session: fn() -> Box<dyn Session>,
+    ) -> Self {
         let config = ProxyConfig {
             publish: None,
             listen: "127.0.0.1:0".to_owned(),
@@ -60,12 +134,22 @@ impl Rig {
             panic!("not TCP")
         };
         let (sent, barriers) = mpsc::unbounded_channel();
-        let by_hand: Barriers = Arc::new(move |_| Box::new(ByHand(sent.clone())));
+        let by_hand: Barriers = Arc::new(move |_| {
+            Box::new(ByHand {
+                sent: sent.clone(),
+                new_session,
+            })
+        });
         let routes = watch::Sender::default();
         let rig = Self {
             barriers,
             address: tcp.local_addr().unwrap(),
-            proxy: Proxy::new(config, [("by-hand", by_hand)].into(), routes.subscribe()),
+            proxy: Proxy::new(
+                config,
+                [("by-hand", by_hand)].into(),
+                routes.subscribe(),
+                Arc::default(),
+            ),
             routes,
         };
         rig.route(targets);
@@ -92,14 +176,22 @@ impl Rig {
         timeout(BOUND, self.barriers.recv()).await.unwrap().unwrap()
     }
 
-    /// A client of a durable proxy that has read its greeting. That takes one barrier to connect,
-    /// and one to read.
+    /// Confirms all barriers until the future is ready.
+    async fn confirming<T>(&mut self, future: impl Future<Output = T>) -> T {
+        let mut future = std::pin::pin!(future);
+        loop {
+            tokio::select! {
+                biased;
+                output = &mut future => return output,
+                barrier = self.barrier() => barrier.send(Ok(())).unwrap(),
+            }
+        }
+    }
+
+    /// A client of a durable proxy that has read its greeting.
     async fn greeted_client(&mut self) -> TcpStream {
         let mut client = self.client();
-        for _ in 0..2 {
-            self.barrier().await.send(Ok(())).unwrap();
-        }
-        assert_eq!(next(&mut client).await, Ok(1));
+        assert_eq!(self.confirming(next(&mut client)).await, Ok(1));
         client
     }
 
@@ -125,6 +217,35 @@ async fn instance(number: u8) -> Endpoint {
         }
     });
     endpoint
+}
+
+/// An instance whose part the test plays.
+struct Played {
+    listener: TcpListener,
+    endpoint: Endpoint,
+}
+
+impl Played {
+    async fn new() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Endpoint::new(&listener.local_addr().unwrap().to_string()).unwrap();
+        Self { listener, endpoint }
+    }
+
+    async fn greet(&self, number: u8) -> TcpStream {
+        let (mut stream, _) = timeout(BOUND, self.listener.accept())
+            .await
+            .unwrap()
+            .unwrap();
+        stream.write_u8(number).await.unwrap();
+        stream
+    }
+}
+
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
 }
 
 async fn next(client: &mut TcpStream) -> Result<u8, ErrorKind> {
@@ -193,9 +314,7 @@ async fn an_answer_waits_for_as_long_as_its_primary_keeps_its_role() {
         client.write_u8(7).await.unwrap();
         for _ in 0..3 {
             let barrier = rig.barrier().await;
-            tokio::time::pause();
-            tokio::time::advance(BOUND * 2).await;
-            tokio::time::resume();
+            skip(BOUND * 2).await;
             barrier.send(Err(error.clone())).unwrap();
         }
         rig.barrier().await.send(Ok(())).unwrap();
@@ -230,11 +349,10 @@ async fn the_wait_for_an_instance_is_bounded() {
 
 #[tokio::test]
 async fn a_client_that_ignores_the_close_of_its_instance_loses_its_place() {
-    let closing = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let endpoint = Endpoint::new(&closing.local_addr().unwrap().to_string()).unwrap();
-    let rig = Rig::start(BOUND, &[&endpoint]);
+    let closing = Played::new().await;
+    let rig = Rig::start(BOUND, &[&closing.endpoint]);
     let mut idle = rig.client();
-    drop(closing.accept().await.unwrap());
+    drop(closing.listener.accept().await.unwrap());
     assert_eq!(next(&mut idle).await, Err(ErrorKind::UnexpectedEof));
     tokio::time::pause();
     tokio::time::sleep(BOUND * 2).await;
@@ -259,6 +377,148 @@ async fn bytes_pass_unchanged_beside_a_client_that_never_reads() {
     let both = async { tokio::try_join!(send, from.read_to_end(&mut echoed)) };
     timeout(BOUND, both).await.unwrap().unwrap();
     assert!(sent == echoed);
+}
+
+#[tokio::test]
+async fn clients_that_close_first_use_a_bounded_number_of_ports() {
+    let instance = Played::new().await;
+    let (rig, mut ports) = (Rig::start(BOUND, &[&instance.endpoint]), BTreeSet::new());
+    for _ in 0..dialer::RESTING_PORTS * 2 {
+        let mut client = rig.client();
+        let mut served = instance.greet(1).await;
+        ports.insert(served.peer_addr().unwrap().port());
+        assert_eq!(next(&mut client).await, Ok(1));
+        client.shutdown().await.unwrap();
+        assert_eq!(next(&mut served).await, Err(ErrorKind::UnexpectedEof));
+        drop(served);
+        assert_eq!(next(&mut client).await, Err(ErrorKind::UnexpectedEof));
+    }
+    // Other programs take a few of the ports away.
+    assert!(
+        ports.len() < dialer::RESTING_PORTS * 3 / 2,
+        "{}",
+        ports.len()
+    );
+}
+
+#[tokio::test]
+async fn an_answered_connection_ends_without_keeping_its_port() {
+    let instance = Played::new().await;
+    let mut rig = Rig::with_sessions(BOUND, &[&instance.endpoint], || worker(Caching::No));
+    rig.make_durable();
+    let mut client = rig.client();
+    let mut served = rig.confirming(instance.greet(1)).await;
+    assert_eq!(rig.confirming(next(&mut client)).await, Ok(1));
+    drop(client);
+    assert_eq!(next(&mut served).await, Err(ErrorKind::ConnectionReset));
+}
+
+#[tokio::test]
+async fn the_request_of_a_client_that_closes_at_once_is_carried_out() {
+    for ends_with_reset in [false, true] {
+        let instance = Played::new().await;
+        let mut rig = Rig::start(BOUND, &[&instance.endpoint]);
+        rig.make_durable();
+        let mut client = std::net::TcpStream::connect(rig.address).unwrap();
+        std::io::Write::write_all(&mut client, &[7]).unwrap();
+        if ends_with_reset {
+            listener::reset(client.as_fd());
+        }
+        drop(client);
+        let slow = rig.barrier().await;
+        skip(BOUND / 2).await;
+        slow.send(Ok(())).unwrap();
+        let mut served = rig.confirming(instance.greet(1)).await;
+        assert_eq!(rig.confirming(next(&mut served)).await, Ok(7));
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_has_closed_its_side_gets_its_answer() {
+    let mut rig = Rig::start(BOUND, &[&instance(1).await]);
+    rig.make_durable();
+    let mut client = rig.greeted_client().await;
+    client.write_u8(7).await.unwrap();
+    client.shutdown().await.unwrap();
+    assert_eq!(rig.confirming(next(&mut client)).await, Ok(7));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_recent_barrier_admits_a_connection_at_once() {
+    let mut rig = Rig::start(BOUND, &[]);
+    rig.make_durable();
+    let sent;
+    (sent, rig.barriers) = mpsc::unbounded_channel();
+    let by_hand = || {
+        Box::new(ByHand {
+            sent: sent.clone(),
+            new_session: opaque,
+        }) as _
+    };
+    let commit =
+        output_commit::OutputCommit::new(PrimaryId(0), by_hand, rig.routes.subscribe(), BOUND);
+    assert!(!commit.is_ready());
+    rig.confirming(commit.pass()).await.unwrap();
+    assert!(commit.is_ready());
+    tokio::time::advance(Duration::from_secs(1)).await;
+    assert!(!commit.is_ready());
+    rig.confirming(commit.pass()).await.unwrap();
+    commit.ask();
+    rig.barrier().await.send(Err(Unconfirmed::Ended)).unwrap();
+    commit.ended().await;
+    assert!(!commit.is_ready());
+}
+
+#[tokio::test]
+async fn a_job_is_kept_until_a_primary_takes_it_back() {
+    let (full, roomy) = (Played::new().await, Played::new().await);
+    let mut rig = Rig::with_sessions(BOUND, &[&full.endpoint], || worker(Caching::No));
+    rig.make_durable();
+    let mut client = rig.client();
+    let mut served = rig.confirming(full.greet(1)).await;
+    assert_eq!(rig.confirming(next(&mut client)).await, Ok(1));
+    client.write_u8(7).await.unwrap();
+    drop(client);
+    assert_eq!(next(&mut served).await, Ok(7));
+    assert_eq!(next(&mut served).await, Err(ErrorKind::UnexpectedEof));
+    served.write_u8(42).await.unwrap();
+    for _ in 0..50 {
+        let mut refusing = rig.confirming(full.greet(1)).await;
+        assert_eq!(next(&mut refusing).await, Err(ErrorKind::ConnectionReset));
+        skip(Duration::from_secs(1)).await;
+    }
+    let _waits_until_after_the_move = rig.barrier().await;
+    rig.route(&[&roomy.endpoint]);
+    rig.make_durable();
+    let mut taking = rig.confirming(roomy.greet(2)).await;
+    assert_eq!(next(&mut taking).await, Ok(42));
+}
+
+#[tokio::test]
+async fn a_proxy_that_is_cut_off_resets_the_idle_clients_that_may_cache() {
+    type NewSession = fn() -> Box<dyn Session>;
+    let cases: [(NewSession, _); 3] = [
+        (|| worker(Caching::No), Ok(7)),
+        (|| worker(Caching::Yes), Err(ErrorKind::ConnectionReset)),
+        (opaque, Err(ErrorKind::ConnectionReset)),
+    ];
+    for (new_session, outcome) in cases {
+        let instance = Played::new().await;
+        let mut rig = Rig::with_sessions(BOUND, &[&instance.endpoint], new_session);
+        rig.make_durable();
+        let mut client = rig.client();
+        let mut served = rig.confirming(instance.greet(1)).await;
+        assert_eq!(rig.confirming(next(&mut client)).await, Ok(1));
+        drop(instance);
+        tokio::spawn(rig.proxy.clone().keep_testing());
+        let unanswered = rig.barrier().await;
+        skip(BOUND).await;
+        let silent = Unconfirmed::Silent(String::new());
+        unanswered.send(Err(silent)).unwrap();
+        rig.barrier().await.send(Ok(())).unwrap();
+        let _may_be_reset = served.write_u8(7).await;
+        assert_eq!(rig.confirming(next(&mut client)).await, outcome);
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A barrier is confirmed only by replicas, at a primary that serves, and that has kept its data.
 
-use tenure_agent::driver::Unconfirmed;
+use tenure_agent::driver::{Forward, PutBackError, Unconfirmed};
 use tenure_client::store::Observation;
 use tenure_core::Writes;
 
@@ -181,4 +181,45 @@ async fn the_first_replica_of_a_primary_ends_no_barrier() {
     see(&mut group.drivers[0], "writes", is_confirmed).await;
     see_linked(&mut replica).await;
     assert_eq!(barrier.confirm(&all).await, Ok(()));
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_barrier_that_needs_no_replica_sends_a_message_only_before_a_pause() {
+    let group = Group::start(1, PLAIN).await;
+    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let all = [endpoint(&group.servers[0])];
+    let mut barrier = barriers(&all[0]);
+    for (is_announced, messages) in [(false, 1), (false, 1), (true, 2)] {
+        barrier.expect_pause(is_announced);
+        assert_eq!(barrier.confirm(&all).await, Ok(()));
+        let counts = group.servers[0].client().ask(&["INFO", "commandstats"]);
+        let expected = format!("cmdstat_publish:calls={messages},");
+        assert!(counts.text().contains(&expected), "{counts:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_job_is_put_back_although_memory_is_full() {
+    let server = Server::start();
+    let mut client = server.client();
+    client.ask(&["RPUSH", "q", "other"]);
+    assert!(client.ask(&["CONFIG", "SET", "maxmemory", "1"]).is("OK"));
+    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let mut session = barriers(&endpoint(&server)).sessions()();
+    let mut request = *b"*3\r\n$5\r\nBRPOP\r\n$1\r\nq\r\n$1\r\n0\r\n";
+    session.forward(&mut request, Forward::All);
+    for (right, queue) in [("-eval", "[other]"), ("+eval", "[other, job]")] {
+        assert!(client.ask(&["ACL", "SETUSER", "default", right]).is("OK"));
+        let mut stream = tokio::net::TcpStream::connect(server.endpoint())
+            .await
+            .unwrap();
+        let job = b"*2\r\n$1\r\nq\r\n$3\r\njob\r\n";
+        match session.put_back(job, &mut stream).await {
+            Err(PutBackError::Refused(_)) => assert_eq!(right, "-eval"),
+            result => assert!(result.is_ok() && right == "+eval", "{result:?}"),
+        }
+        assert_eq!(client.ask(&["LRANGE", "q", "0", "-1"]).short(), queue);
+    }
 }

@@ -63,15 +63,6 @@ impl Address {
     }
 }
 
-/// Opens a TCP connection to an instance, also while the name server is down. The error says why
-/// not.
-pub(crate) async fn connect(
-    endpoint: &Endpoint,
-    until: Instant,
-) -> Result<TcpStream, ConnectionError> {
-    Address::of(endpoint).connect(until).await
-}
-
 /// Finds out whether an instance's port is open, without the instance noticing. MySQL blocks a host
 /// whose connections end before the login (`max_connect_errors`). So this delays the last packet of
 /// the handshake, and sends a reset instead.

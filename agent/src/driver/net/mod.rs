@@ -7,7 +7,6 @@ mod error;
 mod nodes;
 mod prefetch;
 
-pub(crate) use address::connect;
 pub use address::knock;
 pub use address::{Address, unconnected};
 pub(super) use dns::by_address;

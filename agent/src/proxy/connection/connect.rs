@@ -1,7 +1,6 @@
 //! Finds an instance for a connection.
 
 use std::future::poll_fn;
-use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +9,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{AGAIN_AFTER, Proxy, Stage};
-use crate::driver::Unconfirmed;
-use crate::driver::net::{self, ConnectionError};
-use crate::proxy::listener::keep_alive;
+use crate::driver::net::ConnectionError;
+use crate::driver::{PrimaryId, Unconfirmed};
 use crate::proxy::output_commit::{BarrierState, OutputCommit};
 use crate::proxy::relay::{Downstream, Upstream};
 use crate::proxy::routes::Routes;
@@ -59,7 +57,11 @@ impl Proxy {
         let upstream = tokio::select! {
             upstream = self.connect(number, &mut obstacle) => Some(upstream),
             () = self.until_wait_is_over() => None,
-            () = poll_fn(|context| client.poll_gone(context)) => return None,
+            () = poll_fn(|context| client.poll_gone(context)) => {
+                // A request that is discarded must be counted.
+                client.has_requests().then_some(())?;
+                None
+            }
             _ = stage.wait_for(|stage| *stage != Stage::Serving) => return None,
         };
         let mut counters = self.counters.lock();
@@ -100,7 +102,7 @@ impl Proxy {
     }
 
     /// Tries the targets until one accepts. `obstacle` says why the connection has to wait.
-    async fn connect(&self, number: usize, obstacle: &mut Option<Obstacle>) -> Upstream {
+    pub(super) async fn connect(&self, number: usize, obstacle: &mut Option<Obstacle>) -> Upstream {
         let (mut routes, mut tried) = (self.routes.clone(), 0);
         loop {
             if routes.has_changed().unwrap_or(false) {
@@ -151,15 +153,13 @@ impl Proxy {
             Some(driver) => Some(self.passed_output_commit(target, driver, obstacle).await?),
             None => None,
         };
-        let stream = net::connect(target, Instant::now() + CONNECT_WITHIN).await;
+        let stream = self.dialer.connect(target, CONNECT_WITHIN).await;
         let stream = stream.map_err(|why| Obstacle::Unreachable(target.clone(), why))?;
-        let _works_without = keep_alive(stream.as_fd());
-        let own = stream.local_addr().unwrap_or(([0; 4], 0).into());
-        let participant = output_commit.map(|commit| commit.enter(own));
-        Ok(Upstream::new(target.clone(), stream, participant))
+        let dialer = self.dialer.clone();
+        Ok(Upstream::new(target.clone(), stream, output_commit, dialer))
     }
 
-    /// Waits until a barrier shows that the primary can confirm answers.
+    /// Waits until a recent barrier shows that the primary can confirm answers.
     pub(super) async fn passed_output_commit(
         &self,
         target: &Endpoint,
@@ -172,16 +172,31 @@ impl Proxy {
             .ok_or_else(|| Obstacle::NoDriver(driver.to_owned()))?;
         let output_commit = {
             let mut latest = self.output_commit.lock();
-            latest.take_if(|(at, commit)| {
-                at != target || commit.condition().borrow().barriers == BarrierState::Ended
-            });
-            let new =
-                || OutputCommit::new(|| barriers(target), self.routes.clone(), self.config.wait);
-            latest
-                .get_or_insert_with(|| (target.clone(), Arc::new(new())))
-                .1
-                .clone()
+            match &*latest {
+                Some((at, commit))
+                    if at == target
+                        && commit.condition().borrow().barriers != BarrierState::Ended =>
+                {
+                    commit.clone()
+                }
+                former => {
+                    let primary = former
+                        .as_ref()
+                        .map_or(0, |(_, commit)| commit.primary.0 + 1);
+                    let commit = Arc::new(OutputCommit::new(
+                        PrimaryId(primary),
+                        || barriers(target),
+                        self.routes.clone(),
+                        self.config.wait,
+                    ));
+                    *latest = Some((target.clone(), commit.clone()));
+                    commit
+                }
+            }
         };
+        if output_commit.is_ready() {
+            return Ok(output_commit);
+        }
         let unconfirmed = || Obstacle::Unconfirmed(target.clone(), output_commit.error());
         let mut passing = std::pin::pin!(output_commit.pass());
         loop {

@@ -48,6 +48,11 @@ impl Proxy {
     pub(in crate::proxy) async fn keep_testing(self: Arc<Self>) {
         for round in 0..u64::MAX {
             sleep(EVERY).await;
+            // The test may fail before its barrier. Only failing barriers tell idle connections
+            // that the proxy is cut off.
+            if let Some((_, commit)) = &*self.output_commit.lock() {
+                commit.ask();
+            }
             let result = self.test().await;
             self.note(result);
             if round % STANDBYS_EVERY == 0 {

@@ -9,7 +9,8 @@
 //! number after the answers that it covers, so it misses no rise that came before one of them.
 //!
 //! Most barriers are *quick*: they only check that the replicas' connections are those of the
-//! latest full barrier. Redis closes these connections whenever its replication id changes.
+//! latest full barrier. Redis closes these connections whenever its replication id changes. While
+//! no reply needs a replica, a quick barrier only reads the fence, the number and the role.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -17,17 +18,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use redis::Value;
 use serde::Deserialize;
 use tenure_agent::driver::net::{ConnectionError, Denial, host_and_port};
 use tenure_agent::driver::settings::{Tls, TlsSettings, typed};
 use tenure_agent::driver::{
-    Announcement, Barrier, Barriers, DriverFuture, PortSet, Session, SettingsError, Unconfirmed,
+    Announcement, Barrier, Barriers, DriverFuture, PortSet, Sessions, SettingsError, Unconfirmed,
 };
 use tenure_core::Endpoint;
 use tenure_core::store::Acks;
 use tokio::time::{sleep, timeout};
 
+use super::cursors::Cursors;
 use crate::commands::{self, PauseStage, Signal};
 use crate::connection::answer::{AnswerError, Answers};
 use crate::connection::resp::{strings, take_frame, take_number};
@@ -73,6 +76,7 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
     let wait_aof = raw.wait_aof;
     let renamed = raw.renamed;
     let shared_user = raw.replication_username;
+    let cursors = Arc::<Mutex<Cursors>>::default();
     Ok(Arc::new(move |primary: &Endpoint| {
         Box::new(Message {
             connector: Connector::at(primary, login.clone(), tls.clone(), CONNECT_WITHIN)
@@ -83,6 +87,8 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
             bound_to: None,
             acknowledgers: Acknowledgers::new(shared_user.clone()),
             ports: None,
+            expects_pause: false,
+            cursors: cursors.clone(),
         })
     }))
 }
@@ -98,6 +104,9 @@ struct Message {
     acknowledgers: Acknowledgers,
     /// What the next barrier shows in the name of its connection.
     ports: Option<PortSet>,
+    expects_pause: bool,
+    /// Those of all primaries of the proxy.
+    cursors: Arc<Mutex<Cursors>>,
 }
 
 struct Warm {
@@ -159,12 +168,17 @@ impl Barrier for Message {
         })
     }
 
+    fn expect_pause(&mut self, is_announced: bool) {
+        self.expects_pause = is_announced;
+    }
+
     fn show_ports(&mut self, ports: PortSet) {
         self.ports = Some(ports);
     }
 
-    fn sessions(&self) -> fn() -> Box<dyn Session> {
-        super::session::new
+    fn sessions(&self) -> Sessions {
+        let cursors = self.cursors.clone();
+        Box::new(move || super::session::new(cursors.clone()))
     }
 }
 
@@ -181,8 +195,10 @@ impl Message {
                 quick: None,
             },
         };
+        // Only the message waits in a pause.
+        let needs_full = self.ports.is_some() || (self.expects_pause && self.acks == 0);
         warm.quick
-            .take_if(|quick| self.ports.is_some() || quick.instances != instances);
+            .take_if(|quick| needs_full || quick.instances != instances);
         if let Some(quick) = &warm.quick
             && let Some(have) = quick.confirmations(
                 warm.connection
@@ -220,12 +236,17 @@ impl Message {
     /// The quick barrier after a confirmed full one. None while other replicas are attached than
     /// members that are online.
     fn quick(&self, connection: &RawConnection, instances: &[Endpoint]) -> Option<Quick> {
-        let mut signal = self.message_and_wait().and(commands::role());
-        let replicas = match self.acks {
-            0 => None,
+        let (signal, replicas) = match self.acks {
+            // A message would wake each replica for nothing.
+            0 => {
+                let signal = Signal::from(commands::get_parameter("min-replicas-to-write"))
+                    .and(commands::get_parameter(acks::PARAMETER));
+                (signal.and(commands::role()), None)
+            }
             1.. => {
-                signal.push(self.acknowledgers.listing());
-                Some(self.acknowledgers.online_members()?)
+                let signal = self.message_and_wait().and(commands::role());
+                let replicas = self.acknowledgers.online_members()?;
+                (signal.and(self.acknowledgers.listing()), Some(replicas))
             }
         };
         Some(Quick {
@@ -374,8 +395,11 @@ impl Quick {
     fn confirmations(&self, mut answers: &[u8]) -> Option<u32> {
         let answers = &mut answers;
         let fence = strings(take_frame(answers)?).nth(1)?;
-        let _subscribers = take_number(answers, b':')?;
-        let have = take_number(answers, b':')?;
+        let mut have = 0;
+        if self.replicas.is_some() {
+            let _subscribers = take_number(answers, b':')?;
+            have = take_number(answers, b':')?;
+        }
         let shown = strings(take_frame(answers)?).nth(1)?;
         if fence == FENCED.as_bytes() || acks::in_force(shown, fence) != Some(self.acks) {
             return None;

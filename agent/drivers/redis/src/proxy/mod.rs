@@ -1,6 +1,7 @@
 //! What the durable proxy needs to know about Redis.
 
 pub(crate) mod barrier;
+mod cursors;
 mod request;
 mod session;
 #[cfg(test)]

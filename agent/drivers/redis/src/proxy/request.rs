@@ -2,12 +2,18 @@
 
 use std::time::Duration;
 
+use tenure_agent::driver::Leftover;
+
 use crate::connection::resp::{encode, strings};
 
 /// Longer than any name below.
 const NAME_BYTES_MAX: usize = 16;
 /// Redis would take a timeout that it rounds to 0 for an endless one.
 const TIMEOUT_MIN: Duration = Duration::from_millis(10);
+/// Pushes although Redis's memory is full. Redis checks its memory only before the first write of a
+/// script, and this `LTRIM` changes nothing. The flag `allow-oom` would need Redis 7.
+const PUSH_DESPITE_FULL_MEMORY: &[u8] =
+    b"redis.call('LTRIM', KEYS[1], 0, -1) return redis.call(ARGV[1], KEYS[1], ARGV[2])";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -130,13 +136,64 @@ pub(super) fn after_waiting(request: &[u8], waited: Duration) -> Option<Vec<u8>>
     Some(encode(&words))
 }
 
-/// The request that puts back what `BLPOP` or `BRPOP` has taken.
-pub(super) fn inverse(request: &[u8], reply: &[u8]) -> Option<Vec<u8>> {
+/// Whether a request asks for invalidations of cached values, or for those of another connection.
+pub(super) fn asks_for_invalidations(request: &[u8]) -> bool {
+    let (mut words, mut buffer) = (strings(request), [0; NAME_BYTES_MAX]);
+    match upper_case(words.next().unwrap_or_default(), &mut buffer) {
+        b"CLIENT" => words
+            .next()
+            .is_some_and(|word| word.eq_ignore_ascii_case(b"TRACKING")),
+        b"SUBSCRIBE" => words.any(|channel| channel == b"__redis__:invalidate"),
+        _ => false,
+    }
+}
+
+/// The arguments of `SCAN` or one of its relatives.
+pub(super) struct Scan<'a> {
+    /// None for `SCAN` itself.
+    pub(super) key: Option<&'a [u8]>,
+    pub(super) cursor: &'a [u8],
+}
+
+impl<'a> Scan<'a> {
+    /// None for another command, or if these bytes end before the cursor does.
+    pub(super) fn of(request: &'a [u8]) -> Option<Self> {
+        let (mut words, mut buffer) = (strings(request), [0; NAME_BYTES_MAX]);
+        let key = match upper_case(words.next()?, &mut buffer) {
+            b"SCAN" => None,
+            b"HSCAN" | b"SSCAN" | b"ZSCAN" => Some(words.next()?),
+            _ => return None,
+        };
+        let cursor = words.next()?;
+        Some(Self { key, cursor })
+    }
+}
+
+/// What a blocking request has taken out of Redis, by its complete reply.
+pub(super) fn taken_by(request: &[u8], reply: &[u8]) -> Leftover {
+    let mut buffer = [0; NAME_BYTES_MAX];
+    match upper_case(strings(request).next().unwrap_or_default(), &mut buffer) {
+        // A timeout or an error.
+        _ if strings(reply).next().is_none() => Leftover::Nothing,
+        b"BLPOP" | b"BRPOP" => Leftover::Job,
+        b"BZPOPMIN" | b"BZPOPMAX" | b"BLMPOP" | b"BZMPOP" => Leftover::Irreversible,
+        // The job is in another list, or still in its stream.
+        _ => Leftover::Nothing,
+    }
+}
+
+/// Two requests, each of which puts back what `BLPOP` or `BRPOP` has taken. The second works when
+/// memory is full, but needs more rights.
+pub(super) fn inverses(request: &[u8], reply: &[u8]) -> Option<[Vec<u8>; 2]> {
     let push: &[u8] = match strings(request).next()?.to_ascii_uppercase().as_slice() {
         b"BLPOP" => b"LPUSH",
         b"BRPOP" => b"RPUSH",
         _ => return None,
     };
     let mut taken = strings(reply);
-    Some(encode(&[push, taken.next()?, taken.next()?]))
+    let (queue, job) = (taken.next()?, taken.next()?);
+    Some([
+        encode(&[push, queue, job]),
+        encode(&[b"EVAL", PUSH_DESPITE_FULL_MEMORY, b"1", queue, push, job]),
+    ])
 }

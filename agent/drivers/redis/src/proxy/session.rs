@@ -7,12 +7,18 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
+use std::sync::Arc;
 
-use tenure_agent::driver::{DriverFuture, Forward, Interruption, Opaque, Session, SessionActivity};
+use parking_lot::Mutex;
+use tenure_agent::driver::{
+    Caching, DriverFuture, Forward, Interruption, Leftover, Opaque, PrimaryId, PutBackError,
+    Session, SessionActivity,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use super::cursors::{ConnectionCursors, Cursors};
 use super::request::{self, Kind};
 use crate::connection::resp::{Scanner, encode, strings, take_frame};
 
@@ -40,10 +46,14 @@ const REFUSALS: [&[u8]; 5] = [
     b"-EXECABORT Transaction discarded because of: NOREPLICAS",
 ];
 
-pub(super) fn new() -> Box<dyn Session> {
+/// `cursors` are those of all clients of the proxy.
+pub(super) fn new(cursors: Arc<Mutex<Cursors>>) -> Box<dyn Session> {
+    let mut conversation = Conversation::default();
+    conversation.state.cursors = ConnectionCursors::new(cursors);
     Box::new(RedisSession {
-        followed: Some(Conversation::default()),
+        followed: Some(conversation),
         opaque: Opaque::default(),
+        is_caching: false,
     })
 }
 
@@ -51,6 +61,7 @@ struct RedisSession {
     followed: Option<Conversation>,
     /// Stands in once `followed` is None.
     opaque: Opaque,
+    is_caching: bool,
 }
 
 /// Each method that returns None has met something that the session cannot follow.
@@ -66,6 +77,7 @@ struct Conversation {
     replies: Scanner,
     /// The head of the reply that has not ended.
     head: Vec<u8>,
+    has_asked_for_invalidations: bool,
     state: ConnectionState,
 }
 
@@ -106,19 +118,28 @@ struct ConnectionState {
     confirmations_due: usize,
     /// The type byte of messages. In RESP 3, an array that looks like one is an ordinary reply.
     message_type: u8,
-    is_scanning: bool,
+    cursors: ConnectionCursors,
 }
 
 impl Session for RedisSession {
-    fn forward(&mut self, requests: &[u8], how: Forward) -> usize {
-        if let Some(count) = self
-            .followed
-            .as_mut()
-            .and_then(|conversation| conversation.forward(requests, how))
-        {
-            return count;
+    fn attach(&mut self, primary: PrimaryId) {
+        if let Some(followed) = &mut self.followed {
+            followed.state.cursors.primary = primary;
+        }
+    }
+
+    fn forward(&mut self, requests: &mut [u8], how: Forward) -> usize {
+        if let Some(followed) = &mut self.followed {
+            let count = followed.forward(requests, how);
+            self.is_caching |= followed.has_asked_for_invalidations;
+            if let Some(count) = count {
+                return count;
+            }
         }
         self.followed = None;
+        // A cache sends `CLIENT ID` first, which ends the following. The next request usually
+        // arrives by itself.
+        self.is_caching |= request::asks_for_invalidations(requests);
         self.opaque.forward(requests, how)
     }
 
@@ -132,6 +153,18 @@ impl Session for RedisSession {
         self.followed
             .as_ref()
             .map_or(self.opaque.activity(), Conversation::activity)
+    }
+
+    fn is_followed(&self) -> bool {
+        self.followed.is_some()
+    }
+
+    fn caching(&self) -> Caching {
+        match self.followed {
+            _ if self.is_caching => Caching::Yes,
+            Some(_) => Caching::No,
+            None => Caching::Unknown,
+        }
     }
 
     fn is_refusal(&self, replies: &[u8]) -> bool {
@@ -169,17 +202,62 @@ impl Session for RedisSession {
         })
     }
 
-    fn is_undone(&self, reply_type: u8) -> bool {
-        reply_type == b':'
+    fn leftover(&self, mut undelivered: &[u8]) -> Leftover {
+        let Some(followed) = &self.followed else {
+            return Leftover::Nothing;
+        };
+        if undelivered.is_empty() || followed.activity() != SessionActivity::Blocked {
+            return Leftover::Nothing;
+        }
+        // A subscriber's message would pass for the job, or for a refusal to take the job back.
+        if !followed.state.subscriptions.is_empty() {
+            return Leftover::Irreversible;
+        }
+        take_frame(&mut undelivered).map_or(Leftover::Incomplete, |reply| {
+            request::taken_by(&followed.log, reply)
+        })
     }
 
-    fn undo(&self, mut undelivered: &[u8]) -> Option<Vec<u8>> {
-        let followed = self.followed.as_ref()?;
-        (followed.activity() == SessionActivity::Blocked).then_some(())?;
-        // A subscriber's message would pass for the job, or for a refusal to take the job back.
-        followed.state.subscriptions.is_empty().then_some(())?;
-        request::inverse(&followed.log, take_frame(&mut undelivered)?)
+    fn put_back<'a>(
+        &'a self,
+        undelivered: &'a [u8],
+        instance: &'a mut TcpStream,
+    ) -> DriverFuture<'a, Result<(), PutBackError>> {
+        Box::pin(async move {
+            let followed = self.followed.as_ref();
+            let [push, script] = followed
+                .and_then(|followed| request::inverses(&followed.log, undelivered))
+                .ok_or_else(|| PutBackError::Unanswered(io::ErrorKind::Unsupported.into()))?;
+            let restored = self.restore(instance).await;
+            restored.map_err(PutBackError::Refused)?;
+            let unanswered = PutBackError::Unanswered;
+            let reply = exchange(instance, &push).await.map_err(unanswered)?;
+            let is_back = !is_error(&reply)
+                || (reply.starts_with(b"-OOM ")
+                    && !is_error(&exchange(instance, &script).await.map_err(unanswered)?));
+            is_back
+                .then_some(())
+                .ok_or_else(|| PutBackError::Refused(error_of(&reply)))
+        })
     }
+}
+
+/// Sends one request, and returns its reply.
+async fn exchange(instance: &mut TcpStream, request: &[u8]) -> io::Result<Vec<u8>> {
+    instance.write_all(request).await?;
+    let mut reply = Vec::new();
+    while take_frame(&mut reply.as_slice()).is_none() {
+        if instance.read_buf(&mut reply).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(reply)
+}
+
+/// Keeps only the code of an error reply. The rest may repeat a password or a job.
+fn error_of(reply: &[u8]) -> io::Error {
+    let code = reply.split(|byte| *byte == b' ').next().unwrap_or_default();
+    io::Error::other(format!("Redis replied with {}", code.escape_ascii()))
 }
 
 fn is_refusal(reply: &[u8]) -> bool {
@@ -233,10 +311,11 @@ impl Conversation {
         }
     }
 
-    fn forward(&mut self, requests: &[u8], how: Forward) -> Option<usize> {
-        let mut rest = requests;
+    fn forward(&mut self, requests: &mut [u8], how: Forward) -> Option<usize> {
+        let (length, mut rest) = (requests.len(), requests);
         while !rest.is_empty() && (how == Forward::All || self.is_unfinished()) {
-            let part = rest.split_off(..self.requests.advance(rest).ok()?)?;
+            let end = self.requests.advance(rest).ok()?;
+            let part = rest.split_off_mut(..end)?;
             let mut kept = part.len();
             if self.log.len() + kept > LOG_BYTES_MAX || self.partial.is_cut_short {
                 kept = kept.min(HEAD_BYTES.saturating_sub(self.partial.length));
@@ -244,16 +323,21 @@ impl Conversation {
             self.log.extend_from_slice(&part[..kept]);
             self.partial.length += kept;
             self.partial.is_cut_short |= kept < part.len();
+            let so_far = &self.log[self.log.len() - self.partial.length..];
+            self.state.cursors.spoil_if_stale(so_far, &mut part[..kept]);
             if self.requests.is_between_frames() {
                 self.note_request()?;
             }
         }
-        Some(requests.len() - rest.len())
+        Some(length - rest.len())
     }
 
     fn note_request(&mut self) -> Option<()> {
         let (logged, before) = (std::mem::take(&mut self.partial), self.transaction);
-        let mut kind = request::classify(&self.log[self.log.len() - logged.length..]);
+        let request = &self.log[self.log.len() - logged.length..];
+        let mut kind = request::classify(request);
+        self.has_asked_for_invalidations |= matches!(kind, Kind::Binding | Kind::Subscribe(_))
+            && request::asks_for_invalidations(request);
         let is_queued = before == Transaction::Queueing;
         match kind {
             Kind::Irregular => return None,
@@ -321,7 +405,9 @@ impl Conversation {
             .front()
             .map_or(self.transaction, |request| request.transaction);
         let is_bound = match cause {
-            Interruption::Switchover => self.state.is_scanning || self.state.awaits_messages(),
+            Interruption::Switchover => {
+                self.state.cursors.is_scanning() || self.state.awaits_messages()
+            }
             Interruption::Refusal => !self.state.subscriptions.is_empty(),
         };
         if is_bound
@@ -387,7 +473,7 @@ impl ConnectionState {
                 self.bytes += request.len();
                 self.settings.push(request.to_vec());
             }
-            Kind::Scan => self.is_scanning = strings(reply).next() != Some(b"0"),
+            Kind::Scan => self.cursors.note(request, reply),
             Kind::Subscribe(family) => {
                 self.message_type = *reply.first()?;
                 self.confirmations_due = channels().count().checked_sub(1)?;
@@ -471,12 +557,7 @@ impl ConnectionState {
                 if self.is_message(reply) {
                     messages.extend_from_slice(reply);
                 } else if is_error(reply) && !may_fail.contains(&answered) {
-                    // The rest of the error may repeat a password.
-                    let code = reply.split(|byte| *byte == b' ').next().unwrap_or_default();
-                    return Err(io::Error::other(format!(
-                        "Redis replied with {}",
-                        code.escape_ascii()
-                    )));
+                    return Err(error_of(reply));
                 } else {
                     answered += 1;
                 }

@@ -1,9 +1,10 @@
 //! Conversations with Redis, and what a session may repeat after each.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_agent::driver::Interruption::{Refusal, Switchover};
-use tenure_agent::driver::{Forward, Session, SessionActivity};
+use tenure_agent::driver::{Caching, Forward, Leftover, PrimaryId, Session, SessionActivity};
 
 use super::session;
 use crate::connection::resp::encode;
@@ -27,8 +28,8 @@ fn replies(text: &str) -> Vec<u8> {
 }
 
 fn after(sent: &str, delivered: &str, chunk: usize) -> Box<dyn Session> {
-    let mut session = session::new();
-    for part in requests(sent).chunks(chunk) {
+    let mut session = session::new(Arc::default());
+    for part in requests(sent).chunks_mut(chunk) {
         assert_eq!(session.forward(part, Forward::All), part.len());
     }
     replies(delivered)
@@ -66,6 +67,10 @@ fn only_what_has_had_no_effect_is_repeated() {
         ("multi; select 1; exec", "+OK/+QUEUED/*1/+OK/", "", Switchover, None),
         ("scan 0", "*2/$1/7/*0/", "", Switchover, None),
         ("scan 0", "*2/$1/0/*0/", "", Switchover, Some("")),
+        ("scan 0; hscan a 0", "*2/$1/7/*0/*2/$1/0/*0/", "", Switchover, None),
+        ("sscan a 0; sscan b 0; sscan b 7", "*2/$1/7/*0/*2/$1/7/*0/*2/$1/0/*0/", "", Switchover, None),
+        ("scan 0; zscan a 0; scan 7", "*2/$1/7/*0/*2/$1/0/*0/*2/$1/0/*0/", "", Switchover, Some("")),
+        ("multi; scan 0; exec; scan 0", "+OK/+QUEUED/*1/*2/$1/7/*0/*2/$1/0/*0/", "", Switchover, None),
         ("client tracking on", "+OK/", "", Switchover, None),
         ("client unknown", "-ERR/", "", Switchover, Some("")),
         ("subscribe a b", SUBSCRIBED, "", Switchover, None),
@@ -113,14 +118,79 @@ async fn a_blocked_request_keeps_its_deadline() {
     }
 }
 
-/// The proxy would take a message for a job, or for a refusal of the push, which it would repeat.
 #[test]
-fn nothing_is_put_back_for_a_subscriber() {
-    let job = replies("*2/$1/q/$3/job/");
-    let undo = after("blpop q 0", "", 1_000).undo(&job);
-    assert_eq!(undo, Some(requests("LPUSH q job")));
-    let subscriber = after("subscribe a; blpop q 0", ">3/$9/subscribe/$1/a/:1/", 1_000);
-    assert_eq!(subscriber.undo(&job), None);
+fn a_cursor_of_a_former_primary_is_spoiled_on_every_connection() {
+    for chunk in [1, 2, 7, 1_000] {
+        let cursors = Arc::default();
+        // Each exchange has a connection of its own, as in a pool.
+        let exchange = |primary, sent: &str, delivered: &str| {
+            let (mut session, mut sent) = (session::new(Arc::clone(&cursors)), requests(sent));
+            session.attach(PrimaryId(primary));
+            for part in sent.chunks_mut(chunk) {
+                session.forward(part, Forward::All);
+            }
+            session.deliver(&replies(delivered));
+            sent
+        };
+        #[rustfmt::skip]
+        let steps = [
+            // primary, sent, forwarded, delivered
+            (1, "scan 0; scan 0", "scan 0; scan 0", "*2/$2/17/*0/*2/$2/17/*0/"),
+            (1, "scan 17; hscan a 0", "scan 17; hscan a 0", "*2/$2/25/*0/*2/$1/3/*0/"),
+            (1, "scan 25", "scan 25", "*2/$2/31/*0/"),
+            // The second scan is still at 17. A repetition fares no better.
+            (2, "get a; scan 17 count 5", "get a; scan 1x count 5", "_/-ERR invalid cursor/"),
+            (2, "scan 17; scan 31", "scan 1x; scan 3x", "-ERR invalid cursor/-ERR invalid cursor/"),
+            (2, "HSCAN a 3; hscan b 3", "HSCAN a x; hscan b 3", ""),
+            // The first is no longer open, and the second may be from another proxy.
+            (2, "scan 25; scan 99", "scan 25; scan 99", ""),
+            (2, "scan 0", "scan 0", "*2/$2/17/*0/"),
+            (2, "scan 17", "scan 17", "*2/$1/0/*0/"),
+            (2, "scan 17", "scan 1x", ""),
+        ];
+        for (primary, sent, forwarded, delivered) in steps {
+            let found = exchange(primary, sent, delivered);
+            assert_eq!(found, requests(forwarded), "{sent}, in chunks of {chunk}");
+        }
+    }
+}
+
+#[test]
+fn a_cache_is_known_even_if_its_session_is_not_followed() {
+    #[rustfmt::skip]
+    let cases = [
+        // sent, delivered, sent next
+        ("get tracking; subscribe a", "_/", "", Caching::No),
+        ("hello 3; CLIENT TRACKING on", "%0/+OK/", "get a", Caching::Yes),
+        ("client id", ":4/", "get a", Caching::Unknown),
+        ("client id", ":4/", "subscribe __redis__:invalidate", Caching::Yes),
+        ("wait 1 0", ":1/", "client tracking on redirect 4", Caching::Yes),
+    ];
+    for (sent, delivered, next, caching) in cases {
+        let mut session = after(sent, delivered, 1_000);
+        session.forward(&mut requests(next), Forward::All);
+        assert_eq!(session.caching(), caching, "{sent}; {next}");
+    }
+}
+
+#[test]
+fn no_job_that_a_worker_leaves_behind_is_overlooked() {
+    const JOB: &str = "*2/$1/q/$3/job/";
+    #[rustfmt::skip]
+    let cases = [
+        ("blpop q 0", "", JOB, Leftover::Job),
+        ("blpop q 0", "", "*2/$1/q/$3/j", Leftover::Incomplete),
+        ("blpop q 1", "", "*-1/", Leftover::Nothing),
+        ("lrange q 0 1", "", JOB, Leftover::Nothing),
+        ("blmove q r left left 0", "", "$3/job/", Leftover::Nothing),
+        ("bzpopmin q 0", "", "*3/$1/q/$3/job/$1/1/", Leftover::Irreversible),
+        // The proxy would take a message for a job, or for a refusal of the push.
+        ("subscribe a; blpop q 0", ">3/$9/subscribe/$1/a/:1/", JOB, Leftover::Irreversible),
+    ];
+    for (sent, delivered, undelivered, leftover) in cases {
+        let found = after(sent, delivered, 1_000).leftover(&replies(undelivered));
+        assert_eq!(found, leftover, "{sent}, {undelivered}");
+    }
 }
 
 #[test]
@@ -128,7 +198,7 @@ fn a_transaction_is_finished_before_requests_are_held() {
     let mut session = after("watch a", "+OK/", 1_000);
     assert_eq!(session.activity(), SessionActivity::Busy);
     let forwarded = session.forward(
-        &requests("multi; incr a; exec; incr b"),
+        &mut requests("multi; incr a; exec; incr b"),
         Forward::Unfinished,
     );
     assert_eq!(forwarded, requests("multi; incr a; exec").len());
@@ -144,16 +214,18 @@ fn a_large_request_is_followed_but_not_repeated() {
 
 #[test]
 fn garbage_passes_and_ends_no_process() {
-    let sent = requests("auth a; subscribe a b; unsubscribe; eval x 0; multi; exec; brpop q 1");
-    let answered = replies("+OK/>3/$9/subscribe/$1/a/:1/*0/*0/*0/|1/+a/+b/:1/+OK/*0/");
+    let sent =
+        requests("auth a; hscan a 7; subscribe a b; unsubscribe; eval x 0; multi; exec; brpop q 1");
+    let answered = replies("+OK/*2/$1/9/*0/>3/$9/subscribe/$1/a/:1/*0/*0/*0/|1/+a/+b/:1/+OK/*0/");
     for at in 0..sent.len() + answered.len() {
         for byte in *b"\0\r\n*$-09" {
             let mut both = [sent.as_slice(), &answered].concat();
             both[at] = byte;
-            let (mut session, (sent, answered)) = (session::new(), both.split_at(sent.len()));
+            let (mut session, (sent, answered)) =
+                (session::new(Arc::default()), both.split_at_mut(sent.len()));
             assert_eq!(session.forward(sent, Forward::All), sent.len());
             session.deliver(answered);
-            drop((session.undo(answered), session.rewind(&[], Switchover)));
+            drop((session.leftover(answered), session.rewind(&[], Switchover)));
         }
     }
 }
