@@ -26,7 +26,7 @@ pub struct Column {
 pub enum Side {
     Tenure,
     Peer,
-    /// What the machine achieves without any such system.
+    /// What the machine achieves without any such system, or with one that promises less.
     Baseline,
 }
 
@@ -100,18 +100,27 @@ const REDIS: Section = Section {
 const PROXY: Section = Section {
     name: "proxy",
     bench: "proxy",
-    arguments: "--turns 5 --requests 10000 --connections 1000",
+    arguments: "--turns 5 --turn-ms 500 --connections 1000",
     columns: &[
         column(Side::Tenure, "durable", "Durable proxy"),
         column(Side::Tenure, "plain", "Plain proxy"),
-        column(Side::Peer, "haproxy", "HAProxy"),
-        column(Side::Peer, "haproxy-1-thread", "HAProxy, 1 thread"),
+        column(Side::Peer, "haproxy-wait", "HAProxy and WAIT"),
+        column(Side::Baseline, "haproxy", "HAProxy"),
+        column(Side::Baseline, "haproxy-1-thread", "HAProxy, 1 thread"),
     ],
     rows: &[
         line("1 client", "1 client"),
         line("50 clients", "50 clients"),
         line("200 clients", "200 clients"),
         line("50 clients, pipelines of 16", "Pipelines of 16"),
+        line(
+            "8 clients, a connection for each request",
+            "New connections, 8 clients",
+        ),
+        line(
+            "50 clients, a connection for each request",
+            "New connections, 50 clients",
+        ),
     ],
     details: &[line("1 client, p50", "Latency with 1 client")],
     chart: Some("Writes to Redis through a proxy"),

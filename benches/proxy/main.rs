@@ -1,10 +1,12 @@
 //! Measures the local proxy beside a direct connection and HAProxy.
 
+mod load;
 mod memory;
 mod speed;
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -18,10 +20,14 @@ use testkit::deployment::processes::Deployment;
 use testkit::deployment::{NODES, SERVERS, config};
 use testkit::failover::network::Host;
 use testkit::launcher::Launcher;
+use testkit::process::Process;
 use testkit::redis::{PROGRAM, Redis, link};
 use testkit::store::Store as _;
 use testkit::wait::Wait;
 use testkit::{Error, tools};
+
+use load::Confirmation;
+use speed::Route;
 
 const WAIT: Wait = Wait::seconds(60);
 
@@ -31,12 +37,12 @@ struct Options {
     /// The program to measure
     #[arg(long, env = "TENURE_PROGRAM", default_value = "target/release/tenure")]
     tenure: PathBuf,
-    /// Turns of each path in each case
+    /// Turns of each route in each case
     #[arg(long, default_value_t = 5)]
     turns: usize,
-    /// Requests of one turn with one client; the other cases scale with it
-    #[arg(long, default_value_t = 20_000)]
-    requests: u32,
+    /// The length of one turn in milliseconds
+    #[arg(long, default_value_t = 1_000)]
+    turn_ms: u64,
     /// Open connections for the measure of memory; the proxy needs two open files for each
     #[arg(long, default_value_t = 10_000)]
     connections: usize,
@@ -59,30 +65,55 @@ fn main() -> ExitCode {
     }
 }
 
+/// A cluster with three instances of Redis, and a fourth node with two proxies to their primary.
+struct Site {
+    deployment: Deployment<Redis>,
+    _agent: Process,
+    /// The proxy process.
+    pid: u32,
+    direct: SocketAddr,
+    plain: SocketAddr,
+    durable: SocketAddr,
+}
+
+impl Site {
+    async fn start(options: cluster::Options, launcher: &Launcher) -> Result<Self, Error> {
+        let (host, hosts) = (&Host::LOOPBACK, [Host::LOOPBACK; NODES]);
+        let (redis, roomy) = (PROGRAM.as_ref(), "maxclients 12000");
+        let stores = Redis::start_on(launcher, redis, &hosts, Redis::SERVICE, roomy).await?;
+        let cluster = Cluster::start(options).await?;
+        let mut deployment = Deployment::start(cluster, &hosts, vec![stores], WAIT).await?;
+        let primary = deployment.replicating().await?;
+        let (plain, durable) = (host.free_address()?, host.free_address()?);
+        let [first, second] =
+            [durable, plain].map(|address| config::proxy(address, Redis::SERVICE, "primary"));
+        let table = format!(
+            "{first}connections_max = 11000\n{second}durable = false\nconnections_max = 1000\n"
+        );
+        let app = deployment.cluster.agent_config(host, NODES + 1)?;
+        let agent = deployment.cluster.start_agent(host, &app, &table).await?;
+        let child =
+            async || child_of(agent.pid()).ok_or_else(|| "the agent has no child".to_owned());
+        Ok(Self {
+            pid: WAIT.until("the proxy process", child).await?,
+            direct: deployment.store(primary).address(),
+            plain,
+            durable,
+            deployment,
+            _agent: agent,
+        })
+    }
+}
+
 async fn bench(options: &Options) -> Result<(), Error> {
     let data = tempfile::tempdir().map_err(Error::failed("making a directory"))?;
     let group = Group::begin(data.path()).map_err(Error::file("watch over", data.path()))?;
     let launcher = Launcher::new(data.path(), Some(group.id()));
-    let (tenure, host, hosts) = (&options.tenure, &Host::LOOPBACK, [Host::LOOPBACK; NODES]);
-    let (redis, roomy) = (PROGRAM.as_ref(), "maxclients 12000");
-    let stores = Redis::start_on(&launcher, redis, &hosts, Redis::SERVICE, roomy).await?;
-    let cluster =
-        Cluster::start(cluster::Options::servers(SERVERS).measuring(tenure, &launcher)).await?;
-    let mut deployment = Deployment::start(cluster, &hosts, vec![stores], WAIT).await?;
-    let primary = deployment.replicating().await?;
-    let direct = deployment.store(primary).address();
+    let (tenure, host) = (&options.tenure, &Host::LOOPBACK);
+    let servers = cluster::Options::servers(SERVERS).measuring(tenure, &launcher);
+    let site = Site::start(servers, &launcher).await?;
 
-    let (local, other) = (host.free_address()?, host.free_address()?);
-    let durable = host.free_address()?;
-    let [first, second] =
-        [durable, local].map(|address| config::proxy(address, Redis::SERVICE, "primary"));
-    let table =
-        format!("{first}connections_max = 11000\n{second}durable = false\nconnections_max = 400\n");
-    let app = deployment.cluster.agent_config(host, NODES + 1)?;
-    let agent = deployment.cluster.start_agent(host, &app, &table).await?;
-    let child = async || child_of(agent.pid()).ok_or_else(|| "the agent has no child".to_owned());
-    let proxy = WAIT.until("the proxy process", child).await?;
-    let single = host.free_address()?;
+    let (other, single, direct) = (host.free_address()?, host.free_address()?, site.direct);
     let program = tools::find("haproxy").unwrap_or_else(|| "haproxy".into());
     let haproxy = |name, global, address| {
         let text = format!(
@@ -93,30 +124,42 @@ async fn bench(options: &Options) -> Result<(), Error> {
     };
     let usual = haproxy("haproxy.cfg", "", other)?;
     let tuned = haproxy("haproxy-1.cfg", "nbthread 1", single)?;
-    let paths = [
-        ("haproxy", other, usual.pid()),
-        ("haproxy-1-thread", single, tuned.pid()),
-        ("direct", direct, None),
-        ("plain", local, Some(proxy)),
-        ("durable", durable, Some(proxy)),
+    let route = |name, address, pid| Route {
+        name,
+        address,
+        pid,
+        confirmation: Confirmation::None,
+    };
+    let routes = vec![
+        route("haproxy", other, usual.pid()),
+        route("haproxy-1-thread", single, tuned.pid()),
+        Route {
+            confirmation: Confirmation::Wait,
+            ..route("haproxy-wait", other, usual.pid())
+        },
+        route("direct", direct, None),
+        route("plain", site.plain, Some(site.pid)),
+        route("durable", site.durable, Some(site.pid)),
     ];
-    for (name, address, _) in paths {
+    for route in &routes {
         let ping = async || {
-            link::ask::<String>(address, &["PING"])
+            link::ask::<String>(route.address, &["PING"])
                 .await
                 .map_err(|why| why.to_string())
         };
-        WAIT.until(name, ping).await?;
+        WAIT.until(route.name, ping).await?;
     }
-    let mut report = Report::new(Conditions::look(
-        data.path(),
-        &[tenure, redis, &program],
-        Vec::new(),
+    let programs = [tenure, Path::new(PROGRAM), &program];
+    let mut report = Report::new(Conditions::look(data.path(), &programs, Vec::new())?);
+    let lasting = Duration::from_millis(options.turn_ms);
+    speed::measure(&routes, options.turns, lasting, &mut report).await?;
+    report.note(memory::measure(
+        site.durable,
+        site.pid,
+        options.connections,
     )?);
-    speed::measure(&paths, options.turns, options.requests, &mut report).await?;
-    report.note(memory::measure(durable, proxy, options.connections)?);
     report.finish(options.json.as_deref())?;
-    deployment.stop().await
+    site.deployment.stop().await
 }
 
 fn child_of(parent: Option<u32>) -> Option<u32> {

@@ -1,13 +1,25 @@
-//! Throughput, latency and processor time. The paths take turns, so that noise hits all alike.
+//! Throughput, latency and processor time. The routes take turns, so that noise hits all alike.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use tenure_benches::report::Report;
 use testkit::Error;
 use testkit::redis::link;
 
-/// A path to Redis: its name, its address, and the process of its proxy.
-type Path = (&'static str, SocketAddr, Option<u32>);
+use crate::load::{Confirmation, Connection, Exchanges, Load};
+
+const LARGE_BYTES: usize = 100_000;
+
+/// A way to Redis.
+#[derive(Clone, Copy)]
+pub struct Route {
+    pub name: &'static str,
+    pub address: SocketAddr,
+    /// The process of its proxy.
+    pub pid: Option<u32>,
+    pub confirmation: Confirmation,
+}
 
 /// The ending of each figure's name, and its unit, in the order in which [`turn`] returns them.
 const FIGURES: [(&str, &str); 4] = [
@@ -17,60 +29,118 @@ const FIGURES: [(&str, &str); 4] = [
     (", proxy's CPU for a request", "µs"),
 ];
 
-/// The name, the arguments of `redis-benchmark`, and the requests in percent of `--requests`.
-const CASES: [(&str, &str, u32); 6] = [
-    ("1 client", "-c 1 SET small value", 100),
-    ("50 clients", "-c 50 SET small value", 400),
-    ("200 clients", "-c 200 SET small value", 400),
-    (
-        "50 clients, pipelines of 16",
-        "-c 50 -P 16 SET small value",
-        2_400,
-    ),
-    ("8 clients read 100 kB", "-c 8 GET large", 25),
-    ("a connection for each", "-c 8 -k 0 GET small", 5),
+#[derive(Clone, Copy)]
+struct Case {
+    name: &'static str,
+    clients: usize,
+    request: Request,
+    /// How many requests a client sends at once.
+    pipeline: usize,
+    connection: Connection,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Request {
+    Write,
+    ReadLarge,
+}
+
+const fn writers(name: &'static str, clients: usize) -> Case {
+    Case {
+        name,
+        clients,
+        request: Request::Write,
+        pipeline: 1,
+        connection: Connection::Kept,
+    }
+}
+
+const CASES: [Case; 7] = [
+    writers("1 client", 1),
+    writers("50 clients", 50),
+    writers("200 clients", 200),
+    Case {
+        pipeline: 16,
+        ..writers("50 clients, pipelines of 16", 50)
+    },
+    Case {
+        request: Request::ReadLarge,
+        ..writers("8 clients read 100 kB", 8)
+    },
+    Case {
+        connection: Connection::ForEachRequest,
+        ..writers("8 clients, a connection for each request", 8)
+    },
+    Case {
+        connection: Connection::ForEachRequest,
+        ..writers("50 clients, a connection for each request", 50)
+    },
 ];
 
 pub async fn measure(
-    paths: &[Path],
+    routes: &[Route],
     turns: usize,
-    requests: u32,
+    lasting: Duration,
     report: &mut Report,
 ) -> Result<(), Error> {
-    let set = ["MSET", "small", "value", "large", &"x".repeat(100_000)];
-    link::ask::<()>(paths[0].1, &set)
-        .await
-        .map_err(Error::failed("MSET"))?;
-    for (case, arguments, percent) in CASES {
-        for path in (0..turns).flat_map(|_| paths) {
-            let samples = turn(path, arguments, requests.div_ceil(100) * percent).await?;
+    for route in routes {
+        let set = ["SET", "large", &"x".repeat(LARGE_BYTES)];
+        let stored = link::ask::<()>(route.address, &set).await;
+        stored.map_err(Error::failed(route.name))?;
+    }
+    for case in CASES {
+        for route in (0..turns).flat_map(|_| routes) {
+            // `WAIT` covers only the connection's own writes.
+            if case.request == Request::ReadLarge && route.confirmation == Confirmation::Wait {
+                continue;
+            }
+            let samples = turn(*route, case, lasting).await?;
             for ((ending, unit), sample) in FIGURES.into_iter().zip(samples) {
-                report.add(path.0, &format!("{case}{ending}"), unit, sample);
+                report.add(route.name, &format!("{}{ending}", case.name), unit, sample);
             }
         }
     }
     Ok(())
 }
 
-async fn turn((_, address, pid): &Path, arguments: &str, requests: u32) -> Result<[f64; 4], Error> {
-    let line = format!("--csv -p {} -n {requests} {arguments}", address.port());
-    let mut command = tokio::process::Command::new("redis-benchmark");
-    command.args(line.split(' ')).kill_on_drop(true);
-    let before = pid.map_or(0.0, processor_us);
-    let output = command
-        .output()
-        .await
-        .map_err(Error::failed("redis-benchmark"))?;
-    let used = pid.map_or(0.0, processor_us) - before;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let figures: Vec<f64> = text
-        .split('"')
-        .filter_map(|field| field.parse().ok())
-        .collect();
-    let [rate, _mean, _min, p50, _p95, p99, _max] = figures[..] else {
-        return Err(Error::failed("redis-benchmark")(format!("{output:?}")));
+async fn turn(route: Route, case: Case, lasting: Duration) -> Result<[f64; 4], Error> {
+    let (words, reply): (&[&str], _) = match case.request {
+        Request::Write => (&["SET", "small", "value"], "+OK\r\n".to_owned()),
+        Request::ReadLarge => (
+            &["GET", "large"],
+            format!("${LARGE_BYTES}\r\n{}\r\n", "x".repeat(LARGE_BYTES)),
+        ),
     };
-    Ok([rate, p50 * 1e3, p99 * 1e3, used / f64::from(requests)])
+    let request = redis::Cmd::new().arg(words).get_packed_command();
+    let load = Load {
+        clients: case.clients,
+        requests: request.repeat(case.pipeline),
+        replies: reply.repeat(case.pipeline).into_bytes(),
+        connection: case.connection,
+        confirmation: route.confirmation,
+    };
+    let running = tokio::task::spawn_blocking(move || {
+        load.run(route.address, lasting, || {
+            route.pid.map_or(0.0, processor_us)
+        })
+    });
+    let Exchanges {
+        latencies,
+        took,
+        used_us,
+    } = running
+        .await
+        .map_err(Error::failed(route.name))?
+        .map_err(Error::failed(route.name))?;
+    let requests = (latencies.len() * case.pipeline) as f64;
+    let percentile =
+        |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e6;
+    Ok([
+        requests / took.as_secs_f64(),
+        percentile(50),
+        percentile(99),
+        used_us / requests,
+    ])
 }
 
 /// The processor time of all threads of a process.
