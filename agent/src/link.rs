@@ -82,6 +82,7 @@ impl Link for Servers {
                 facts.published.clone_from(&configured.published);
                 facts.barrier.clone_from(&configured.barrier);
                 facts.needs_agent = configured.needs_agent;
+                facts.is_database = configured.is_database;
             }
         }
         // One instance carries this for the node. With thousands, all of them would swell each

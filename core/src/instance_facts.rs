@@ -78,6 +78,8 @@ pub struct InstanceFacts {
     #[n(25)] pub needs_copy: Option<CopyNeed>,
     /// For how many replicas the store can wait at most. None if there is no such limit.
     #[n(26)] pub acks_max: Option<u32>,
+    /// Whether its driver controls a database, which `tenure service leave` can give back.
+    #[cbor(n(27), default)] pub is_database: bool,
 }
 
 /// How urgently a replica needs a full copy.

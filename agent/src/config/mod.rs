@@ -132,6 +132,7 @@ pub(crate) struct ConfiguredFacts {
     pub(crate) published: Option<Endpoint>,
     pub(crate) barrier: BarrierKind,
     pub(crate) needs_agent: bool,
+    pub(crate) is_database: bool,
 }
 
 /// Leaves out the settings, which may hold a password.
@@ -319,6 +320,7 @@ impl AgentConfig {
                     None => BarrierKind::None,
                 },
                 needs_agent: kind.is_some_and(|kind| kind.needs_agent),
+                is_database: kind.is_some_and(|kind| kind.machine.is_some()),
             };
             (service.name.clone(), facts)
         };

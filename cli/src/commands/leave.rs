@@ -112,7 +112,7 @@ async fn everywhere(
             || own.contains(name)
             || state
                 .instances(name)
-                .any(|instance| instance.report.facts.ack_control.is_some())
+                .any(|instance| instance.report.facts.is_database)
     };
     let is_meant = |name: &&ServiceName| args.services.is_empty() || args.services.contains(name);
     let services = Vec::from_iter(state.services().keys().filter(is_database).filter(is_meant));

@@ -58,6 +58,7 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             from_agent: facts.from_agent,
             is_volatile: facts.is_volatile,
             acks_max: facts.acks_max,
+            is_database: facts.is_database,
             opt_out: facts.opt_out.map(|opt_out| match opt_out {
                 wire::OptOut::PriorityZero(_) => OptOut::PriorityZero,
                 wire::OptOut::DelayMs(delay) => OptOut::Delayed(Millis(delay)),
@@ -140,6 +141,7 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             from_agent: facts.from_agent,
             is_volatile: facts.is_volatile,
             acks_max: facts.acks_max,
+            is_database: facts.is_database,
             opt_out: facts.opt_out.map(|opt_out| match opt_out {
                 OptOut::PriorityZero => wire::OptOut::PriorityZero(true),
                 OptOut::Delayed(delay) => wire::OptOut::DelayMs(delay.0),

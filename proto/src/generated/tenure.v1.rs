@@ -268,6 +268,9 @@ pub struct InstanceFacts {
     /// For how many replicas the store can wait at most. Absent if there is no such limit.
     #[prost(uint32, optional, tag = "29")]
     pub acks_max: ::core::option::Option<u32>,
+    /// Its driver controls a database, which `tenure service leave` can give back.
+    #[prost(bool, tag = "30")]
+    pub is_database: bool,
     /// The setting behind never_primary. Absent if the instance's data are the reason.
     #[prost(oneof = "instance_facts::OptOut", tags = "20, 21")]
     pub opt_out: ::core::option::Option<instance_facts::OptOut>,

@@ -419,6 +419,7 @@ fn instance_facts() -> InstanceFacts {
         is_volatile: true,
         needs_copy: Some(tenure_core::CopyNeed::Soon),
         acks_max: Some(1),
+        is_database: true,
         agent: Some(AgentFacts {
             version: note("0.2.0"),
             feature_level: 1,
