@@ -178,6 +178,19 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     let why = deployment.failover_refused(true).await;
     println!("{why}");
     assert!(why.contains("tenure service reseed"), "{why}");
+    // The offsets have begun anew, so only the test writes tell the operator which data are newer.
+    let (ops, from) = (deployment.client.ops(), node(others[0]));
+    deployment
+        .until("the preview has the test writes", || async {
+            let plan = ops
+                .plan_reseed(service().as_str(), &from, None)
+                .await
+                .ok()?;
+            let all = plan.given_up.iter().chain([&plan.kept]);
+            let writes = all.filter_map(|data| data.test_write);
+            (writes.filter(|write| write.epoch == epoch).count() >= 2).then_some(())
+        })
+        .await;
     assert_eq!(
         deployment.assignment().await.epoch,
         epoch,

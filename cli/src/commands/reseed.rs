@@ -79,8 +79,14 @@ fn preview(plan: &ReseedPlan) -> String {
             .iter()
             .map(|instance| format!("Give up:  {}", describe(instance))),
     );
+    let mut all = [&plan.kept].into_iter().chain(&plan.given_up);
+    let comparing = if all.any(|data| data.test_write.is_some()) {
+        "The instance with the latest epoch, and then\nthe highest test write, has the newest data. Offsets are comparable only within one history."
+    } else {
+        "Offsets are comparable only within one history."
+    };
     format!(
-        "{}\n\nAny write that {} lacks would be lost there. Offsets are comparable only within one history.\n\
+        "{}\n\nAny write that {} lacks would be lost there. {comparing}\n\
          Nothing has changed. To go on, run the command again with --accept-loss.",
         lines.join("\n"),
         escape(&plan.kept.node)
@@ -88,10 +94,18 @@ fn preview(plan: &ReseedPlan) -> String {
 }
 
 fn describe(data: &InstanceData) -> String {
+    let test_write = data
+        .test_write
+        .map(|write| format!("with test write {} of epoch {}", write.number, write.epoch));
+    let position = data.offset.map(|offset| match &data.history {
+        Some(history) => format!("at offset {offset} of history {history}"),
+        None => format!("at offset {offset}"),
+    });
+    let known = Vec::from_iter(test_write.into_iter().chain(position)).join(", ");
     let node = &data.node;
-    escape(&match (data.offset, &data.history) {
-        (Some(offset), Some(history)) => format!("{node}, at offset {offset} of history {history}"),
-        (Some(offset), None) => format!("{node}, at offset {offset}"),
-        (None, _) => format!("{node}, which is empty or has not told its position"),
+    escape(&if known.is_empty() {
+        format!("{node}, which is empty or has not told its position")
+    } else {
+        format!("{node}, {known}")
     })
 }

@@ -227,6 +227,9 @@ pub struct InstanceData {
     pub history: Option<tenure_core::HistoryId>,
     /// In the store's unit: bytes or transactions.
     pub offset: Option<u64>,
+    /// The latest of Tenure's test writes in its data. Unlike offsets, these stay comparable after
+    /// a restart. Null if it has none, or has not told.
+    pub test_write: Option<tenure_core::TestWrite>,
 }
 
 /// Where a function takes `expected`, the cluster rejects the change unless the record is still at
@@ -389,19 +392,25 @@ impl Ops {
             let instance = state.instance(service, node.id).ok_or_else(|| {
                 Error::Invalid(format!("{} has no instance of {service}", node.name))
             })?;
-            let offset = explanation.facts.iter().find_map(|fact| {
+            // The log has only an old test write, so these come from the leader's memory.
+            let reported = explanation.facts.iter().find_map(|fact| {
                 let Fact::Instance {
-                    node: name, offset, ..
+                    node: name,
+                    offset,
+                    test_write,
+                    ..
                 } = fact
                 else {
                     return None;
                 };
-                offset.filter(|_| *name == node.name)
+                (*name == node.name).then_some((*offset, *test_write))
             });
+            let (offset, test_write) = reported.unwrap_or_default();
             Ok(InstanceData {
                 node: node.name.to_string(),
                 history: instance.report.position.history().cloned(),
                 offset,
+                test_write,
             })
         };
         let kept: InstanceData = data_of(from)?;

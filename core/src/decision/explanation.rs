@@ -1,7 +1,8 @@
 //! What `explain` and `what-if` report.
 
 use crate::{
-    Cause, Epoch, Health, Millis, Mode, NodeName, Note, Presence, PrimaryState, wording::Unknown,
+    Cause, Epoch, Health, Millis, Mode, NodeName, Note, Presence, PrimaryState, TestWrite,
+    wording::Unknown,
 };
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +98,8 @@ pub enum Fact {
         primary_state: PrimaryState,
         linked: bool,
         offset: Option<u64>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        test_write: Option<TestWrite>,
         stalled: Millis,
         sees_primary: Option<bool>,
         note: Note,

@@ -137,6 +137,7 @@ impl Display for Fact {
                 primary_state,
                 linked,
                 offset,
+                test_write: _,
                 stalled,
                 sees_primary,
                 note,

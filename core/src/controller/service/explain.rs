@@ -654,6 +654,7 @@ fn instance_fact(view: &View<'_>, id: NodeId) -> Fact {
         primary_state: status.primary_state,
         linked: status.linked,
         offset: status.report.position.offset(),
+        test_write: status.report.facts.test_write,
         stalled: status.stalled,
         sees_primary: status.sees_primary,
         note: status.report.note.clone(),
