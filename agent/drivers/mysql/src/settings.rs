@@ -1,5 +1,6 @@
 //! What an operator can set for the `mysql` driver.
 
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ struct RawSettings {
     backup: Option<Vec<String>>,
     reclone: Option<Vec<String>>,
     reclone_within: Period,
+    copy_mib_per_second: u16,
 }
 
 impl Default for RawSettings {
@@ -56,6 +58,7 @@ impl Default for RawSettings {
             backup: None,
             reclone: None,
             reclone_within: Period::from_millis(14_400_000),
+            copy_mib_per_second: 64,
         }
     }
 }
@@ -98,6 +101,8 @@ pub(crate) struct Settings {
     /// A program of the operator that copies the primary's data.
     pub(crate) reclone: Option<Vec<String>>,
     pub(crate) reclone_within: Duration,
+    /// How fast a copy of all data may be. None for no limit.
+    pub(crate) copy_bytes_per_second: Option<NonZeroU64>,
 }
 
 impl Settings {
@@ -176,6 +181,7 @@ impl Settings {
             backup: argv("backup", raw.backup)?,
             reclone: argv("reclone", raw.reclone)?,
             reclone_within: within("reclone_within", raw.reclone_within, 1_000, 604_800_000)?,
+            copy_bytes_per_second: NonZeroU64::new(u64::from(raw.copy_mib_per_second) << 20),
         })
     }
 }

@@ -22,6 +22,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use tenure_agent::driver::InspectionFinding;
@@ -464,6 +465,11 @@ pub(crate) fn waiting_commits_and_copies() -> Query {
 /// The connections over which MySQL sends a clone.
 pub(crate) fn clone_connections() -> Query {
     query("SELECT ID AS id FROM information_schema.PROCESSLIST WHERE COMMAND = 'clone'")
+}
+
+/// How many bytes the server has received since its start, those of a clone included.
+pub(crate) fn bytes_received() -> Query {
+    query("SHOW GLOBAL STATUS LIKE 'Bytes_received'")
 }
 
 /// The number of open connections, and their limit.
@@ -1397,8 +1403,14 @@ pub(crate) fn install_clone_plugin() -> Change {
 /// **Destructive.** Replaces all data of MySQL with those of the primary.
 ///
 /// Needs `CLONE_ADMIN` here, and `BACKUP_ADMIN` at the primary.
-pub(crate) fn clone_instance(primary: &Endpoint, login: &Login, tls: Option<&Tls>) -> Change {
+pub(crate) fn clone_instance(
+    primary: &Endpoint,
+    login: &Login,
+    tls: Option<&Tls>,
+    bytes_per_second: Option<NonZeroU64>,
+) -> Change {
     let (host, port) = host_and_port(primary);
+    let mib = bytes_per_second.map_or(0, |bytes| bytes.get().div_ceil(1 << 20));
     let user = &login.username;
     let password = literal(&login.secret().unwrap_or_default());
     let require = if tls.is_some() { " REQUIRE SSL" } else { "" };
@@ -1408,6 +1420,7 @@ pub(crate) fn clone_instance(primary: &Endpoint, login: &Login, tls: Option<&Tls
         .collect();
     change(format!(
         "{files}SET GLOBAL clone_valid_donor_list = '{host}:{port}'; \
+         SET GLOBAL clone_max_data_bandwidth = {mib}; \
          CLONE INSTANCE FROM '{user}'@'{host}':{port} IDENTIFIED BY {password}{require}"
     ))
 }

@@ -7,7 +7,7 @@
 
 mod stream;
 
-pub use stream::{StreamEnd, pour};
+pub use stream::{RateLimit, StreamEnd, pour};
 
 use std::fs;
 use std::io;

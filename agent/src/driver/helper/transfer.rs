@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::client::{ANSWER_WITHIN, Helper};
 use super::frames::{CHUNK_BYTES, Task, line, read_line, receive, send_outcome};
-use crate::driver::datadir::{Aside, pour};
+use crate::driver::datadir::{Aside, RateLimit, pour};
 use crate::driver::net::{self, Address, NodeListener, endpoint_of, host_and_port};
 use crate::driver::settings::{Secret, StoreLogin};
 use crate::driver::{InspectionFinding, StepProgress};
@@ -146,6 +146,7 @@ impl Helper {
         login: &CopyLogin,
         primary: &Endpoint,
         aside: Aside,
+        limit: Option<RateLimit>,
         progress: &StepProgress,
     ) -> Result<(), StoreError> {
         let unset = || StoreError::Blocked("the setting helper.copy_port is missing".to_owned());
@@ -164,7 +165,7 @@ impl Helper {
                 endpoint: at.to_string(),
                 why: why.to_string(),
             })?;
-            pour(donor, input, progress).await
+            pour(donor, input, limit, progress).await
         };
         match tokio::join!(feeding, receive(answer, tokio::io::sink())) {
             (_, Ok(())) => Ok(()),

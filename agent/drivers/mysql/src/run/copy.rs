@@ -8,13 +8,15 @@
 //! `mariadb-backup` copies into a directory beside the old data. When that copy is complete, a
 //! second step stops the instance and swaps the directories.
 
+use std::convert::Infallible;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_agent::driver::StepProgress;
-use tenure_agent::driver::datadir::{Aside, StreamEnd, pour, receive_backup, swap_in};
+use tenure_agent::driver::datadir::{Aside, RateLimit, StreamEnd, pour, receive_backup, swap_in};
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::program::{CommandSpec, run};
 use tenure_agent::driver::process::{Owner, RunningProgram, failed};
@@ -27,6 +29,7 @@ use super::swap::Options;
 use crate::connection::Connector;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
+use crate::facts::semisync::SemiSync;
 use crate::layout::Layout;
 use crate::settings::Settings;
 use crate::sql;
@@ -39,6 +42,7 @@ const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
 /// The error of a clone that the primary has refused or broken off.
 const DONOR_ERROR: u16 = 3862;
 const ASK_DONOR_EVERY: Duration = Duration::from_millis(250);
+const COUNT_EVERY: Duration = Duration::from_secs(1);
 
 /// The settings that say where InnoDB has its files. `mariadb-backup` puts them all into the data
 /// directory.
@@ -62,9 +66,36 @@ pub(crate) struct Job {
     /// The answer to [`sql::file_places`].
     pub(crate) places: Row,
     pub(crate) service: String,
+    pub(crate) limit: Option<RateLimit>,
+}
+
+/// The rate limit of a copy from a primary whose InnoDB files have `about` bytes, or 0 if that is
+/// unknown.
+///
+/// A limit must not make commits wait. So there is none while the primary lacks the replicas that
+/// they need. And it ends with InnoDB's files, because `mariadb-backup` copies the others under a
+/// lock.
+pub(crate) fn rate_limit(
+    bytes_per_second: Option<NonZeroU64>,
+    primary: &SemiSync,
+    about: u64,
+) -> Option<RateLimit> {
+    let lacks_replicas = primary.enabled && primary.clients < primary.count.max(1);
+    Some(RateLimit {
+        bytes_per_second: bytes_per_second.filter(|_| !lacks_replicas)?,
+        up_to: NonZeroU64::new(about),
+    })
 }
 
 impl Job {
+    /// The timeout of a copy. Without the time that the limit takes, large data would never arrive.
+    fn within(&self) -> Duration {
+        let limited = self
+            .limit
+            .and_then(|limit| Some(limit.time_for(limit.up_to?.get())));
+        self.settings.reclone_within + limited.unwrap_or_default()
+    }
+
     /// Why the data cannot be copied, and what would help. None if it can be copied.
     pub(crate) fn impossible(&self) -> Option<String> {
         if self.settings.reclone.is_some() || self.dialect == Dialect::MySql {
@@ -102,7 +133,10 @@ impl Job {
             return self.by_program(reclone, access).await;
         }
         match self.dialect {
-            Dialect::MySql => self.by_plugin(access).await,
+            Dialect::MySql => tokio::select! {
+                cloned = self.by_plugin(access) => cloned,
+                never = self.count_clone(&progress) => match never {},
+            },
             Dialect::MariaDb => self.by_backup(&progress, access).await,
         }
     }
@@ -138,6 +172,7 @@ impl Job {
             &self.primary,
             &self.settings.login,
             self.settings.tls.as_ref(),
+            self.limit.map(|limit| limit.bytes_per_second),
         );
         let about =
             |error: ConnectionError| error.about(&self.connector.endpoint, "CLONE INSTANCE");
@@ -148,7 +183,7 @@ impl Job {
             .await
             .map_err(about)?;
         self.has_clone_plugin(&self.connector, access).await?;
-        let within = self.settings.reclone_within;
+        let within = self.within();
         let mut cloned = conn.execute(&clone, within, access).await;
         // MySQL sends one clone at a time. Waiting for it is no failure that should cost a pause.
         if matches!(
@@ -176,6 +211,27 @@ impl Job {
             }
             Err(error) => Err(about(error)),
         }
+    }
+
+    /// Counts what the server receives from now on, which is little besides the clone. The plug-in's
+    /// own table would need a right that cannot be granted before the plug-in is installed.
+    async fn count_clone(&self, progress: &StepProgress) -> Infallible {
+        let mut first = None;
+        loop {
+            // The copy goes on without its progress, and the server restarts at its end.
+            if let Some(received) = self.bytes_received().await {
+                let bytes = received.saturating_sub(*first.get_or_insert(received));
+                progress.set(bytes.max(progress.bytes()));
+            }
+            sleep(COUNT_EVERY).await;
+        }
+    }
+
+    async fn bytes_received(&self) -> Option<u64> {
+        let mut conn = self.connector.open().await.ok()?;
+        let answers = conn.query(&sql::bytes_received(), COUNT_EVERY).await.ok()?;
+        conn.close().await;
+        answers.concat().first()?.number("value")
     }
 
     /// Waits until the primary sends no clone. Returns whether it was sending one.
@@ -229,7 +285,7 @@ impl Job {
                 Some(helper) => {
                     let login = self.settings.copy_login();
                     helper
-                        .fetch(&login, &self.primary, self.aside, progress)
+                        .fetch(&login, &self.primary, self.aside, self.limit, progress)
                         .await
                 }
                 None => {
@@ -244,7 +300,7 @@ impl Job {
                 }
             }
         };
-        let within = self.settings.reclone_within;
+        let within = self.within();
         timeout(within, fetching)
             .await
             .map_err(|_| StoreError::timed_out("the backup", within))?
@@ -281,7 +337,7 @@ impl Job {
             ("TENURE_PRIMARY", self.primary.as_str()),
         ];
         let mut source = RunningProgram::spawn(&backup, Stdio::null(), &environment, None)?;
-        let end = pour(source.output()?, to, progress).await?;
+        let end = pour(source.output()?, to, self.limit, progress).await?;
         if end == StreamEnd::Complete {
             source.finish().await?;
         }
@@ -366,6 +422,25 @@ fn misplaced(datadir: &Path, places: &Row) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_copy_is_not_limited_while_commits_lack_replicas() {
+        for (enabled, count, clients, is_limited) in [
+            (true, 1, 1, true),
+            (false, 1, 0, true),
+            (true, 1, 0, false),
+            (true, 2, 1, false),
+        ] {
+            let primary = SemiSync {
+                enabled,
+                count,
+                clients,
+                ..SemiSync::default()
+            };
+            let limit = rate_limit(NonZeroU64::new(1), &primary, 0);
+            assert_eq!(limit.is_some(), is_limited, "{primary:?}");
+        }
+    }
 
     #[test]
     fn a_copy_needs_all_files_of_innodb_in_the_data_directory() {

@@ -11,7 +11,7 @@ use tenure_agent::driver::net::{ConnectionError, host_and_port};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
 
-use super::copy::Job;
+use super::copy::{Job, rate_limit};
 use super::tail::TailSpec;
 use crate::Mysql;
 use crate::connection::process::Process;
@@ -201,6 +201,8 @@ impl Mysql {
         if kept_tables.is_some() {
             job.aside = Aside::Kept;
         }
+        let rate = self.settings.copy_bytes_per_second;
+        job.limit = rate_limit(rate, &theirs.status.semi, facts.room.copy_bytes);
         let copy = facts.copy_note(&theirs.status, job.aside);
         self.remember(|memory, _| memory.prepare_copy(copy, result, kept_tables));
         self.journal.flush().await?;
@@ -275,6 +277,7 @@ impl Mysql {
         };
         Ok(Job {
             aside,
+            limit: None,
             places: rows(&places, 0).first().cloned().unwrap_or_default(),
             settings: Arc::clone(&self.settings),
             dialect: own.dialect,
