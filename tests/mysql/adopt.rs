@@ -238,6 +238,24 @@ pub async fn an_adoption_keeps_the_wait_for_replicas_and_fails_no_commit(dialect
     deployment.finish(load).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn an_adoption_never_advises_a_primary_to_follow_its_predecessor() {
+    let deployment = Deployment::made_by_hand(Dialect::MariaDb).await;
+    let old = "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 9, MASTER_USE_GTID = no";
+    deployment.tell(PRIMARY, &[old]).await;
+    let said = deployment.make_account(PRIMARY, 1).await;
+    assert!(!said.contains("START SLAVE"), "{said}");
+    let removal = said.split_once("remove it with `");
+    let removal = removal.and_then(|(_, rest)| rest.split_once('`'));
+    let drop = "SET SESSION sql_log_bin = 0; DROP USER 'tenure'@'%'";
+    deployment
+        .tell(PRIMARY, &[removal.expect(&said).0, drop])
+        .await;
+    deployment.make_account(PRIMARY, 0).await;
+    deployment.stop().await;
+}
+
 /// A replica that has run without `log_slave_updates` has applied transactions that its binary log
 /// does not show.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

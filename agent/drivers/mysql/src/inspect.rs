@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::connection::{Connections, Connector, On, wrong_password};
 use crate::facts::dialect::Dialect;
 use crate::facts::row::{ResultSets, Row, rows};
-use crate::facts::status::Status;
+use crate::facts::status::{Replica, Status};
 use crate::facts::{CopyMethod, errant, variables};
 use crate::memory::report::log_filtered;
 use crate::read::checks::log_filter;
@@ -326,12 +326,16 @@ async fn read(
             .iter()
             .map(|row| format!("server_id {}", row.text("server_id"))),
     );
-    found.follows = own.upstream().and_then(|replica| replica.primary());
+    let has_leftover = has_leftover_channel(&own, attached.len());
+    found.follows = own
+        .upstream()
+        .filter(|_| !has_leftover)
+        .and_then(Replica::primary);
     found.mode = mode_of(&own);
     if !is_own {
         return Ok(found);
     }
-    found.lacks = of_status(&own);
+    found.lacks = of_status(&own, attached.len());
     let plain = own.loses_encryption().filter(|_| settings.tls.is_none());
     found.lacks.extend(plain.map(InspectionFinding::critical));
     found.lacks.extend(of_accounts(connections, dialect).await?);
@@ -427,7 +431,23 @@ async fn of_accounts(
     }))
 }
 
-fn of_status(own: &Status) -> Vec<InspectionFinding> {
+/// Whether the instance is a primary that still has the channel from its time as a replica.
+fn has_leftover_channel(own: &Status, attached: usize) -> bool {
+    !own.read_only && attached > 0 && own.upstream().is_some_and(|link| !link.receives())
+}
+
+/// The statements that remove the channel of [`Status::upstream`].
+fn removal(own: &Status) -> String {
+    let named = own
+        .replication
+        .channel
+        .as_ref()
+        .filter(|_| own.replica().is_none());
+    sql::advise_channel_removal(own.dialect, named.map_or("", |(name, _)| name))
+}
+
+/// `attached` is the number of the instance's replicas.
+fn of_status(own: &Status, attached: usize) -> Vec<InspectionFinding> {
     let wrong = variables::left_to_operator(own).map(|(name, wanted)| {
         let value = own.values.text(name);
         InspectionFinding::critical(format!(
@@ -439,7 +459,18 @@ fn of_status(own: &Status) -> Vec<InspectionFinding> {
     let Some(replica) = own.upstream() else {
         return lacks;
     };
-    if !replica.by_gtid {
+    let source = format!("{}:{}", replica.host, replica.port);
+    // Any advice for a replica would make this primary follow its predecessor. The removal is no
+    // statement for a script to run, because only the operator knows that the channel is obsolete.
+    if has_leftover_channel(own, attached) {
+        lacks.push(InspectionFinding::critical(format!(
+            "this instance takes writes and has replicas, but is also set up to replicate from {source}, and receives \
+             nothing from there. If it is the primary, do not start that replication, but remove it with `{}`",
+            removal(own)
+        )));
+        return lacks;
+    }
+    if !replica.by_gtid && replica.receives() {
         lacks.push(
             InspectionFinding::critical(
                 "this replica does not replicate by GTID. Run this to switch it over",
@@ -449,7 +480,10 @@ fn of_status(own: &Status) -> Vec<InspectionFinding> {
     }
     if !replica.is_linked() {
         let why = [replica.receive_error.as_str(), &replica.apply_error].join(" ");
-        lacks.push(InspectionFinding::critical(format!("replication is not running. Start it, and check that no other instance has the same server_id. {}",
+        lacks.push(InspectionFinding::critical(format!(
+            "replication from {source} is not running. If that is this instance's primary, start it, and check that no \
+             other instance has the same server_id. If this instance is the primary, run `{}` instead. {}",
+            removal(own),
             why.trim()
         )));
     }

@@ -1529,6 +1529,14 @@ pub(crate) fn advise_grant(missing: &str, right: Right, account: &str) -> String
     format!("GRANT {missing} ON {scope} TO {account}{option};")
 }
 
+/// Removes a replication channel. The default one has no name.
+pub(crate) fn advise_channel_removal(dialect: Dialect, name: &str) -> String {
+    match name {
+        "" => forget_primary(dialect).0,
+        name => remove_channel(dialect, name).0,
+    }
+}
+
 /// Makes a replica follow by GTID, and no longer by file and position.
 pub(crate) fn advise_gtid_replication(dialect: Dialect) -> Vec<String> {
     let by_gtid = change(match dialect {
