@@ -1,18 +1,29 @@
 //! A replica needs binary logs that its primary has purged.
 
 use std::os::unix::fs::MetadataExt as _;
+use std::time::Instant;
 
 use mysql_async::Row;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
-use super::deployment::{Deployment, rounds_of_copies};
+use super::deployment::{Deployment, Plan, rounds_of_copies};
 
 /// The text before an estimate.
 const ABOUT: &str = " of about ";
 /// The size of the file that every server begins with, and which is copied with the rest.
 const FIRST_FILE: u64 = 12 << 20;
+
+/// The number of bytes that follows `before` in a message, such as "1.5 MiB".
+fn size_after(said: &str, before: &str) -> f64 {
+    let (_, rest) = said.split_once(before).expect(said);
+    let (number, rest) = rest.split_once(' ').expect(said);
+    let units = ["B", "KiB", "MiB", "GiB"];
+    let power = units.iter().position(|unit| rest.starts_with(unit));
+    number.parse::<f64>().expect(said) * f64::from(1 << (10 * power.expect(said)))
+}
 
 impl Deployment {
     /// Purges the primary's binary logs, even if a replica still needs them.
@@ -69,21 +80,52 @@ async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
             })
             .await;
         println!("{said}");
-        let size = said
-            .split(ABOUT)
-            .nth(1)
-            .and_then(|rest| rest.split(';').next());
-        let (number, unit) = size.and_then(|size| size.split_once(' ')).expect("a size");
-        let power = ["B", "KiB", "MiB", "GiB"]
-            .iter()
-            .position(|name| *name == unit);
-        let about = number.parse::<f64>().expect("a number")
-            * f64::from(1 << (10 * power.expect("a unit")));
-        assert!(about > FIRST_FILE as f64, "{said}");
+        assert!(size_after(&said, ABOUT) > FIRST_FILE as f64, "{said}");
         deployment.whole().await;
         assert_ne!(deployment.data_of(late), data, "its data is a copy");
         assert_eq!(deployment.primary().await, (primary, epoch));
         assert_eq!(load.unknown_since(before), 0, "no commit fails");
     }
     deployment.finish(load).await;
+}
+
+/// A slow machine only lowers the bytes at each moment, so it cannot fail this.
+pub async fn a_copy_keeps_its_rate_limit_and_shows_its_progress(dialect: Dialect) {
+    let mib = match dialect {
+        Dialect::MariaDb => 1,
+        Dialect::MySql => 4,
+    };
+    let agent = format!("copy_mib_per_second = {mib}");
+    let mut deployment = Deployment::of(Plan {
+        agent,
+        ..Plan::on(dialect)
+    })
+    .await;
+    deployment.kill(3);
+    deployment
+        .tell(1, &["CREATE TABLE app.late (id INT PRIMARY KEY)"])
+        .await;
+    deployment.purge(1).await;
+    let began = Instant::now();
+    deployment.start_store(3);
+    let limit = f64::from(mib << 20);
+    let is_well_under_way = || async {
+        let said = deployment.remark(3).await;
+        let figures = &said[said.find("is copying all data from")?..];
+        let done = size_after(figures, "(");
+        // The first chunk comes before the first pause.
+        assert!(
+            done <= limit * (began.elapsed().as_secs_f64() + 1.0),
+            "{said}"
+        );
+        (done >= 6.0 * limit && figures.contains(" left)")).then(|| figures.to_owned())
+    };
+    let said = deployment
+        .until("a part has arrived", is_well_under_way)
+        .await;
+    println!("{said}");
+    assert!(size_after(&said, ABOUT) > FIRST_FILE as f64, "{said}");
+    assert!(size_after(&said, "; ") <= 1.25 * limit, "{said}");
+    deployment.whole().await;
+    deployment.stop().await;
 }

@@ -38,39 +38,38 @@ impl Copying {
                  node is in maintenance"
             );
         }
-        let spent = Millis(elapsed.as_secs() * 1_000);
         if bytes == 0 {
-            // MySQL copies by itself, so the agent does not see how many bytes.
+            // The agent does not see the bytes of an operator's program.
+            let spent = whole_seconds(elapsed.as_secs());
             return format!("the agent has been copying all data from {from} for {spent}");
         }
-        let estimate = estimate(bytes, self.about, elapsed);
-        format!(
-            "the agent is copying all data from {from} ({} in {spent}{estimate})",
-            size(bytes)
-        )
+        let figures = figures(bytes, self.about, elapsed);
+        format!("the agent is copying all data from {from} ({figures})")
     }
 }
 
-/// The total size and the time left, as the end of a sentence. Empty if there is no estimate.
-fn estimate(bytes: u64, about: u64, elapsed: Duration) -> String {
-    if about == 0 || bytes == 0 {
-        return String::new();
+fn whole_seconds(seconds: u64) -> Millis {
+    Millis(seconds.saturating_mul(1_000))
+}
+
+/// The bytes so far and in all, the average rate, and the time left. `about` is 0 if unknown.
+fn figures(bytes: u64, about: u64, elapsed: Duration) -> String {
+    let per_second = bytes as f64 / elapsed.as_secs_f64().max(1.0);
+    let (done, total) = (size(bytes), size(about));
+    let rate = format!(
+        "{}/s for {}",
+        size(per_second as u64),
+        whole_seconds(elapsed.as_secs())
+    );
+    match about.saturating_sub(bytes) {
+        0 if about == 0 => format!("{done}; {rate}"),
+        // The estimate counts only InnoDB's files, so a copy can outgrow it.
+        0 => format!("{done}, past the estimate of about {total}; {rate}"),
+        left => {
+            let left = whole_seconds((left as f64 / per_second).ceil() as u64);
+            format!("{done} of about {total}; {rate}; about {left} left")
+        }
     }
-    let left = about.saturating_sub(bytes);
-    // The estimate counts only InnoDB's files, so a copy can outgrow it.
-    if left == 0 {
-        return format!(
-            ", past the estimate of about {}; the time left is unknown",
-            size(about)
-        );
-    }
-    let per_byte = elapsed.as_secs_f64() / bytes as f64;
-    let seconds = (left as f64 * per_byte).ceil();
-    format!(
-        ", of about {}; about {} left",
-        size(about),
-        Millis((seconds as u64).saturating_mul(1_000))
-    )
 }
 
 #[cfg(test)]
@@ -78,14 +77,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_estimate_is_given_when_there_is_one() {
-        let elapsed = Duration::from_secs(2);
-        assert_eq!(estimate(10, 40, elapsed), ", of about 40 B; about 6 s left");
-        assert_eq!(estimate(0, 40, elapsed), "");
-        assert_eq!(estimate(50, 0, elapsed), "");
-        assert_eq!(
-            estimate(50, 40, elapsed),
-            ", past the estimate of about 40 B; the time left is unknown"
-        );
+    fn the_rate_is_always_given_and_an_estimate_when_there_is_one() {
+        for (bytes, about, said) in [
+            (10, 40, "10 B of about 40 B; 5 B/s for 2 s; about 6 s left"),
+            (50, 0, "50 B; 25 B/s for 2 s"),
+            (
+                50,
+                40,
+                "50 B, past the estimate of about 40 B; 25 B/s for 2 s",
+            ),
+        ] {
+            assert_eq!(figures(bytes, about, Duration::from_secs(2)), said);
+        }
     }
 }
