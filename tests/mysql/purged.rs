@@ -1,15 +1,17 @@
 //! A replica needs binary logs that its primary has purged.
 
 use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
 use std::time::Instant;
 
 use mysql_async::Row;
+use tenure_client::ReseedOptions;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
-use super::deployment::{Deployment, Plan, rounds_of_copies};
+use super::deployment::{Deployment, Plan, name, rounds_of_copies, service};
 
 /// The text before an estimate.
 const ABOUT: &str = " of about ";
@@ -126,6 +128,48 @@ pub async fn a_copy_keeps_its_rate_limit_and_shows_its_progress(dialect: Dialect
     println!("{said}");
     assert!(size_after(&said, ABOUT) > FIRST_FILE as f64, "{said}");
     assert!(size_after(&said, "; ") <= 1.25 * limit, "{said}");
+    deployment.whole().await;
+    deployment.stop().await;
+}
+
+pub async fn a_replica_whose_logs_were_deleted_by_hand_says_so_and_can_be_reseeded(
+    dialect: Dialect,
+) {
+    let mut deployment = Deployment::of_store(dialect).await;
+    deployment.kill(3);
+    let late = [
+        "CREATE TABLE app.late (id INT PRIMARY KEY)",
+        "FLUSH BINARY LOGS",
+    ];
+    deployment.tell(1, &late).await;
+    let primary = deployment.address(1);
+    let logs = link::ask::<Row>(primary, OPERATOR, "SHOW BINARY LOGS").await;
+    let base = link::ask::<String>(primary, OPERATOR, "SELECT @@log_bin_basename").await;
+    let base = PathBuf::from(base.expect("answers").remove(0));
+    for log in logs.expect("answers").iter().rev().skip(1) {
+        let file: String = log.get(0).expect("a name");
+        std::fs::remove_file(base.with_file_name(file)).expect("removed");
+    }
+    deployment.start_store(3);
+    deployment.names(3, "service reseed").await;
+
+    deployment.left_out(3).await;
+    let is_locked_out = || async {
+        let status = link::ask::<Row>(deployment.address(3), OPERATOR, "SHOW REPLICA STATUS");
+        let error: String = status.await.ok()?.pop()?.get("Last_IO_Error")?;
+        let said = deployment.remark(3).await;
+        (error.contains("locked") && said.contains("service reseed")).then_some(said)
+    };
+    let said = deployment.until("the cause outlasts the lock", is_locked_out);
+    println!("{}", said.await);
+
+    let only = ReseedOptions::default().with_only(Some(name(3).into()));
+    let (ops, from) = (deployment.client.ops(), name(1).into());
+    let ordered = ops.reseed(service().as_str(), &from, only).await;
+    ordered.expect("ordered");
+    deployment
+        .shows(3, "SELECT COUNT(*) FROM app.late", "0")
+        .await;
     deployment.whole().await;
     deployment.stop().await;
 }

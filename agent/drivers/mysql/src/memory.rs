@@ -15,6 +15,7 @@ pub(crate) mod copy_progress;
 mod inquiry;
 mod interpret;
 mod link;
+mod link_error;
 mod probe_wait;
 mod relay_log;
 pub(crate) mod report;
@@ -45,6 +46,7 @@ use crate::settings::Settings;
 use ack_waits::AckWaits;
 use copy_progress::{CopyStage, Copying};
 use link::Link;
+use link_error::LinkError;
 use relay_log::RelayLog;
 use stuck::Stuck;
 use table_check::TableComparison;
@@ -160,6 +162,7 @@ struct Earlier {
     attached_at: Option<Moment>,
     relay_log: RelayLog,
     stuck: Option<Stuck>,
+    link_error: Option<LinkError>,
     tables: TableComparison,
     /// The applied transactions at the previous reading, and at the previous observation.
     done: Option<Gtids>,

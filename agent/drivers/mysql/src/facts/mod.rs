@@ -39,7 +39,7 @@ use events::Events;
 use gtid::Gtids;
 use lineage::{DataSet, Lineage};
 use semisync::Former;
-use status::{Replica, Status};
+use status::{LinkFailure, Replica, Status};
 pub(crate) use tables::{Baseline, TableCheck};
 
 /// The role that the agent gave the instance last.
@@ -677,7 +677,9 @@ impl Facts {
     /// Whether only attaching again repairs how the replica follows. One that does not acknowledge
     /// looks healthy until the other replicas are gone. Then every commit hangs.
     pub(crate) fn is_misattached(&self, replica: &Replica) -> bool {
-        let is_own = replica.user == self.settings.account && replica.by_gtid && !replica.is_denied;
+        let is_own = replica.user == self.settings.account
+            && replica.by_gtid
+            && replica.failure != LinkFailure::Denied;
         let is_secure = replica.verifies || !self.settings.needs_tls;
         !is_own
             || !is_secure

@@ -31,8 +31,8 @@ pub(crate) struct Replica {
     pub(crate) by_gtid: bool,
     /// Whether the replica uses TLS, and verifies the primary's certificate.
     pub(crate) verifies: bool,
-    /// Whether the primary refused the replica's user name and password.
-    pub(crate) is_denied: bool,
+    /// What kind of error [`Self::receive_error`] is.
+    pub(crate) failure: LinkFailure,
     /// A filter by which the replica leaves transactions out.
     pub(crate) filter: Option<String>,
     /// Whether the replica uses TLS.
@@ -49,8 +49,30 @@ pub(crate) struct Replica {
 /// cannot receive.
 pub(crate) const NO_ACCOUNT: &str = "tenure-detached";
 
-/// The error of a login with a wrong password, or by an account that does not exist.
-const ACCESS_DENIED: u64 = 1045;
+/// Why a replica's receiver has stopped, or cannot connect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LinkFailure {
+    /// The password is wrong, or the account does not exist.
+    Denied,
+    /// The account is locked, as the primary's agent does to a replica that is not a member.
+    Locked,
+    /// The primary has accepted the login, but does not send the binary logs.
+    NoLogs,
+    /// Any other error, or none.
+    Other,
+}
+
+impl LinkFailure {
+    /// Where there are two numbers, the first is MariaDB's and the second is MySQL's.
+    fn of(errno: Option<u64>) -> Self {
+        match errno {
+            Some(1045) => Self::Denied,
+            Some(4151 | 3118) => Self::Locked,
+            Some(1236 | 13114) => Self::NoLogs,
+            Some(_) | None => Self::Other,
+        }
+    }
+}
 
 /// The filters by which a replica leaves transactions out. Both dialects use these names.
 const FILTERS: [&str; 10] = [
@@ -109,7 +131,7 @@ impl Replica {
                 .all(|name| {
                     either(row, &format!("master_{name}"), &format!("source_{name}")) == "Yes"
                 }),
-            is_denied: row.number("last_io_errno") == Some(ACCESS_DENIED),
+            failure: LinkFailure::of(row.number("last_io_errno")),
             filter: filter(row),
             is_encrypted: either(row, "master_ssl_allowed", "source_ssl_allowed") == "Yes",
             has_certificates: [
@@ -149,6 +171,12 @@ impl Replica {
     /// Whether the receiver has failed with an error that has these words.
     pub(crate) fn failed_with(&self, words: &str) -> bool {
         !self.receives() && self.receive_error.contains(words)
+    }
+
+    /// Whether the primary has ended the link because another replica has connected under the same
+    /// identity. MySQL has no error number of its own for that.
+    pub(crate) fn was_displaced(&self) -> bool {
+        self.failed_with("same server_uuid/server_id")
     }
 
     pub(crate) fn receives(&self) -> bool {
@@ -443,10 +471,10 @@ mod tests {
             Replica::read(Dialect::MariaDb, &Row::of(&row)).unwrap()
         };
         let plain = read(("replicate_do_db", ""));
-        assert_eq!((plain.filter, plain.is_denied), (None, false));
+        assert_eq!((plain.filter, plain.failure), (None, LinkFailure::Other));
         let filtered = read(("replicate_do_db", "app")).filter;
         assert_eq!(filtered.as_deref(), Some("replicate_do_db = app"));
-        assert!(read(("last_io_errno", "1045")).is_denied);
+        assert_eq!(read(("last_io_errno", "1045")).failure, LinkFailure::Denied);
     }
 
     #[test]

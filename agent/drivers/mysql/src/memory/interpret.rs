@@ -10,6 +10,7 @@ use tenure_core::{Endpoint, Millis, Moment, Position, ReplicaKind};
 
 use super::copy_progress::CopyStage;
 use super::inquiry::Inquiry;
+use super::link_error::LinkError;
 use super::stuck::Stuck;
 use super::{Checks, Effect, MaybeRestored, Memory, Task};
 use crate::answers::{
@@ -142,6 +143,8 @@ impl Memory {
     fn facts(&mut self, own: Status, copier: &Copier, now: Moment) -> Facts {
         self.note_losses(&own, now);
         self.earlier.stuck = Stuck::after(self.earlier.stuck.take(), &own.replication);
+        self.earlier.link_error =
+            LinkError::after(self.earlier.link_error.take(), &own.replication);
         let settings = &self.settings;
         let kind = match own.replica().is_some_and(|replica| replica.user == READER) {
             true => ReplicaKind::Reader,

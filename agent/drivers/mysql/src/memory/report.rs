@@ -7,9 +7,10 @@ use tenure_core::{
     AckControl, Attributes, Health, InstanceFacts, Millis, Moment, Note, OptOut, Position, Presence,
 };
 
+use super::link_error::LinkError;
 use super::{Effect, Memory};
 use crate::facts::gtid::{BinlogState, Gtids};
-use crate::facts::status::{Replica, Status};
+use crate::facts::status::{LinkFailure, Replica, Status};
 use crate::facts::{Facts, Reading, Suspicion, TableCheck, variables};
 use crate::plan::{RESEED, filtered};
 
@@ -150,7 +151,7 @@ impl Memory {
         let errors = [
             probe_status.why,
             difference.clone(),
-            replica.and_then(unlinked),
+            replica.and_then(|replica| unlinked(replica, self.earlier.link_error.as_ref())),
             failed,
         ];
         let errors: Vec<String> = errors
@@ -309,7 +310,7 @@ fn attributes(facts: &Facts) -> Attributes {
     Attributes::new(all.collect()).unwrap_or_default()
 }
 
-fn unlinked(replica: &Replica) -> Option<String> {
+fn unlinked(replica: &Replica, error: Option<&LinkError>) -> Option<String> {
     if replica.may_repeat_at_start() {
         return Some("the agent keeps the relay log, but does not start the SQL thread, which could repeat transactions of \
              several GTID domains. See docs/guides/mysql.md".to_owned());
@@ -324,13 +325,19 @@ fn unlinked(replica: &Replica) -> Option<String> {
              SOURCE_AUTO_POSITION = 1 (MySQL)".to_owned(),
         );
     }
-    let host = &replica.host;
-    let port = replica.port;
-    match (replica.receives(), replica.receive_error.as_str()) {
-        (true, _) => None,
-        (false, "") => Some(format!("the replication link to {host}:{port} is down")),
-        (false, error) => Some(format!(
-            "the replication link to {host}:{port} is down ({error})"
-        )),
+    if replica.receives() {
+        return None;
     }
+    let why = match error {
+        Some(error) => error.describe(),
+        None if replica.failure == LinkFailure::Locked => {
+            ", because Tenure has locked this replica's account until it makes it a member again"
+                .to_owned()
+        }
+        None => String::new(),
+    };
+    let (host, port) = (&replica.host, replica.port);
+    Some(format!(
+        "the replication link to {host}:{port} is down{why}"
+    ))
 }

@@ -22,7 +22,7 @@ use crate::facts::dialect::Dialect;
 use crate::facts::events::Events;
 use crate::facts::gtid::Gtids;
 use crate::facts::row::Row;
-use crate::facts::status::{Replica, Replication, Status};
+use crate::facts::status::{LinkFailure, Replica, Replication, Status};
 use crate::facts::tables::Contents;
 use crate::facts::{Facts, Primary, Room};
 
@@ -219,7 +219,11 @@ impl Sql {
             received: received.unwrap_or(Gtids::none(self.dialect())),
             by_gtid: true,
             verifies: false,
-            is_denied,
+            failure: if is_denied {
+                LinkFailure::Denied
+            } else {
+                LinkFailure::Other
+            },
             filter: None,
             is_encrypted: false,
             has_certificates: false,

@@ -13,7 +13,7 @@ use crate::facts::errant::ErrantTransactions;
 use crate::facts::lineage::Lineage;
 use crate::facts::row::Row;
 use crate::facts::semisync::{Naming, Plugins, SemiSync};
-use crate::facts::status::{Replica, Replication, Status};
+use crate::facts::status::{LinkFailure, Replica, Replication, Status};
 use crate::facts::tables::Contents;
 use crate::facts::{
     Baseline, CopyMethod, CopyNote, Deadlock, NonMember, Notes, PlanSettings, Primary, Role,
@@ -89,7 +89,7 @@ fn replica() -> Facts {
         received: gtids("A:1-10"),
         by_gtid: true,
         verifies: false,
-        is_denied: false,
+        failure: LinkFailure::Other,
         filter: None,
         is_encrypted: false,
         has_certificates: false,
