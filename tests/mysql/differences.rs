@@ -306,3 +306,31 @@ async fn tagged_and_compressed_transactions_that_change_nothing_cost_no_log() {
     deployment.survives_a_kill(&load).await;
     deployment.finish(load).await;
 }
+
+/// As when a machine was cloned. The primary ends the link of whichever twin has connected first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mysqld"]
+async fn of_two_replicas_with_one_uuid_one_stays_out_and_names_the_remedy() {
+    let mut deployment = Deployment::of_store(Dialect::MySql).await;
+    let file = |node: u64| deployment.stores[&node].files.data().join("auto.cnf");
+    let (original, copy) = (file(2), file(3));
+    deployment.kill(3);
+    std::fs::copy(&original, &copy).expect("copied");
+    deployment.start_store(3);
+    let refused = deployment.until("one twin is refused", || async {
+        for node in [2, 3] {
+            if deployment.remark(node).await.contains("delete auto.cnf") {
+                return Some(node);
+            }
+        }
+        None
+    });
+    let refused = refused.await;
+    deployment.left_out(refused).await;
+
+    deployment.kill(refused);
+    std::fs::remove_file(if refused == 2 { original } else { copy }).expect("removed");
+    deployment.start_store(refused);
+    deployment.whole().await;
+    deployment.stop().await;
+}

@@ -39,7 +39,7 @@ use events::Events;
 use gtid::Gtids;
 use lineage::{DataSet, Lineage};
 use semisync::Former;
-use status::{LinkFailure, Replica, Status};
+use status::{LinkFailure, Replica, SharedIdentity, Status};
 pub(crate) use tables::{Baseline, TableCheck};
 
 /// The role that the agent gave the instance last.
@@ -340,9 +340,9 @@ pub(crate) struct Primary {
     pub(crate) status: Status,
     /// Whether it has an account for this instance.
     pub(crate) has_account: bool,
-    /// Whether another replica with this instance's `server_id` has thrown it off, and is still
+    /// What this instance shares with another replica that has thrown it off, and is still
     /// attached.
-    pub(crate) has_twin: bool,
+    pub(crate) twin: Option<SharedIdentity>,
     /// The transactions that MariaDB can no longer send. Read only before this instance could
     /// discard its relay log.
     pub(crate) purged: Option<Gtids>,

@@ -304,6 +304,14 @@ fn unreadable(what: &str, found: &str) -> StoreError {
     }
 }
 
+/// What two servers have in common, so that they cannot both be in one replication set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SharedIdentity {
+    ServerId,
+    /// MySQL's `server_uuid`, which a copy of the data directory keeps.
+    Uuid,
+}
+
 /// What an instance says of itself in one round trip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Status {
@@ -396,6 +404,16 @@ impl Status {
     /// Each instance of a service needs a different one.
     pub(crate) fn server_id(&self) -> u32 {
         self.values.text("server_id").parse().unwrap_or(0)
+    }
+
+    /// The identity that another server shares with this one. MariaDB has no uuid.
+    pub(crate) fn shared_identity(&self, id: Option<u64>, uuid: &str) -> Option<SharedIdentity> {
+        if self.dialect == Dialect::MySql && !uuid.is_empty() && uuid == self.values.text("author")
+        {
+            Some(SharedIdentity::Uuid)
+        } else {
+            (id == Some(self.server_id().into())).then_some(SharedIdentity::ServerId)
+        }
     }
 
     /// Those of the transactions that this server has written.

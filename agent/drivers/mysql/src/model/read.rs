@@ -273,7 +273,7 @@ impl Sql {
         Ok(Primary {
             status: self.status(world, other),
             has_account: tables.account(&facts.settings.account).is_some(),
-            has_twin: false,
+            twin: None,
             purged: None,
         })
     }

@@ -13,7 +13,7 @@ use tenure_core::{Endpoint, Epoch, Rejoin};
 use super::{RESEED, Step, await_applied, destroy, fence, still_applying, take};
 use crate::facts::comparison::{Comparison, compare};
 use crate::facts::dialect::Dialect;
-use crate::facts::status::Replica;
+use crate::facts::status::{Replica, SharedIdentity};
 use crate::facts::{Baseline, Facts, Primary};
 
 /// How long a replica may take to apply what it received. It acknowledges nothing meanwhile.
@@ -152,17 +152,8 @@ impl Choice<'_> {
         } = *self;
         let own = &facts.own;
         let here = &facts.settings.endpoint;
-        let id = own.server_id();
-        if theirs.has_twin || theirs.status.server_id() == id {
-            let other = if theirs.has_twin {
-                "another replica of"
-            } else {
-                "its primary"
-            };
-            return Next::Blocked(format!(
-                "{here} and {other} {primary} both have server-id {id}. Set another server-id in the replica's \
-                 configuration, and restart the replica"
-            ));
+        if let Some(why) = self.clash() {
+            return Next::Blocked(why);
         }
         if !theirs.has_account {
             return take(Step::CreateAccountAt(primary.clone()));
@@ -218,6 +209,33 @@ impl Choice<'_> {
             },
             (_, found) => self.standing_still().unwrap_or_else(|| self.at_rest(found)),
         }
+    }
+
+    /// Why the instance must stay detached until it has an identity of its own. Two replicas with
+    /// one identity would throw each other off for ever, and commits would wait each time.
+    fn clash(&self) -> Option<String> {
+        let (own, theirs) = (&self.facts.own, &self.theirs.status);
+        let (id, uuid) = (theirs.server_id().into(), theirs.values.text("author"));
+        let (shared, other) = match self.theirs.twin {
+            Some(shared) => (shared, "another replica of"),
+            None => (own.shared_identity(Some(id), uuid)?, "its primary"),
+        };
+        let both = format!(
+            "{} and {other} {}",
+            self.facts.settings.endpoint, self.primary
+        );
+        Some(match shared {
+            SharedIdentity::ServerId => format!(
+                "{both} both have server-id {}. Set another server-id in the replica's configuration, and restart \
+                 the replica",
+                own.server_id()
+            ),
+            SharedIdentity::Uuid => format!(
+                "{both} both have the server_uuid {}. Stop the replica, delete auto.cnf in its data directory, and \
+                 start it again",
+                own.values.text("author")
+            ),
+        })
     }
 
     /// The step for an instance whose comparison is final.

@@ -13,7 +13,7 @@ use crate::facts::errant::ErrantTransactions;
 use crate::facts::lineage::Lineage;
 use crate::facts::row::Row;
 use crate::facts::semisync::{Naming, Plugins, SemiSync};
-use crate::facts::status::{LinkFailure, Replica, Replication, Status};
+use crate::facts::status::{LinkFailure, Replica, Replication, SharedIdentity, Status};
 use crate::facts::tables::Contents;
 use crate::facts::{
     Baseline, CopyMethod, CopyNote, Deadlock, NonMember, Notes, PlanSettings, Primary, Role,
@@ -130,7 +130,7 @@ fn replica() -> Facts {
         primary: Some(Ok(Primary {
             status: theirs,
             has_account: true,
-            has_twin: false,
+            twin: None,
             purged: None,
         })),
         setup: Vec::new(),
@@ -313,7 +313,8 @@ fn towards_a_replica() {
         ("a plug-in is missing", |facts| facts.own.semi.plugins.replica = None, "InstallSemiSyncPlugin"),
         ("a filter", |facts| link(facts).filter = Some("x".to_owned()), "Blocked … filter"),
         ("the primary's server id", |facts| facts.own.values = theirs(facts).status.values.clone(), "Blocked … server-id 1"),
-        ("a twin's server id", |facts| theirs(facts).has_twin = true, "Blocked … another replica"),
+        ("a twin's server id", |facts| theirs(facts).twin = Some(SharedIdentity::ServerId), "Blocked … another replica"),
+        ("a twin's uuid", |facts| theirs(facts).twin = Some(SharedIdentity::Uuid), "Blocked … auto.cnf"),
         ("a channel with a name", |facts| facts.own.replication.channel = Some(("op".to_owned(), link(facts).clone())), "Destroy … RemoveChannel"),
         ("no account", |facts| theirs(facts).has_account = false, "Step(CreateAccountAt"),
         ("a stopped applier", |facts| link(facts).applies = false, "Step(StartApplier"),

@@ -315,19 +315,16 @@ impl Mysql {
             .query(on, &sql::has_account(&facts.settings.account))
             .await
             .map_err(about)?;
-        let mut has_twin = false;
-        if own
-            .replica()
-            .is_some_and(|replica| replica.failed_with("same server_uuid/server_id"))
-        {
+        let mut twin = None;
+        if own.replica().is_some_and(|replica| replica.was_displaced()) {
             let replicas = self
                 .connections
                 .query(on, &sql::registered_replicas(own.dialect))
                 .await
                 .map_err(about)?;
-            has_twin = rows(&replicas, 0)
-                .iter()
-                .any(|row| row.number("server_id") == Some(own.server_id().into()));
+            twin = rows(&replicas, 0).iter().find_map(|row| {
+                own.shared_identity(row.number("server_id"), row.text("replica_uuid"))
+            });
         }
         let mut purged = None;
         if own.dialect == Dialect::MariaDb && own.replication.unapplied().is_some() {
@@ -345,7 +342,7 @@ impl Mysql {
             purged,
             status,
             has_account: !rows(&account, 0).is_empty(),
-            has_twin,
+            twin,
         })
     }
 
