@@ -173,7 +173,7 @@ impl Problem {
             Self::ModeUnsupported { .. } => Code::NoWriteAcks,
             Self::InstanceWarns { .. } => Code::InstanceWarning,
             Self::FailedOver { .. } => Code::FailoverUnacknowledged,
-            Self::WritesLost { .. } | Self::NotCompared { .. } => Code::WritesLost,
+            Self::WritesLost { .. } => Code::WritesLost,
             Self::DataReplaced { .. } => Code::DataReplaced,
             Self::Paused { .. } => Code::AutomationPaused,
             Self::TooFewPeers { .. } => Code::TooFewPeers,

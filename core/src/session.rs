@@ -209,6 +209,15 @@ pub struct Returned {
     #[n(2)] pub tail: Note,
 }
 
+impl Rejoin {
+    /// Whether positions have shown writes that the successor lacks. Data that could not be
+    /// compared are no evidence of that.
+    #[must_use]
+    pub fn shows_lost_writes(self) -> bool {
+        matches!(self, Self::Ahead | Self::Diverged)
+    }
+}
+
 impl Returned {
     /// Whether the former primary had, or may have had, writes that its successor lacks.
     #[must_use]

@@ -276,8 +276,6 @@ pub enum Problem {
         epoch: Epoch,
         tail: Note,
     },
-    /// An old primary has come back with data that could not be compared. `tail` quotes its agent.
-    NotCompared { node: NodeRef, tail: Note },
     /// The catalog is older than the storage nodes' data may be.
     CatalogSuspect(ServiceName),
     /// A server should write backups, and its latest is this old. `why` is its latest error.
@@ -325,7 +323,6 @@ impl Problem {
                 | Self::Unheard(_)
                 | Self::FailedOver { .. }
                 | Self::WritesLost { .. }
-                | Self::NotCompared { .. }
                 | Self::HookFails { .. }
         )
     }
@@ -634,9 +631,6 @@ impl State {
             .filter_map(|receipt| {
                 let (node, returned) = (self.named(receipt.from?.node), receipt.returned.as_ref()?);
                 let tail = returned.tail.clone();
-                if returned.rejoin == crate::Rejoin::NotCompared {
-                    return Some(Problem::NotCompared { node, tail });
-                }
                 Some(Problem::WritesLost {
                     service: service.clone(),
                     node,

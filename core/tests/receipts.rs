@@ -37,7 +37,11 @@ fn returns(rejoin: Rejoin) -> Command {
 
 #[test]
 fn extra_writes_of_the_old_primary_need_one_more_acknowledgement() {
-    for (rejoin, needs_another) in [(Rejoin::Behind, false), (Rejoin::Diverged, true)] {
+    for (rejoin, needs_another) in [
+        (Rejoin::Behind, false),
+        (Rejoin::NotCompared, false),
+        (Rejoin::Diverged, true),
+    ] {
         let mut world = after_a_failover();
         assert!(acknowledge(&mut world));
         world.must(returns(rejoin));

@@ -59,7 +59,8 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
         }),
         Command::NoteReturn { service, returned } => {
             on_receipt(change, service, returned.epoch, |receipt| {
-                receipt.amended |= receipt.returned.is_none() && returned.has_extra_writes();
+                receipt.amended |=
+                    receipt.returned.is_none() && returned.rejoin.shows_lost_writes();
                 receipt.returned = Some(returned.clone());
             })
         }

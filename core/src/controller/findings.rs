@@ -176,12 +176,12 @@ impl<'a> Heard<'a> {
         Some(what.of(self.subject(), severity))
     }
 
-    /// Data that an agent has replaced, unless a receipt tells of them.
+    /// Extra writes that an agent has set aside, unless a receipt tells of them.
     fn replaced(&self, node: NodeId, status: &InstanceStatus) -> Option<Problem> {
         let returned = status
             .returned
             .as_ref()
-            .filter(|returned| returned.has_extra_writes())?;
+            .filter(|returned| returned.rejoin.shows_lost_writes())?;
         let receipt = self.ctx.state.receipt(&self.service.name, returned.epoch);
         let is_reported = receipt
             .and_then(|receipt| receipt.from)

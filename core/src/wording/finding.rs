@@ -224,13 +224,6 @@ impl Display for Finding {
                  then run `tenure service ack {service}`.",
                 quoted(tail)
             ),
-            Problem::NotCompared { node, tail } => write!(
-                f,
-                "It is unknown whether {name} lost writes in a failover, because the data of the old primary {node} \
-                 could not be compared with the new primary's.{} Decide whether you need that data, then run `tenure \
-                 service ack {name}`.",
-                quoted(tail)
-            ),
             Problem::DataReplaced { node, tail } => write!(
                 f,
                 "{name} on {node} had data that the primary may not have, and its agent has replaced it with a copy \
