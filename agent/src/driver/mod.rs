@@ -10,6 +10,7 @@
 //! | [`net`] | reaching an instance, also while the name server is down |
 //! | [`process`] | starting and stopping the store's process, and proving its exit |
 //! | [`health`] | test writes, and the checks that an instance could take over |
+//! | [`runs`] | the run number: restarts, lost writes, and data that survive a restart |
 //! | [`members`] | the members' accounts, and the connections of other replicas |
 //! | [`former_primary`] | fencing the primary before this one, and disconnecting its clients |
 //! | [`history`] | instances that have lost writes, or have too many |
@@ -36,6 +37,7 @@ mod peer;
 pub mod process;
 mod profile;
 pub mod release;
+pub mod runs;
 mod session;
 pub mod settings;
 mod state_file;

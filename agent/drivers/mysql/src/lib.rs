@@ -143,7 +143,7 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
 impl Mysql {
     fn new(instance: InstanceAt, settings: Settings, journal: Journal<Notes>) -> Self {
         let notes = journal.notes();
-        let connections = Connections::new(&settings, notes.process.clone());
+        let connections = Connections::new(&settings, notes.runs.process().map(str::to_owned));
         let writer = probe::RowWriter(connections.connector.by(settings.probe_login()));
         let endpoint = settings.endpoint.clone();
         let process = settings.process.clone();
@@ -198,7 +198,7 @@ impl Mysql {
         let connections = &mut self.connections;
         match effect {
             Effect::UseNewProcess => {
-                connections.process.clone_from(&self.memory.notes().process);
+                connections.process = self.memory.notes().runs.process().map(str::to_owned);
                 self.logins = checks::Logins::default();
             }
             Effect::WatchProcess => self.supervisor.watch(connections.local_process()),
@@ -266,7 +266,7 @@ impl Store for Mysql {
     }
 
     fn run_number(&self, _: &Reading) -> u64 {
-        self.memory.notes().run
+        self.memory.notes().runs.number()
     }
 
     fn report(&mut self, reading: Reading) -> Observation {

@@ -62,8 +62,6 @@ pub(crate) struct Memory {
     notes: Notes,
     /// Whether the agent has ever sent this instance a command. It changes none before that.
     is_managed: bool,
-    /// Whether the process was restarted or reset, and is not fenced yet.
-    is_fence_due: bool,
     /// As primary: the replicas that may be attached. None until the core names them.
     members: Option<Vec<Endpoint>>,
     waits: AckWaits,
@@ -198,7 +196,6 @@ impl Memory {
             account: replica_user(endpoint),
             is_managed: notes.role.is_some(),
             notes,
-            is_fence_due: false,
             members: None,
             waits: AckWaits::default(),
             old_clients: OldClients::default(),
@@ -283,7 +280,7 @@ impl Memory {
         if error.is_some() {
             return;
         }
-        self.is_fence_due = false;
+        self.notes.runs.settle_fence();
         self.forget(Task::Saving);
         self.forget(Task::Keeping);
         self.notes.role_reached();
@@ -331,11 +328,14 @@ impl Memory {
     )]
     pub(crate) fn before_step(&mut self, step: &Step, facts: Option<&Facts>, now: Moment) {
         match (step, facts) {
-            (Step::Start, _) => self.is_fence_due = true,
+            // A fence would make an instance count as managed, and so hide it from an adoption.
+            (Step::Start, _) if self.is_managed => self.notes.runs.demand_fence(),
             (Step::KillLingering, _) => self.waits.note_kill(),
             (Step::RaiseConnectionLimit(_), _) => self.limit.raise = None,
             (Step::ConfirmReset, _) => {
-                self.is_fence_due |= self.earlier.maybe_restored.take().is_some();
+                if self.earlier.maybe_restored.take().is_some() {
+                    self.notes.runs.demand_fence();
+                }
             }
             (Step::AcceptRestore, _) => {
                 if let Some(restored) = self.earlier.maybe_restored.take() {
@@ -438,7 +438,7 @@ impl Memory {
                 true => CopyStage::Fetching,
                 false => CopyStage::Replacing,
             },
-            process: facts.notes.process.clone(),
+            process: facts.notes.runs.process().map(str::to_owned),
             since: now,
             about: facts.room.copy_bytes,
         });

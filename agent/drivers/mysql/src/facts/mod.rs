@@ -27,6 +27,7 @@ use tenure_agent::driver::history::{PendingRejoin, RejoinResult};
 pub(crate) use tenure_agent::driver::members::NonMember;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::release::OperatorSettings;
+use tenure_agent::driver::runs::{LoadedData, RunRecord, WriteKeeping};
 use tenure_client::store::StoreError;
 use tenure_core::store::{Observation, Observed, Precondition};
 use tenure_core::{CopyNeed, Endpoint, Epoch, Position, Unmanaged};
@@ -107,10 +108,8 @@ pub(crate) struct RebuildOrder {
 /// What a restarted agent must still know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Notes {
-    /// Identifies the server process that was observed last.
-    pub(crate) process: Option<String>,
-    /// As [`Observation::run`].
-    pub(crate) run: u64,
+    #[serde(default)]
+    pub(crate) runs: RunRecord,
     pub(crate) role: Option<Role>,
     pub(crate) suspicion: Option<Suspicion>,
     /// Transactions of the primary that the replica lacks, and that are in none of the primary's
@@ -133,12 +132,6 @@ pub(crate) struct Notes {
     pub(crate) is_replacing: bool,
     /// The run of the latest report.
     pub(crate) reported_run: u64,
-    /// Whether the commits of the process were crash-safe at the latest observation.
-    #[serde(default)]
-    pub(crate) is_durable: bool,
-    /// The run before this one, if it was a primary's and all its commits have survived the
-    /// restart.
-    pub(crate) continues: Option<u64>,
     /// Whether the server has restarted since it was last attached or promoted. It may have come
     /// back with other tables.
     pub(crate) has_restarted: bool,
@@ -167,35 +160,32 @@ impl Notes {
         self.primary_role().is_some() && self.suspicion == Some(Suspicion::LogClosed)
     }
 
-    /// Begins a new run, which gives the data a new identity.
-    pub(crate) fn next_run(&mut self) {
-        self.run = self.run.wrapping_add(1).max(1);
-        self.continues = None;
-    }
-
-    /// Whether a new process has every commit of the one that these notes describe.
-    ///
-    /// The settings of the earlier process count, and the agent has corrected its `sync_binlog`. A
-    /// replica has no such proof, because it acknowledges what is only in its relay log.
-    pub(crate) fn is_continued_by(&self, own: &Status) -> bool {
+    /// Whether a new process has every commit that these notes describe.
+    pub(crate) fn loaded_by(&self, own: &Status) -> LoadedData {
         let had = Gtids::read(own.dialect, &self.had).filter(|had| !had.is_empty());
-        self.is_durable
-            && self.suspicion.is_none()
+        let has_all = self.suspicion.is_none()
             && !self.is_replacing
             // With this setting, the recovery from a crash discards transactions.
             && !own.semi.acknowledges
             && self.primary_role().is_some_and(|role| own.lineage.has(role.epoch.0))
-            && had.is_some_and(|had| own.replication.done.has_all_of(&had))
+            && had.is_some_and(|had| own.replication.done.has_all_of(&had));
+        match has_all {
+            true => LoadedData::Latest,
+            false => LoadedData::Unproven,
+        }
     }
 
     /// Notes whether commits are crash-safe now.
     pub(crate) fn note_durability(&mut self, own: &Status) {
-        let is_durable = variables::is_durable(own);
+        let was_durable = self.runs.may_be_continued();
+        self.runs.see_keeping(WriteKeeping {
+            is_primary: self.primary_role().is_some(),
+            syncs_each_write: variables::is_durable(own),
+        });
         // Earlier commits may not be on disk yet, so a later process must show that it has them.
-        if is_durable && !self.is_durable && !self.had.is_empty() {
+        if self.runs.may_be_continued() && !was_durable && !self.had.is_empty() {
             self.had = own.replication.done.to_string();
         }
-        self.is_durable = is_durable;
     }
 
     /// Notes that the instance is primary.
@@ -214,8 +204,9 @@ impl Notes {
     /// begins a new run.
     pub(crate) fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
         self.role = Some(Role::Replica);
+        self.runs.follow();
         if discards_relay_log && own.replication.unapplied().is_some() {
-            self.next_run();
+            self.runs.lose();
         }
     }
 
@@ -262,7 +253,7 @@ impl Notes {
         self.unverified_copy = Some(copy);
         self.needs_copy = Some(CopyNeed::ToFollow);
         self.is_replacing = true;
-        self.next_run();
+        self.runs.lose();
     }
 
     /// Notes that a copy has failed before it has touched the data.
@@ -287,7 +278,7 @@ impl Notes {
         self.tables = TableCheck::Pending;
         self.lacks_for_good = None;
         self.had = String::new();
-        self.next_run();
+        self.runs.lose();
     }
 }
 

@@ -4,6 +4,7 @@
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::members::ReplicaLinks;
+use tenure_agent::driver::runs::{LoadedData, ProcessChange};
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_core::store::{Aspect, Goal};
 use tenure_core::{Endpoint, Millis, Moment, Position, ReplicaKind};
@@ -72,7 +73,7 @@ impl Memory {
             return Position::Unknown;
         };
         let position = self.facts(own, &Copier::Idle, now).position();
-        self.is_fence_due = false;
+        self.notes.runs.settle_fence();
         position
     }
 
@@ -85,7 +86,7 @@ impl Memory {
         } = answers;
         self.compare_with_primary(&own, answers.primary_gtids);
         if let Some(process) = new_process {
-            self.note_process(&own, process);
+            self.note_process(&own, &process);
         }
         if !std::mem::replace(&mut self.checks.is_observed, true) {
             self.effects.push(Effect::WatchProcess);
@@ -101,9 +102,11 @@ impl Memory {
             && answers.is_log_closed
             && self.notes.suspicion != Some(Suspicion::LogClosed)
         {
-            self.is_fence_due |= !own.read_only;
+            if !own.read_only {
+                self.notes.runs.demand_fence();
+            }
             self.notes.suspicion = Some(Suspicion::LogClosed);
-            self.notes.next_run();
+            self.notes.runs.lose();
         }
         if self.is_managed && own.read_only && own.replica().is_some_and(Replica::is_linked) {
             self.notes.role = Some(Role::Replica);
@@ -162,7 +165,7 @@ impl Memory {
                 link_within: settings.link_within,
                 apply_within: settings.apply_within,
                 is_managed: self.is_managed,
-                is_fence_due: self.is_fence_due,
+                is_fence_due: self.notes.runs.is_fence_due(),
                 has_wrong_heartbeat: self.checks.has_wrong_heartbeat,
                 can_be_reader: !self.checks.started_as_semi_sync_replica,
                 is_stuck: self.earlier.stuck.is_some(),
@@ -198,17 +201,16 @@ impl Memory {
     // ----- The identity of the data -----
 
     /// Notes that another process of the server answers. Each one is a new run.
-    fn note_process(&mut self, own: &Status, process: String) {
-        let is_first = self.notes.process.is_none();
+    fn note_process(&mut self, own: &Status, process: &str) {
         // Somebody may have restored a backup.
-        let has_shrunk = self.has_shrunk(own);
-        let mut digest = tenure_core::Digest::new();
-        digest.update(process.as_bytes());
+        let loaded = match self.has_shrunk(own) {
+            true => LoadedData::Unproven,
+            false => self.notes.loaded_by(own),
+        };
         let notes = &mut self.notes;
-        notes.continues = (!has_shrunk && notes.is_continued_by(own)).then_some(notes.run);
-        notes.run = digest.value().max(1);
+        let is_first = notes.runs.see_process(process, self.is_managed) == ProcessChange::First;
+        notes.runs.see_loaded(loaded);
         notes.has_restarted = !is_first;
-        notes.process = Some(process);
         notes.had = String::new();
         self.effects.push(Effect::UseNewProcess);
         self.members = None;
@@ -217,7 +219,6 @@ impl Memory {
             started_as_semi_sync_replica: own.semi.acknowledges && !is_first,
             ..Checks::default()
         };
-        self.is_fence_due = self.is_managed && !is_first;
     }
 
     fn note_losses(&mut self, own: &Status, now: Moment) {
@@ -225,7 +226,7 @@ impl Memory {
         if is_replica && self.earlier.relay_log.has_lost(&own.replication) {
             let news = "the replica has discarded its relay log";
             self.effects.push(Effect::Inform(news));
-            self.notes.next_run();
+            self.notes.runs.lose();
         }
         if self.is_managed {
             self.check_gtids(own, now);
@@ -282,10 +283,10 @@ impl Memory {
                 restored.get_or_insert(MaybeRestored { suspicion_before });
             } else {
                 self.earlier.maybe_restored = None;
-                self.is_fence_due = true;
+                self.notes.runs.demand_fence();
             }
             self.notes.suspicion.get_or_insert(Suspicion::Shrunk);
-            self.notes.next_run();
+            self.notes.runs.lose();
         }
         let is_due = self.earlier.noting.is_due(NOTE_GTIDS_EVERY, now);
         if has_shrunk || is_due || self.notes.had.is_empty() {
@@ -376,7 +377,7 @@ impl Memory {
             // Promise 11: an operator may have restored the instance or written to it, and nothing
             // of that is saved.
             Some(copying) => {
-                let has_changed = copying.process != self.notes.process
+                let has_changed = copying.process.as_deref() != self.notes.runs.process()
                     || own.replication.done.to_string() != copy.own_before;
                 copying.stage == CopyStage::Prepared && has_changed
             }
@@ -392,7 +393,7 @@ impl Memory {
         if let Some(copying) = self.copying.take() {
             self.forget(Task::Copying);
             // A restart is an interruption, but a client that writes here would spoil every backup.
-            self.has_copy_ended = copying.process == self.notes.process;
+            self.has_copy_ended = copying.process.as_deref() == self.notes.runs.process();
         }
         self.notes.is_replacing = false;
         self.notes.cancel_copy();

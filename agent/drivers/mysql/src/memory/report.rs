@@ -31,7 +31,7 @@ impl Memory {
             Reading::Running(facts) => self.of_running(facts, now),
             Reading::Stopped(_, seen) | Reading::Unanswered(seen) => Observation::clone(seen),
             Reading::Copying(progress) => Observation {
-                run: self.notes.run,
+                run: self.notes.runs.number(),
                 health: Health::Failing,
                 note: Note::truncated(progress),
                 ..Observation::nothing()
@@ -56,7 +56,7 @@ impl Memory {
         let mut seen = self.health(facts, now);
         seen.facts.test_write = self.checks.test_write;
         seen.facts.acks_max = facts.own.dialect.acks_max();
-        self.notes.reported_run = facts.notes.run;
+        self.notes.reported_run = facts.notes.runs.number();
         if seen.role == (Observed::Following { linked: true }) && seen.health.serves() {
             self.notes.is_on_trial = false;
         }
@@ -182,8 +182,8 @@ impl Memory {
         };
         Observation {
             presence: Presence::Running,
-            run: facts.notes.run,
-            continues: facts.notes.continues,
+            run: facts.notes.runs.number(),
+            continues: facts.notes.runs.continues(),
             health,
             role,
             position: facts.position(),

@@ -235,7 +235,12 @@ impl Sql {
         let nothing = (Observed::Nothing, Position::Unknown);
         let (role, position) = driver.shown.clone().unwrap_or(nothing);
         if seen.is_unseen() {
-            seen = Observation::unseen(driver.memory.notes().run, role, position, seen.note);
+            seen = Observation::unseen(
+                driver.memory.notes().runs.number(),
+                role,
+                position,
+                seen.note,
+            );
         } else {
             seen.position = position;
         }

@@ -152,15 +152,15 @@ impl Sql {
     /// The name of the server's process, unless the notes have it.
     fn new_process(&self, node: u64) -> Option<String> {
         let name = format!("n{node} {}", self.server(node).restarts);
-        let known = &self.instances[&node].driver.memory.notes().process;
-        (known.as_ref() != Some(&name)).then_some(name)
+        let known = self.instances[&node].driver.memory.notes().runs.process();
+        (known != Some(name.as_str())).then_some(name)
     }
 
     /// Whether the server has restarted since the agent observed it last. The connection for steps
     /// then refuses to go on.
     pub(super) fn has_restarted_unseen(&self, node: u64) -> bool {
         let notes = self.instances[&node].driver.memory.notes();
-        notes.process.is_some() && self.new_process(node).is_some()
+        notes.runs.process().is_some() && self.new_process(node).is_some()
     }
 
     /// What a server says of itself.

@@ -164,7 +164,7 @@ impl Sql {
         let dialect = self.dialect();
         if let Some(former) = facts.predecessor() {
             self.driver(node).tasks.deposing = Some(Deposing {
-                deposal: Deposal::new(former, facts.notes.run),
+                deposal: Deposal::new(former, facts.notes.runs.number()),
                 replaced_in: role.epoch,
             });
         }

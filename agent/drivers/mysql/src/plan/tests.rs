@@ -1033,15 +1033,27 @@ fn a_receiver_without_a_primary_does_not_protect_a_relay_log() {
 
 #[test]
 fn only_a_durable_primary_with_all_its_data_continues_its_run() {
+    let before = primary().own.replication;
     let continues = |change: fn(&mut Facts)| {
         let mut facts = primary();
-        facts.notes.is_durable = true;
+        facts.own.values = Row::of(&Vec::from_iter(crate::facts::variables::wanted(
+            Dialect::MySql,
+        )));
         facts.notes.had = gtids("A:1-9").to_string();
         change(&mut facts);
-        facts.notes.is_continued_by(&facts.own)
+        let Facts { notes, own, .. } = &mut facts;
+        notes.runs.see_process("before", true);
+        notes.note_durability(&Status {
+            replication: before.clone(),
+            ..own.clone()
+        });
+        let loaded = notes.loaded_by(own);
+        notes.runs.see_process("after", true);
+        notes.runs.see_loaded(loaded);
+        notes.runs.continues().is_some()
     };
     assert!(continues(|_| ()));
-    assert!(!continues(|facts| facts.notes.is_durable = false));
+    assert!(!continues(|facts| facts.own.values = Row::default()));
     assert!(!continues(|facts| facts.notes.had.clear()));
     assert!(!continues(|facts| facts.notes.role = Some(Role::Replica)));
     assert!(!continues(

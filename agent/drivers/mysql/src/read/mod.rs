@@ -49,7 +49,7 @@ impl Mysql {
         self.supervisor.probe();
         let copier = self.copier.state();
         let theirs = self.primary_reader.finished().await;
-        let run = self.memory.notes().run;
+        let run = self.memory.notes().runs.number();
         let unanswered = |seen| ServerAnswers::Unanswered(Box::new(seen));
         let server = match self.read_status().await {
             Ok(Ok(own)) => ServerAnswers::Observed(Box::new(self.observed(own, theirs).await)),
@@ -85,7 +85,7 @@ impl Mysql {
     async fn observed(&mut self, own: Status, theirs: Option<PrimaryGtids>) -> ObservedAnswers {
         self.supervisor.note_running();
         let notes = self.memory.notes();
-        let known = notes.process.as_deref();
+        let known = notes.runs.process();
         let process = self.connections.watching.as_ref().map(|conn| &conn.run);
         let new_process = process.filter(|name| !known.is_some_and(|known| is_same(known, name)));
         let copy_files = notes.unverified_copy.as_ref().map(|copy| {

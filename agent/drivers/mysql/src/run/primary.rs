@@ -30,7 +30,7 @@ impl Mysql {
         access: &WriteAccess,
     ) {
         let settings = Arc::clone(&self.settings);
-        let deposal = Deposal::new(former.clone(), self.memory.notes().run);
+        let deposal = Deposal::new(former.clone(), self.memory.notes().runs.number());
         let connect = move || {
             let mut connections = Connections::new(&settings, None);
             connections.connector = connections.connector.to(&former);
