@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use tenure_core::store::{RequestError, Withheld};
+use tenure_core::store::{Halt, RequestError, Withheld};
 use tenure_core::{Millis, Note};
 
 /// Why a store could not be read or changed. An [`io::Error`] converts into this with `?`.
@@ -166,6 +166,23 @@ impl Eq for StoreCause {}
 impl From<io::Error> for StoreError {
     fn from(error: io::Error) -> Self {
         Self::Other(StoreCause(Arc::new(error)))
+    }
+}
+
+impl From<Halt> for StoreError {
+    fn from(halt: Halt) -> Self {
+        match halt {
+            Halt::Unreported => Self::Refused {
+                what: "the leader's request".to_owned(),
+                answer: halt.to_string(),
+            },
+            Halt::NotYet(what) => Self::UnderWay { what },
+            Halt::Blocked(why) => Self::Blocked(why),
+            Halt::Withheld(withheld) => Self::Withheld(withheld),
+            Halt::NoEffect { .. } | Halt::NoOpenAct => Self::Stalled {
+                what: halt.to_string(),
+            },
+        }
     }
 }
 

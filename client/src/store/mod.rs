@@ -23,11 +23,11 @@ pub use error::{StoreCause, StoreError};
 pub use facts::{Facts, InstanceMode};
 pub use lease::Validity;
 pub use presence::{PresenceSender, PresenceWatch};
-pub use reconciler::{IntentLog, Reconciler, warn};
+pub use reconciler::{IntentLog, Reconciler};
 pub use tenure_core::store::{
     Acks, Aspect, Attempt, FenceKind, Goal, Intent, Maintenance, Next, Observation, Observed,
     Planned, Precondition, PrimaryGoal, Proof, Repair, Repairs, StepKind, StoreRequest,
-    StoreVersion, Upkeep,
+    StoreVersion, Upkeep, warn,
 };
 
 use std::fmt::{Debug, Display};

@@ -1,5 +1,7 @@
-//! The one loop that brings a store to a goal: read the facts, choose one step, take it, and read
-//! again. It serves every kind of store, in the agent and in the library alike.
+//! Runs the loop that brings a store to a goal: read the facts, choose one step, take it, and read
+//! again. It serves every kind of store, in the agent and in the library alike. The core's
+//! [`Reconciliation`] makes all of its decisions, and this module adds the calls of the store, the
+//! journal and the clocks.
 //!
 //! The loop pursues a goal only while a request of the agent's state machine runs. Between requests
 //! it passes the facts of each observation to [`Store::repairs`], which starts a stopped store and
@@ -14,25 +16,17 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::BoxFuture;
 use tenure_core::store::{
-    Admitted, Aspect, Attempt, FenceKind, Goal, Intents, LOST_JOURNAL, Maintenance, Next,
-    Observation, Observed, Planned, Proof, Repair, StepKind, StoreRequest, Upkeep, Withheld,
+    AdmittedStep, Aspect, FenceKind, Goal, Intents, LoopTime, Maintenance, Observation, Observed,
+    Proof, Pursuit, Reconciliation, RepairRound, StepOutcome, StoreRequest, Turn,
 };
-use tenure_core::{Health, Note, Position, Presence, Timestamp, wording};
+use tenure_core::{Health, Note, Position, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::{FenceResult, PresenceWatch, Purpose, Store, StoreError, Validity, WriteAccess};
-
-/// How long the instance's remark names a step that affected somebody, so that an operator can see
-/// it.
-const NOTICE_FOR: Duration = Duration::from_secs(60);
-/// How long it names a step that has failed or was not tried. A store plans such a step again at
-/// least once a second.
-const PROBLEM_FOR: Duration = Duration::from_secs(3);
 
 /// Where a [`Reconciler`] keeps its record of destructive acts, so that it outlives the process.
 pub trait IntentLog: Send {
@@ -56,29 +50,14 @@ pub struct Reconciler {
     presence: Option<PresenceWatch>,
 }
 
-/// What the loop knows beside the store.
-#[derive(Default)]
+/// What the loop has beside the store.
 struct LoopState {
-    maintenance: Maintenance,
+    core: Reconciliation,
     /// What the instance should be, for the repairs.
     goal: Option<Goal>,
-    /// The [`Observation::run`] of the latest observation that had one; 0 if none had.
-    run: u64,
-    intents: Intents,
     log: Option<Box<dyn IntentLog>>,
-    /// The sentences on recent steps, each with its end.
-    notices: BTreeMap<String, Instant>,
-    /// The precondition at which the latest request has ended. The leader makes such an instance
-    /// idle and asks again only much later, so a request to be idle does not clear this. Nor does a
-    /// plan that waits before it gets to that step.
-    unmet: Option<String>,
-    /// By problem: why its step has failed or was not tried.
-    problems: BTreeMap<String, Problem>,
-}
-
-struct Problem {
-    sentence: String,
-    at: Instant,
+    /// The origin of [`LoopTime::elapsed`].
+    began: Instant,
 }
 
 impl std::fmt::Debug for Reconciler {
@@ -92,7 +71,12 @@ impl Reconciler {
     pub fn new(store: impl Store) -> Self {
         Self {
             store: Box::new(store),
-            state: LoopState::default(),
+            state: LoopState {
+                core: Reconciliation::default(),
+                goal: None,
+                log: None,
+                began: Instant::now(),
+            },
             presence: None,
         }
     }
@@ -100,7 +84,7 @@ impl Reconciler {
     /// Keeps the record of destructive acts in this log.
     #[must_use]
     pub fn with_log(mut self, log: impl IntentLog + 'static) -> Self {
-        self.state.intents = log.load();
+        self.state.core = Reconciliation::resumed(log.load(), self.state.core.reported_run());
         self.state.log = Some(Box::new(log));
         self
     }
@@ -109,7 +93,7 @@ impl Reconciler {
     /// the first observation.
     #[must_use]
     pub fn after_run(mut self, run: u64) -> Self {
-        self.state.run = run;
+        self.state.core = Reconciliation::resumed(self.state.core.intents().clone(), run);
         self
     }
 
@@ -127,13 +111,10 @@ impl Reconciler {
         self.presence.clone()
     }
 
-    /// Says whether the node is in maintenance. The end of a maintenance means that an operator has
-    /// looked at the instance, so destructive acts that did not help before may be tried again.
+    /// As [`Reconciliation::set_maintenance`].
     pub fn set_maintenance(&mut self, maintenance: Maintenance) {
-        let before = std::mem::replace(&mut self.state.maintenance, maintenance);
-        if before == Maintenance::On && maintenance == Maintenance::Off {
-            self.state.change_intents(Intents::reset);
-        }
+        self.state
+            .decide(|core, _| core.set_maintenance(maintenance));
     }
 
     /// Says what the instance should be. The repairs see this, also while the store is stopped.
@@ -144,10 +125,7 @@ impl Reconciler {
     /// Reads the facts, makes the repairs that they demand, and says what the instance is.
     pub async fn observe(&mut self) -> Observation {
         let mut seen = self.store.observe(&mut self.state).await;
-        if seen.run != 0 {
-            self.state.run = seen.run;
-        }
-        self.state.add_remarks(&mut seen);
+        self.state.decide(|core, now| core.observed(&mut seen, now));
         seen
     }
 
@@ -161,17 +139,7 @@ impl Reconciler {
         request: StoreRequest,
         lease: Option<Validity>,
     ) -> Result<Proof, StoreError> {
-        let is_of_members = matches!(request.of_primary(), Some((_, Aspect::Members)));
-        let state = &mut self.state;
-        let mut proof = self.store.carry_out(state, request, lease).await?;
-        // The data of a primary are the reference, whatever the journal has said.
-        if is_of_members {
-            state.change_intents(Intents::accept_loss);
-        }
-        if state.intents.is_lost() {
-            proof.position = Position::Unknown;
-        }
-        Ok(proof)
+        self.store.carry_out(&mut self.state, request, lease).await
     }
 
     /// Fences the instance and ends its replication, for the time in which no node directs it.
@@ -239,21 +207,20 @@ async fn carry_out<S: Store>(
     store.accept(&mut request).await?;
     let outcome = match &request {
         StoreRequest::Reach { goal, aspect } => {
-            let mut attempt = Attempt::new(*aspect);
-            match reach(store, state, goal, &mut attempt, &access).await {
+            let mut pursuit = Pursuit::new(*aspect, state.now());
+            match reach(store, state, goal, &mut pursuit, &access).await {
                 Ok((proof, facts)) => Ok((proof, Some(facts))),
-                Err(error) if attempt.taken.is_empty() => Err(error),
-                Err(error) => Err(error.after_a_step()),
+                Err(error) if pursuit.has_stepped() => Err(error.after_a_step()),
+                Err(error) => Err(error),
             }
         }
         StoreRequest::Fence(kind) => match fence(store, state, *kind, &access).await {
             Ok(position) => Ok((Proof::at(position), None)),
             Err(error) => Err(error.after_a_step()),
         },
-        StoreRequest::Rebuild(epoch) => store.rebuild(*epoch).map(|()| {
-            state.change_intents(Intents::forget_attempts);
-            (Proof::at(Position::Unknown), None)
-        }),
+        StoreRequest::Rebuild(epoch) => store
+            .rebuild(*epoch)
+            .map(|()| (Proof::at(Position::Unknown), None)),
         StoreRequest::Probe(primary) => store.answers(primary).await.map(|sees_primary| {
             let proof = Proof {
                 sees_primary,
@@ -263,7 +230,8 @@ async fn carry_out<S: Store>(
         }),
     };
     store.concluded(&request, outcome.as_ref().map(|(_, facts)| facts.as_ref()));
-    outcome.map(|(proof, _)| proof)
+    let (proof, _) = outcome?;
+    Ok(state.decide(|core, _| core.fulfilled(&request, proof)))
 }
 
 /// Returns the proof of the goal, and the facts that gave it.
@@ -271,103 +239,59 @@ async fn reach<S: Store>(
     store: &mut S,
     state: &mut LoopState,
     goal: &Goal,
-    attempt: &mut Attempt<S::Step>,
+    pursuit: &mut Pursuit<S::Step>,
     access: &WriteAccess,
 ) -> Result<(Proof, S::Facts), StoreError> {
     let began = Instant::now();
-    let mut stepped = began;
     loop {
-        let facts = store.read(Purpose::Goal(goal, attempt.aspect)).await?;
-        if goal.relies_on_data(attempt.aspect) && state.is_unreported(store.run_number(&facts)) {
-            return Err(StoreError::Refused {
-                what: "the leader's request".to_owned(),
-                answer: "this instance may have lost writes since it was last observed, as in a restart. Tenure decides \
-                         again by itself; `tenure explain` shows the outcome"
-                    .to_owned(),
-            });
-        }
-        attempt.waited = began.elapsed();
-        attempt.since_step = stepped.elapsed();
-        attempt.open_intent = state.intents.open().cloned();
-        let next = S::plan(&facts, goal, attempt);
-        if *goal != Goal::Idle && !matches!(next, Next::NotYet(_) | Next::Wait(_)) {
-            state.unmet = None;
-        }
-        let planned = match next {
-            Next::Take(planned) => planned,
-            Next::Reached(proof) => return Ok((proof, facts)),
-            Next::NotYet(what) => return Err(StoreError::UnderWay { what }),
-            Next::Blocked(why) => return Err(StoreError::Blocked(why)),
-            Next::CloseIntent if attempt.open_intent.is_none() => {
-                let what = "the store's plan closes an act that is not open".to_owned();
-                return Err(StoreError::Stalled { what });
-            }
-            Next::CloseIntent => {
-                state.change_intents(Intents::close);
-                continue;
-            }
+        let facts = store.read(Purpose::Goal(goal, pursuit.aspect())).await?;
+        let run = store.run_number(&facts);
+        let turn = state.decide(|core, now| {
+            pursuit.turn(
+                core,
+                goal,
+                run,
+                |attempt| S::plan(&facts, goal, attempt),
+                now,
+            )
+        });
+        match turn? {
+            Turn::Reached(proof) => return Ok((proof, facts)),
             // A store that reads from memory would otherwise keep the thread that renews the
             // leases.
-            Next::Wait(Duration::ZERO) => {
-                tokio::task::yield_now().await;
-                continue;
+            Turn::ReadAgain(Duration::ZERO) => tokio::task::yield_now().await,
+            Turn::ReadAgain(pause) => sleep(pause).await,
+            Turn::Take(step) => {
+                tracing::debug!(step = ?step.step(), after_us = began.elapsed().as_micros(), "step");
+                let (outcome, ran) = take(store, state, &step, &facts, access).await;
+                state.decide(|core, now| pursuit.took(core, step, &outcome, now));
+                ran?;
             }
-            Next::Wait(pause) => {
-                sleep(pause).await;
-                continue;
-            }
-        };
-        if attempt.taken.len() == Attempt::<S::Step>::STEPS_MAX {
-            let what = format!("{} has had no effect so far", planned.step);
-            return Err(StoreError::Stalled { what });
         }
-        let maintenance = state.maintenance;
-        let admitted =
-            state.change_intents(|intents| planned.admit(maintenance, intents, wall_clock()));
-        if let Err(unmet @ Withheld::Unmet { .. }) = &admitted {
-            state.unmet = Some(unmet.to_string());
-        }
-        let admitted = admitted?;
-        tracing::debug!(step = ?planned.step, after_us = attempt.waited.as_micros(), "step");
-        let ran = take(store, state, &planned, admitted, &facts, access).await;
-        attempt.taken.push(planned.step);
-        ran?;
-        stepped = Instant::now();
     }
 }
 
-/// Takes a step that was admitted. This is the only caller of [`Store::run`].
+/// Takes a step, and says how it has ended. This is the only caller of [`Store::run`].
 async fn take<S: Store>(
     store: &mut S,
     state: &mut LoopState,
-    planned: &Planned<S::Step>,
-    admitted: Admitted,
+    step: &AdmittedStep<S::Step>,
     facts: &S::Facts,
     access: &WriteAccess,
-) -> Result<(), StoreError> {
-    if let Some(log) = state
-        .log
-        .as_mut()
-        .filter(|_| admitted != Admitted::Harmless)
+) -> (StepOutcome, Result<(), StoreError>) {
+    if let Some(log) = state.log.as_mut().filter(|_| step.is_journalled())
+        && let Err(error) = log.flush().await
     {
-        log.flush().await?;
+        return (StepOutcome::NotBegun(error.to_string()), Err(error));
     }
-    let ran = store.run(&planned.step, facts, access).await;
-    if let (Admitted::Begins, StepKind::Destructive(intent)) = (admitted, &planned.kind) {
-        if matches!(ran, Err(StoreError::Blocked(_))) {
-            state.change_intents(Intents::withdraw);
-        } else {
-            state.notice(format!(
-                "the agent began {}, because {}",
-                intent.what, intent.why
-            ));
-        }
-    }
-    ran?;
-    for notice in &planned.notices {
-        state.notice(notice.clone());
-    }
-    Ok(())
+    let ran = store.run(step.step(), facts, access).await;
+    let outcome = match &ran {
+        Ok(()) => StepOutcome::Done,
+        Err(error @ StoreError::Blocked(_)) => StepOutcome::NotBegun(error.to_string()),
+        Err(error @ StoreError::TimedOut { .. }) => StepOutcome::Silent(error.to_string()),
+        Err(error) => StepOutcome::Failed(error.to_string()),
+    };
+    (outcome, ran)
 }
 
 async fn fence<S: Store>(
@@ -376,28 +300,13 @@ async fn fence<S: Store>(
     kind: FenceKind,
     access: &WriteAccess,
 ) -> Result<Position, StoreError> {
-    let fenced = store.fence(kind, access).await?;
-    if let FenceResult::At(position) = fenced {
-        return Ok(position);
-    }
-    let facts = store.read(Purpose::Observation).await?;
-    let seen = store.report(facts);
-    let what = match (seen.presence, seen.role) {
-        (Presence::Exited, _)
-        | (_, Observed::Fenced | Observed::Following { .. } | Observed::Peer) => {
-            // Promise 3: the leader does not know of a restart yet, and would take this position
-            // for that of intact data.
-            let is_restarted = state.is_unreported(seen.run);
-            return Ok(if is_restarted {
-                Position::Unknown
-            } else {
-                seen.position
-            });
+    match store.fence(kind, access).await? {
+        FenceResult::At(position) => Ok(position),
+        FenceResult::ReadBack => {
+            let facts = store.read(Purpose::Observation).await?;
+            Ok(state.core.fenced_at(store.report(facts))?)
         }
-        (_, Observed::Nothing) => seen.note.to_string(),
-        (_, Observed::Writable) => wording::role_not_shown(seen.role),
-    };
-    Err(StoreError::UnderWay { what })
+    }
 }
 
 async fn observe_and_repair<S: Store>(
@@ -405,49 +314,20 @@ async fn observe_and_repair<S: Store>(
     state: &mut LoopState,
 ) -> Result<Observation, StoreError> {
     let mut facts = store.read(Purpose::Observation).await?;
-    let upkeep = Upkeep {
-        goal: state.goal.as_ref(),
-        open_intent: state.intents.open(),
-        maintenance: state.maintenance,
-    };
-    let repairs = S::repairs(&facts, upkeep);
-    if repairs.closes_intent {
-        state.change_intents(Intents::close);
+    let goal = state.goal.clone();
+    let mut round = state.decide(|core, _| {
+        RepairRound::new(core, goal.as_ref(), |upkeep| S::repairs(&facts, upkeep))
+    });
+    while let Some(repair) = state.decide(|core, now| round.admit_next(core, now)) {
+        let access = WriteAccess { lease: None };
+        let (outcome, _) = take(store, state, &repair.step, &facts, &access).await;
+        state.decide(|core, now| round.took(core, repair, &outcome, now));
     }
-    let mut has_run = false;
-    let mut postponed = None;
-    for repair in repairs.steps {
-        let maintenance = state.maintenance;
-        let ran = match state
-            .change_intents(|intents| repair.admit(maintenance, intents, wall_clock()))
-        {
-            Ok(admitted) => {
-                has_run = true;
-                let access = WriteAccess { lease: None };
-                take(store, state, &repair.planned, admitted, &facts, &access).await
-            }
-            Err(why @ (Withheld::Maintenance { .. } | Withheld::MaintenanceUnknown { .. })) => {
-                postponed.get_or_insert(why);
-                continue;
-            }
-            Err(withheld) => Err(withheld.into()),
-        };
-        let is_silent = matches!(ran, Err(StoreError::TimedOut { .. }));
-        state.note_repair(repair, ran);
-        // Each further repair would wait as long, and delay the next request.
-        if is_silent {
-            break;
-        }
-    }
-    if has_run {
+    if round.has_stepped() {
         facts = store.read(Purpose::Observation).await?;
     }
     let mut seen = store.report(facts);
-    // An operator who works on a running store expects no repairs, but may wonder why a stopped one
-    // is not started.
-    if seen.presence != Presence::Running {
-        warn(&mut seen, postponed.map(|why| why.to_string()));
-    }
+    round.finish(&mut seen);
     Ok(seen)
 }
 
@@ -461,93 +341,27 @@ fn unreadable(error: &StoreError) -> Observation {
 }
 
 impl LoopState {
-    /// Whether the leader believes the instance to have other data than those of this run.
-    fn is_unreported(&self, run: u64) -> bool {
-        self.run != 0 && self.run != run
+    fn now(&self) -> LoopTime {
+        let since = SystemTime::now().duration_since(UNIX_EPOCH);
+        let millis = since.unwrap_or_default().as_millis();
+        LoopTime {
+            elapsed: self.began.elapsed(),
+            wall: Timestamp(u64::try_from(millis).unwrap_or(u64::MAX)),
+        }
     }
 
-    fn change_intents<T>(&mut self, change: impl FnOnce(&mut Intents) -> T) -> T {
-        let before = self.intents.clone();
-        let result = change(&mut self.intents);
-        if let Some(log) = self.log.as_mut().filter(|_| self.intents != before) {
-            log.save(self.intents.clone());
+    /// Calls the core, and then saves and logs what that has changed. No `await` may lie between
+    /// the two, because the caller may drop the future there.
+    fn decide<T>(&mut self, call: impl FnOnce(&mut Reconciliation, LoopTime) -> T) -> T {
+        let before = self.core.intents().clone();
+        let now = self.now();
+        let result = call(&mut self.core, now);
+        if let Some(log) = self.log.as_mut().filter(|_| *self.core.intents() != before) {
+            log.save(self.core.intents().clone());
+        }
+        for sentence in self.core.take_news() {
+            tracing::warn!("{sentence}");
         }
         result
     }
-
-    fn notice(&mut self, sentence: String) {
-        let until = Instant::now() + NOTICE_FOR;
-        if self.notices.insert(sentence.clone(), until).is_none() {
-            tracing::warn!("{sentence}");
-        }
-    }
-
-    fn note_repair<Step>(&mut self, repair: Repair<Step>, ran: Result<(), StoreError>) {
-        let Err(error) = ran else {
-            self.problems.remove(&repair.problem);
-            return;
-        };
-        let sentence = format!("{}: {error}", repair.problem);
-        if !self.problems.contains_key(&repair.problem) {
-            tracing::warn!("{sentence}");
-        }
-        let at = Instant::now();
-        self.problems
-            .insert(repair.problem, Problem { sentence, at });
-    }
-
-    /// Adds to an observation what only the loop knows.
-    fn add_remarks(&mut self, seen: &mut Observation) {
-        // A store may have put the error of the request into its remark.
-        let unmet = self
-            .unmet
-            .clone()
-            .filter(|unmet| !seen.note.as_str().contains(unmet))
-            .map(|unmet| {
-                format!("{unmet} (Tenure checks again by itself, which can take over a minute)")
-            });
-        warn(seen, unmet);
-        self.problems
-            .retain(|_, problem| problem.at.elapsed() < PROBLEM_FOR);
-        for problem in self.problems.values() {
-            warn(seen, Some(problem.sentence.clone()));
-        }
-        self.notices.retain(|_, until| Instant::now() < *until);
-        if !self.notices.is_empty() {
-            let own = Some(seen.note.as_str()).filter(|note| !note.is_empty());
-            let all = own
-                .into_iter()
-                .chain(self.notices.keys().map(String::as_str));
-            seen.note = Note::truncated(&Vec::from_iter(all).join("; "));
-        }
-        seen.facts.destroyed = self.intents.recent(wall_clock()).map(|(intent, at)| {
-            Note::truncated(&format!(
-                "the agent began {} at {at}, because {}",
-                intent.what, intent.why
-            ))
-        });
-        if self.intents.is_lost() {
-            seen.position = Position::Unknown;
-            seen.facts.never_primary = true;
-            warn(seen, Some(LOST_JOURNAL.to_owned()));
-        }
-    }
-}
-
-/// Puts a warning in front of an observation's remark. A healthy instance becomes degraded.
-pub fn warn(seen: &mut Observation, warning: Option<String>) {
-    let Some(warning) = warning else {
-        return;
-    };
-    let said = [warning.as_str(), seen.note.as_str()];
-    let said: Vec<&str> = said.into_iter().filter(|text| !text.is_empty()).collect();
-    seen.note = Note::truncated(&said.join("; "));
-    if seen.health == Health::Healthy {
-        seen.health = Health::Degraded;
-    }
-}
-
-fn wall_clock() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    Timestamp(u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX))
 }

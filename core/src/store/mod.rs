@@ -6,8 +6,8 @@
 //!    [`StoreRequest`].
 //! 2. The reconciler of the instance reads the store's facts, and asks the store's plan what comes
 //!    [`Next`].
-//! 3. If that is a step, [`Planned::admit`] decides whether it may be taken now. The reconciler
-//!    takes it, and reads again.
+//! 3. If that is a step, the [`Pursuit`] decides whether it may be taken now. The reconciler takes
+//!    it, and reads again.
 //! 4. Once the facts prove the goal, the [`Reporter`] puts that into the next report.
 //!
 //! All of this is pure, so the simulation runs the same code as the agent.
@@ -18,6 +18,8 @@ mod observation;
 mod plan;
 mod precondition;
 mod proven;
+mod reconciliation;
+mod remarks;
 mod report;
 
 pub use goal::{Acks, Aspect, FenceKind, Goal, PrimaryGoal, ReplicaKind, StoreRequest};
@@ -28,4 +30,9 @@ pub use plan::{
 };
 pub use precondition::{Precondition, StoreVersion};
 pub use proven::{Attachable, Promotion, Proven, ProvenPrimary, WritePause};
+pub use reconciliation::{
+    AdmittedRepair, AdmittedStep, Halt, LoopTime, Pursuit, Reconciliation, RepairRound,
+    StepOutcome, Turn,
+};
+pub use remarks::warn;
 pub use report::{Conclusion, Reporter, RequestError, StoreReport};

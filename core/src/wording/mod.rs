@@ -41,6 +41,7 @@ mod subject;
 
 pub use grammar::{agreeing, counted, join, listed, size};
 pub use store::role_not_shown;
+pub(crate) use store::{act_begun, checked_again};
 
 use grammar::capitalized;
 use minicbor::{Decode, Encode};

@@ -1,7 +1,10 @@
 //! The sentences about the goals and the steps of a store.
 
 use super::size;
-use crate::store::{Goal, Intent, LOST_JOURNAL, Observed, Precondition, StoreVersion, Withheld};
+use crate::Timestamp;
+use crate::store::{
+    Goal, Halt, Intent, LOST_JOURNAL, Observed, Precondition, StoreVersion, Withheld,
+};
 use std::fmt;
 
 /// Why a goal is not reached although the store has accepted it.
@@ -18,6 +21,37 @@ pub fn role_not_shown(shown: Observed) -> String {
         "this instance's store accepted its new role, but reports that it is {shown}. Check the store's log"
     )
 }
+
+/// Says that the agent has begun a destructive act, and when if that is given.
+pub(crate) fn act_begun(intent: &Intent, at: Option<Timestamp>) -> String {
+    let Intent { what, why, .. } = intent;
+    match at {
+        Some(at) => format!("the agent began {what} at {at}, because {why}"),
+        None => format!("the agent began {what}, because {why}"),
+    }
+}
+
+/// Adds to an unmet precondition that nobody has to tell Tenure once it is met.
+pub(crate) fn checked_again(unmet: &str) -> String {
+    format!("{unmet} (Tenure checks again by itself, which can take over a minute)")
+}
+
+impl fmt::Display for Halt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreported => f.write_str(
+                "this instance may have lost writes since it was last observed, as in a restart. Tenure decides \
+                 again by itself; `tenure explain` shows the outcome",
+            ),
+            Self::NotYet(why) | Self::Blocked(why) => f.write_str(why),
+            Self::Withheld(withheld) => withheld.fmt(f),
+            Self::NoEffect { step } => write!(f, "{step} has had no effect so far"),
+            Self::NoOpenAct => f.write_str("the store's plan closes an act that is not open"),
+        }
+    }
+}
+
+impl std::error::Error for Halt {}
 
 /// A goal as an activity, for a store that takes it as one step.
 impl fmt::Display for Goal {

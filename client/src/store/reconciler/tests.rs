@@ -1,13 +1,19 @@
 //! The loop, with a store whose data are a number.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use tenure_core::store::{Acks, Intent, Precondition, PrimaryGoal, Repairs};
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::store::{
+    Acks, Attempt, Intent, Next, Planned, Precondition, PrimaryGoal, Repair, Repairs,
+    StepKind, Upkeep, Withheld,
+};
+use tenure_core::{Endpoint, Epoch, Presence};
 
 use super::*;
 
+/// Longer than a remark names a repair that has failed.
+const PROBLEM_FOR: Duration = Duration::from_secs(3);
 /// The value at which the goal is reached.
 const REACHED: u32 = 3;
 /// The step that starts a stopped store.
@@ -36,6 +42,7 @@ struct World {
     ran: Vec<(u32, Intents)>,
     saved: Intents,
     on_disk: Intents,
+    is_disk_broken: bool,
 }
 
 #[derive(Clone)]
@@ -79,6 +86,9 @@ impl IntentLog for Counter {
 
     fn flush(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async {
+            if self.world().is_disk_broken {
+                return Err(std::io::Error::other("the disk is broken").into());
+            }
             self.sync();
             Ok(())
         })
@@ -364,6 +374,16 @@ async fn a_destructive_step_is_on_disk_before_it_runs() {
         assert_eq!(step, 0);
         assert_eq!(on_disk.open(), Some(&reset()));
     }
+}
+
+#[tokio::test]
+async fn an_act_that_the_journal_cannot_record_is_neither_begun_nor_reported() {
+    let store = Counter::at(0);
+    store.world().is_disk_broken = true;
+    let mut reconciler = store.reconciler();
+    reach_goal(&mut reconciler).await.unwrap_err();
+    assert_eq!(store.steps(), [0; 0]);
+    assert_eq!(reconciler.observe().await.facts.destroyed, None);
 }
 
 /// A store whose reset has ended after its agent had died.

@@ -1,6 +1,6 @@
-//! The reconciler of each instance, in simulated time. It has the rules of the real one, and the
-//! same pure code decides whether a step may be taken and what the report says. Here a step or its
-//! answer may also be lost, or come late.
+//! The reconciler of each instance, in simulated time. The core's `Reconciliation` makes its
+//! decisions, as it does in the agent. This module only carries them out, and here a step or its
+//! answer may be lost, or come late.
 
 use super::{
     Event, World,
@@ -14,8 +14,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use tenure_core::agent::AgentInput;
 use tenure_core::store::{
-    Attempt, Conclusion, FenceKind, Goal, Intents, Maintenance, Next, Observation, Planned, Proof,
-    RequestError, StepKind, StoreRequest, Upkeep,
+    AdmittedStep, Conclusion, FenceKind, Goal, Halt, LoopTime, Maintenance, Observation, Proof,
+    Pursuit, Reconciliation, RepairRound, RequestError, StepOutcome, StoreRequest, Turn,
 };
 use tenure_core::{Millis, Moment, Note, Position, ServiceName};
 
@@ -76,18 +76,10 @@ struct Driver<M: Model> {
 
 #[derive(Clone)]
 struct Instance<M: Model> {
-    intents: Intents,
-    maintenance: Maintenance,
-    running: Option<Running<M::Step>>,
+    core: Reconciliation,
+    pursuit: Option<Pursuit<M::Step>>,
     /// What the driver has given up, and the store may still get to.
     abandoned: Option<Sent<M>>,
-}
-
-#[derive(Clone)]
-struct Running<Step> {
-    attempt: Attempt<Step>,
-    began: Moment,
-    stepped: Moment,
 }
 
 enum Sent<M: Model> {
@@ -116,9 +108,8 @@ enum Fate {
 impl<M: Model> Driver<M> {
     fn instance(&mut self, at: At) -> &mut Instance<M> {
         self.instances.entry(at.node).or_insert_with(|| Instance {
-            intents: Intents::default(),
-            maintenance: Maintenance::Off,
-            running: None,
+            core: Reconciliation::default(),
+            pursuit: None,
             abandoned: None,
         })
     }
@@ -126,11 +117,7 @@ impl<M: Model> Driver<M> {
     fn follow_lifecycle(&mut self, world: &World, at: At) {
         let agent = world.node(at.node).agent.as_ref();
         let maintenance = agent.map_or(Maintenance::Unknown, |agent| agent.maintenance());
-        let instance = self.instance(at);
-        let before = std::mem::replace(&mut instance.maintenance, maintenance);
-        if before == Maintenance::On && maintenance == Maintenance::Off {
-            instance.intents.reset();
-        }
+        self.instance(at).core.set_maintenance(maintenance);
     }
 
     fn fence(&mut self, world: &mut World, order: &Order, kind: FenceKind) -> Progress {
@@ -150,10 +137,15 @@ impl<M: Model> Driver<M> {
                 if fate == Fate::AnswerLost {
                     return Progress::Unanswered;
                 }
-                self.model.fulfilled(at, &order.request, None);
-                Progress::Ended(Ok(Proof::at(position)))
+                self.fulfilled(order, Proof::at(position), None)
             }
         }
+    }
+
+    fn fulfilled(&mut self, order: &Order, proof: Proof, facts: Option<&M::Facts>) -> Progress {
+        self.model.fulfilled(order.at, &order.request, facts);
+        let core = &mut self.instance(order.at).core;
+        Progress::Ended(Ok(core.fulfilled(&order.request, proof)))
     }
 
     fn abandon(&mut self, world: &mut World, at: At, sent: Sent<M>) -> Progress {
@@ -172,7 +164,7 @@ impl<M: Model> Driver<M> {
         world: &mut World,
         order: &Order,
         goal: &Goal,
-        running: &mut Running<M::Step>,
+        pursuit: &mut Pursuit<M::Step>,
     ) -> Progress {
         let at = order.at;
         loop {
@@ -185,82 +177,81 @@ impl<M: Model> Driver<M> {
             if !is_frozen {
                 world.store_at(at).abandoned = None;
             }
-            let attempt = &mut running.attempt;
-            let facts = match self.model.read(world, at, goal, attempt.aspect) {
+            let facts = match self.model.read(world, at, goal, pursuit.aspect()) {
                 Ok(facts) => facts,
                 Err(_) if is_frozen => return Progress::Unanswered,
                 Err(error) => return Progress::Ended(Err(error)),
             };
-            attempt.waited = Duration::from_millis(world.now.since(running.began).0);
-            attempt.since_step = Duration::from_millis(world.now.since(running.stepped).0);
-            attempt.open_intent = self.instance(at).intents.open().cloned();
-            let planned = match M::plan(&facts, goal, attempt) {
-                Next::Take(planned) => planned,
+            let run = self.model.run_number(world, at, &facts);
+            let turn = pursuit.turn(
+                &mut self.instance(at).core,
+                goal,
+                run,
+                |attempt| M::plan(&facts, goal, attempt),
+                world.loop_time(Millis(0)),
+            );
+            match turn {
+                Ok(Turn::Take(step)) => {
+                    if let Some(progress) = self.take(world, at, step, facts, pursuit) {
+                        return progress;
+                    }
+                }
                 _ if is_frozen => return Progress::Unanswered,
-                Next::Reached(_)
-                    if attempt.taken.is_empty() && world.fate(at) != Fate::Answered =>
+                Ok(Turn::Reached(_))
+                    if !pursuit.has_stepped() && world.fate(at) != Fate::Answered =>
                 {
                     return Progress::Unanswered;
                 }
-                Next::Reached(proof) => {
+                Ok(Turn::Reached(proof)) => {
                     world.check_same_process(order);
-                    self.model.fulfilled(at, &order.request, Some(&facts));
-                    return Progress::Ended(Ok(proof));
+                    return self.fulfilled(order, proof, Some(&facts));
                 }
-                Next::NotYet(why) => {
-                    return Progress::Ended(Err(RequestError::NotYet(
-                        tenure_core::Note::truncated(&why),
-                    )));
+                Ok(Turn::ReadAgain(pause)) => {
+                    return Progress::Pause(Millis::from(pause).max(Millis(1)));
                 }
-                Next::Blocked(why) => return Progress::Ended(Err(refused(&why))),
-                Next::Wait(pause) => return Progress::Pause(Millis::from(pause).max(Millis(1))),
-                Next::CloseIntent => {
-                    self.instance(at).intents.close();
-                    continue;
+                Err(halt) => {
+                    if matches!(halt, Halt::Withheld(_)) {
+                        world.count("step withheld");
+                    }
+                    return Progress::Ended(Err(RequestError::from(&halt)));
                 }
-            };
-            let step_time = self.model.time_of(world, at, &planned.step);
-            if let Some(progress) = self.take(world, at, planned, facts, attempt) {
-                return progress;
-            }
-            running.stepped = world.now.after(step_time);
-            if step_time > Millis(0) {
-                return Progress::Pause(step_time);
             }
         }
     }
 
-    /// Takes a step. None if the store has answered that it is done.
+    /// Takes a step. None if it is done at once.
     fn take(
         &mut self,
         world: &mut World,
         at: At,
-        planned: Planned<M::Step>,
+        step: AdmittedStep<M::Step>,
         facts: M::Facts,
-        attempt: &mut Attempt<M::Step>,
+        pursuit: &mut Pursuit<M::Step>,
     ) -> Option<Progress> {
-        if attempt.taken.len() == Attempt::<M::Step>::STEPS_MAX {
-            return Some(Progress::Ended(Err(unknown("the steps have no effect"))));
-        }
-        let instance = self.instance(at);
-        if let Err(why) = planned.admit(instance.maintenance, &mut instance.intents, world.wall()) {
-            world.count("step withheld");
-            return Some(Progress::Ended(Err(refused(&why.to_string()))));
-        }
-        Self::check_journalled(world, at, &planned);
-        attempt.taken.push(planned.step.clone());
-        match world.fate(at) {
-            Fate::Lost => Some(Progress::Unanswered),
-            Fate::Late => Some(self.abandon(world, at, Sent::Step(planned.step, Rc::new(facts)))),
+        Self::check_journalled(world, at, &step);
+        let step_time = self.model.time_of(world, at, step.step());
+        let silent = || StepOutcome::Silent("no answer".to_owned());
+        let (outcome, progress) = match world.fate(at) {
+            Fate::Lost => (silent(), Some(Progress::Unanswered)),
+            Fate::Late => {
+                let sent = Sent::Step(step.step().clone(), Rc::new(facts));
+                (silent(), Some(self.abandon(world, at, sent)))
+            }
             Fate::AnswerLost => {
-                let _unheard = self.run(world, at, &planned.step, &facts);
-                Some(Progress::Unanswered)
+                let _unheard = self.run(world, at, step.step(), &facts);
+                (silent(), Some(Progress::Unanswered))
             }
-            Fate::Answered => {
-                let error = self.run(world, at, &planned.step, &facts).err()?;
-                Some(Progress::Ended(Err(error)))
-            }
-        }
+            Fate::Answered => match self.run(world, at, step.step(), &facts) {
+                Ok(()) => {
+                    let pause = (step_time > Millis(0)).then_some(Progress::Pause(step_time));
+                    (StepOutcome::Done, pause)
+                }
+                Err(error) => (failed(&error), Some(Progress::Ended(Err(error)))),
+            },
+        };
+        let core = &mut self.instance(at).core;
+        pursuit.took(core, step, &outcome, world.loop_time(step_time));
+        progress
     }
 
     fn run(
@@ -276,18 +267,16 @@ impl<M: Model> Driver<M> {
             world.count(&format!("step: {kind}"));
             world.note(&format!("n{} takes the step {shown}", at.node));
         }
-        let intents = self
-            .instances
-            .get(&at.node)
-            .map(|instance| &instance.intents);
-        self.model.before_step(at, intents.and_then(Intents::open));
+        let instance = self.instances.get(&at.node);
+        let open_intent = instance.and_then(|instance| instance.core.intents().open());
+        self.model.before_step(at, open_intent);
         self.model.run(world, at, step, facts)
     }
 
     /// Promise 11. Only a step that calls itself destructive passes through the journal.
-    fn check_journalled(world: &mut World, at: At, planned: &Planned<M::Step>) {
-        if M::destroys(&planned.step) && !matches!(planned.kind, StepKind::Destructive(_)) {
-            let step = &planned.step;
+    fn check_journalled(world: &mut World, at: At, admitted: &AdmittedStep<M::Step>) {
+        let step = admitted.step();
+        if M::destroys(step) && !admitted.is_journalled() {
             world.broken(&format!(
                 "n{} is {step} without a record in its journal",
                 at.node
@@ -295,39 +284,35 @@ impl<M: Model> Driver<M> {
         }
     }
 
-    fn repair(&mut self, world: &mut World, at: At) {
-        let Some(facts) = self.model.read_for_repairs(world, at) else {
-            return;
-        };
+    fn repair(&mut self, world: &mut World, at: At) -> Option<RepairRound<M::Step>> {
+        let facts = self.model.read_for_repairs(world, at)?;
         self.follow_lifecycle(world, at);
+        let now = world.loop_time(Millis(0));
         let agent = world.node(at.node).agent.as_ref();
-        let upkeep = Upkeep {
-            maintenance: self.instance(at).maintenance,
-            goal: agent.and_then(|agent| agent.goal_of(&world.services[at.service])),
-            open_intent: self.instance(at).intents.open(),
-        };
-        let repairs = M::repairs(&facts, upkeep);
-        if repairs.closes_intent {
-            self.instance(at).intents.close();
-        }
-        for repair in repairs.steps {
-            let instance = self.instance(at);
-            let admitted = repair.admit(instance.maintenance, &mut instance.intents, world.wall());
-            if admitted.is_ok() {
-                Self::check_journalled(world, at, &repair.planned);
-                let took_writes = world.store_at(at).is_open();
-                let _planned_again = self.run(world, at, &repair.planned.step, &facts);
-                if world.store_at(at).is_open() && !took_writes {
-                    world.broken(&format!("a repair let writes in at n{}", at.node));
-                }
+        let goal = agent.and_then(|agent| agent.goal_of(&world.services[at.service]));
+        let core = &mut self.instance(at).core;
+        let mut round = RepairRound::new(core, goal, |upkeep| M::repairs(&facts, upkeep));
+        while let Some(repair) = round.admit_next(&mut self.instance(at).core, now) {
+            Self::check_journalled(world, at, &repair.step);
+            let took_writes = world.store_at(at).is_open();
+            let ran = self.run(world, at, repair.step.step(), &facts);
+            if world.store_at(at).is_open() && !took_writes {
+                world.broken(&format!("a repair let writes in at n{}", at.node));
             }
+            let outcome = ran.map_or_else(|error| failed(&error), |()| StepOutcome::Done);
+            round.took(&mut self.instance(at).core, repair, &outcome, now);
         }
+        Some(round)
     }
+}
+
+fn failed(error: &RequestError) -> StepOutcome {
+    StepOutcome::Failed(error.why().to_string())
 }
 
 impl<M: Model> AnyDriver for Driver<M> {
     fn begin(&mut self, world: &mut World, order: &Order) -> Progress {
-        self.instance(order.at).running = None;
+        self.instance(order.at).pursuit = None;
         let shown = world.store_at(order.at).shown;
         if order.only_run.is_some_and(|run| run != shown) {
             return Progress::Ended(Err(refused("restarted since the request was made")));
@@ -338,36 +323,31 @@ impl<M: Model> AnyDriver for Driver<M> {
                 sees_primary: Some(world.sees(order.at, primary)),
                 ..Proof::at(Position::Unknown)
             })),
-            StoreRequest::Rebuild(epoch) => {
-                let noted = self.model.rebuild(world, order.at, *epoch);
-                Progress::Ended(noted.map(|()| Proof::at(Position::Unknown)))
-            }
+            StoreRequest::Rebuild(epoch) => match self.model.rebuild(world, order.at, *epoch) {
+                Ok(()) => self.fulfilled(order, Proof::at(Position::Unknown), None),
+                Err(error) => Progress::Ended(Err(error)),
+            },
             StoreRequest::Reach { aspect, .. } => {
                 self.follow_lifecycle(world, order.at);
-                self.instance(order.at).running = Some(Running {
-                    attempt: Attempt::new(*aspect),
-                    began: world.now,
-                    stepped: world.now,
-                });
+                let pursuit = Pursuit::new(*aspect, world.loop_time(Millis(0)));
+                self.instance(order.at).pursuit = Some(pursuit);
                 self.go_on(world, order)
             }
         }
     }
 
     fn go_on(&mut self, world: &mut World, order: &Order) -> Progress {
-        let running = self.instance(order.at).running.take();
-        let (StoreRequest::Reach { goal, .. }, Some(mut running)) = (&order.request, running)
+        let pursuit = self.instance(order.at).pursuit.take();
+        let (StoreRequest::Reach { goal, .. }, Some(mut pursuit)) = (&order.request, pursuit)
         else {
             unreachable!("only a request for a goal pauses");
         };
-        match self.reach(world, order, goal, &mut running) {
+        match self.reach(world, order, goal, &mut pursuit) {
             pause @ Progress::Pause(_) => {
-                self.instance(order.at).running = Some(running);
+                self.instance(order.at).pursuit = Some(pursuit);
                 pause
             }
-            Progress::Ended(Err(RequestError::Refused(why)))
-                if !running.attempt.taken.is_empty() =>
-            {
+            Progress::Ended(Err(RequestError::Refused(why))) if pursuit.has_stepped() => {
                 Progress::Ended(Err(RequestError::Unknown(why)))
             }
             ended @ (Progress::Ended(_) | Progress::Unanswered) => ended,
@@ -385,14 +365,24 @@ impl<M: Model> AnyDriver for Driver<M> {
     fn observe(&mut self, world: &mut World, at: At) -> Observation {
         let store = world.store_at(at);
         let obeys = store.process == Process::Running && store.refusal().is_ok();
-        if obeys && self.instance(at).running.is_none() {
-            self.repair(world, at);
+        let is_free = obeys && self.instance(at).pursuit.is_none();
+        let round = is_free.then(|| self.repair(world, at)).flatten();
+        let mut seen = self.model.observe(world, at);
+        if let Some(round) = round {
+            round.finish(&mut seen);
         }
-        self.model.observe(world, at)
+        let core = &mut self.instance(at).core;
+        core.observed(&mut seen, world.loop_time(Millis(0)));
+        // Nobody reads the log of a simulated agent.
+        core.take_news();
+        seen
     }
 
     fn agent_started(&mut self, at: At) {
-        self.instance(at).running = None;
+        let instance = self.instance(at);
+        let (intents, run) = (instance.core.intents(), instance.core.reported_run());
+        instance.core = Reconciliation::resumed(intents.clone(), run);
+        instance.pursuit = None;
         self.model.agent_started(at);
     }
 
@@ -419,6 +409,14 @@ impl World {
         let result = work(&mut *driver, self);
         self.drivers[service] = Some(driver);
         result
+    }
+
+    /// The loop's time once `after` has passed.
+    fn loop_time(&self, after: Millis) -> LoopTime {
+        LoopTime {
+            elapsed: Duration::from_millis(self.now.after(after).0),
+            wall: self.wall(),
+        }
     }
 
     fn fate(&mut self, at: At) -> Fate {

@@ -44,6 +44,12 @@ pub trait Model: Clone + 'static {
         aspect: Aspect,
     ) -> Result<Self::Facts, RequestError>;
 
+    /// As `Store::run_number`. It must fit the run number that [`Self::observe`] reports.
+    fn run_number(&self, world: &World, at: At, _facts: &Self::Facts) -> u64 {
+        let store = world.store_of(at.node, at.service);
+        store.map_or(0, |store| store.run)
+    }
+
     /// The store's real plan.
     fn plan(facts: &Self::Facts, goal: &Goal, attempt: &Attempt<Self::Step>) -> Next<Self::Step>;
 
@@ -141,14 +147,11 @@ impl Model for OneStep {
         &mut self,
         world: &mut World,
         at: At,
-        goal: &Goal,
+        _: &Goal,
         aspect: Aspect,
     ) -> Result<OneStepFacts, RequestError> {
         let now = world.now;
         let store = world.store_at(at);
-        if goal.relies_on_data(aspect) && store.shown != store.run {
-            return Err(refused("another process than was shown"));
-        }
         let rejoin = self.rejoins.remove(&at.node);
         Ok(OneStepFacts {
             aspect,
