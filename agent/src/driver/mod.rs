@@ -13,7 +13,7 @@
 //! | [`runs`] | the run number: restarts, lost writes, and data that survive a restart |
 //! | [`members`] | the members' accounts, and the connections of other replicas |
 //! | [`former_primary`] | fencing the primary before this one, and disconnecting its clients |
-//! | [`history`] | instances that have lost writes, or have too many |
+//! | [`rejoin`] | deciding what happens to the data of an instance that is to follow a primary |
 //! | [`datadir`], [`helper`] | replacing the data directory with a backup, also where that needs root |
 //! | [`machine`] | telling `tenure adopt` how to find the database, and what its unit needs |
 //! | [`release`] | giving an instance back, with the operator's settings |
@@ -27,7 +27,6 @@ mod finding;
 pub mod former_primary;
 pub mod health;
 pub mod helper;
-pub mod history;
 mod journal;
 mod long_step;
 pub mod machine;
@@ -36,6 +35,7 @@ pub mod net;
 mod peer;
 pub mod process;
 mod profile;
+pub mod rejoin;
 pub mod release;
 pub mod runs;
 mod session;

@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use tenure_agent::driver::former_primary::OldClients;
 use tenure_agent::driver::health::{ConnectionLimit, Wait};
-use tenure_agent::driver::history::RejoinResult;
+use tenure_agent::driver::rejoin::RejoinPermit;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal, StoreRequest};
 use tenure_core::{Endpoint, Epoch, Moment, TestWrite};
@@ -355,11 +355,11 @@ impl Memory {
                 Step::Attach {
                     epoch,
                     primary,
-                    compared,
+                    permit,
                 },
                 Some(facts),
             ) => {
-                self.note_rejoin(compared.clone(), facts);
+                self.note_rejoin(permit);
                 self.begin_attach(&facts.own, *epoch, primary);
             }
             (Step::AskForCopy(need), _) => self.notes.needs_copy = Some(*need),
@@ -398,8 +398,8 @@ impl Memory {
     }
 
     /// Notes how the histories compare, until the leader has heard it.
-    pub(crate) fn note_rejoin(&mut self, result: RejoinResult, facts: &Facts) {
-        self.notes.rejoin.note(result, facts.was_primary());
+    pub(crate) fn note_rejoin(&mut self, permit: &RejoinPermit) {
+        self.notes.rejoin.note(permit);
     }
 
     /// Notes that the agent is about to delete the logs. A restarted agent must not take this reset
@@ -418,13 +418,13 @@ impl Memory {
     pub(crate) fn prepare_copy(
         &mut self,
         copy: CopyNote,
-        result: Option<RejoinResult>,
+        permit: &RejoinPermit,
         kept_tables: Option<String>,
     ) {
         if kept_tables.is_some() {
             self.notes.kept_tables = kept_tables;
         }
-        self.notes.begin_copy(copy, result);
+        self.notes.begin_copy(copy, permit);
         // A clone may drop the data and fail before the next reading. That is nobody's reset.
         self.earlier.done = None;
         self.notes.had.clear();

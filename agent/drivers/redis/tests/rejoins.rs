@@ -201,10 +201,7 @@ async fn pings_and_probes_are_not_saved() {
     pair.promote_by_hand().await;
     let (rejoin, note) = pair.follows().await;
     assert_eq!(rejoin, Rejoin::Identical);
-    assert_eq!(
-        note,
-        "it has no writes that the primary lacks, except heartbeats"
-    );
+    assert_eq!(note, "its extra writes changed no data");
     assert!(saved(&pair.old).is_empty());
     see_linked(&mut pair.driver).await;
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 use tenure_core::{Endpoint, Period};
 
 use super::{OnDiverged, ProcessSettings, SettingsError, Tls, TlsSettings, program, typed, within};
-use crate::driver::{InstanceAt, disk};
+use crate::driver::{InstanceAt, rejoin};
 
 /// The keys as an operator writes them.
 #[derive(Deserialize)]
@@ -121,7 +121,7 @@ impl CommonKeys {
             may_differ: self.may_differ.unwrap_or_default(),
             on_diverged: self.on_diverged.unwrap_or(OnDiverged::SaveAndResync),
             save_dir: self.save_dir.unwrap_or(instance.directory.join("tails")),
-            saved_bytes_max: self.saved_bytes_max.unwrap_or(disk::SAVED_BYTES_MAX),
+            saved_bytes_max: self.saved_bytes_max.unwrap_or(rejoin::SAVED_BYTES_MAX),
         })
     }
 }

@@ -23,11 +23,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 pub(crate) use tenure_agent::driver::datadir::Aside;
 use tenure_agent::driver::health::ProbeStatus;
-use tenure_agent::driver::history::{PendingRejoin, RejoinResult};
 pub(crate) use tenure_agent::driver::members::NonMember;
 use tenure_agent::driver::process::StartFacts;
+use tenure_agent::driver::rejoin::{PendingRejoin, RejoinPermit};
 use tenure_agent::driver::release::OperatorSettings;
 use tenure_agent::driver::runs::{LoadedData, RunRecord, WriteKeeping};
+use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Observation, Observed, Precondition};
 use tenure_core::{CopyNeed, Endpoint, Epoch, Position, Unmanaged};
@@ -244,11 +245,9 @@ impl Notes {
     }
 
     /// Notes that a copy of all data begins.
-    pub(crate) fn begin_copy(&mut self, copy: CopyNote, result: Option<RejoinResult>) {
+    pub(crate) fn begin_copy(&mut self, copy: CopyNote, permit: &RejoinPermit) {
         // The agent reports the result when the instance follows again, with its new data.
-        if let Some(result) = result {
-            self.rejoin.note(result, true);
-        }
+        self.rejoin.note(permit);
         self.role = Some(Role::Replica);
         self.unverified_copy = Some(copy);
         self.needs_copy = Some(CopyNeed::ToFollow);
@@ -349,7 +348,7 @@ pub(crate) struct PlanSettings {
     pub(crate) account: String,
     pub(crate) needs_tls: bool,
     /// Whether `on_diverged` lets the agent save transactions and copy all data.
-    pub(crate) may_resync: bool,
+    pub(crate) on_diverged: OnDiverged,
     pub(crate) copy_method: CopyMethod,
     pub(crate) link_within: Duration,
     pub(crate) apply_within: Duration,

@@ -5,7 +5,6 @@
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::members::ReplicaLinks;
 use tenure_agent::driver::runs::{LoadedData, ProcessChange};
-use tenure_agent::driver::settings::OnDiverged;
 use tenure_core::store::{Aspect, Goal};
 use tenure_core::{Endpoint, Millis, Moment, Position, ReplicaKind};
 
@@ -160,7 +159,7 @@ impl Memory {
                 endpoint: settings.endpoint.clone(),
                 account: self.account(kind),
                 needs_tls: settings.tls.is_some(),
-                may_resync: settings.on_diverged == OnDiverged::SaveAndResync,
+                on_diverged: settings.on_diverged,
                 copy_method: settings.copy_method(own.dialect),
                 link_within: settings.link_within,
                 apply_within: settings.apply_within,

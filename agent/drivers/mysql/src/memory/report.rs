@@ -1,6 +1,7 @@
 //! Says what the core must know of an instance: its role, its health, and its problems.
 
 use tenure_agent::driver::health::ProbeStatus;
+use tenure_agent::driver::rejoin::RESEED;
 use tenure_client::store::{StoreError, warn};
 use tenure_core::store::{Observation, Observed, Withheld};
 use tenure_core::{
@@ -12,7 +13,7 @@ use super::{Effect, Memory};
 use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::status::{LinkFailure, Replica, Status};
 use crate::facts::{Facts, Reading, Suspicion, TableCheck, variables};
-use crate::plan::{RESEED, filtered};
+use crate::plan::filtered;
 
 /// How long an instance counts as failing if only an operator can help. After that the leader lets
 /// it try again.

@@ -222,7 +222,11 @@ impl Model for Sql {
     fn destroys(step: &Step) -> bool {
         matches!(
             step,
-            Step::Rewind(..) | Step::Reset | Step::Copy(..) | Step::SwapData
+            Step::Rewind(..)
+                | Step::Reset(_)
+                | Step::ResetToLead
+                | Step::Copy(..)
+                | Step::SwapData(_)
         )
     }
 

@@ -7,7 +7,7 @@
 use std::path::PathBuf;
 
 use tenure_agent::driver::LongStepState;
-use tenure_agent::driver::history::RejoinResult;
+use tenure_agent::driver::rejoin::RejoinPermit;
 use tenure_core::store::RequestError;
 use tenure_core::{Endpoint, Millis, Moment};
 use tenure_world::store::{Process, common};
@@ -233,13 +233,11 @@ impl Sql {
         node: u64,
         facts: &Facts,
         fork: &Gtids,
-        result: &RejoinResult,
+        permit: &RejoinPermit,
     ) {
         let dialect = self.dialect();
         let driver = self.driver(node);
-        driver.remember(world.now, |memory| {
-            memory.note_rejoin(result.clone(), facts)
-        });
+        driver.remember(world.now, |memory| memory.note_rejoin(permit));
         self.discard_relay_log(world, node, facts);
         let all = &self.transactions;
         let log = &mut world.store_at(self.at(node)).log;
@@ -288,7 +286,7 @@ impl Sql {
         node: u64,
         facts: &Facts,
         primary: &Endpoint,
-        result: Option<RejoinResult>,
+        permit: &RejoinPermit,
     ) -> Result<(), RequestError> {
         let donor = self.log_in(world, node, primary)?;
         let channel = self.server(node).channel.as_ref();
@@ -319,7 +317,7 @@ impl Sql {
         let instance = self.instance(node);
         instance.server.has_backup_beside = keeps_old_data;
         instance.driver.remember(now, |memory| {
-            memory.prepare_copy(note, result, None);
+            memory.prepare_copy(note, permit, None);
             memory.copy_began(facts, primary, now);
         });
         let primary = primary.clone();

@@ -91,11 +91,11 @@ impl Sql {
             Step::CommitEmpty(primary, gtids) => {
                 return self.commit_empty(world, node, primary, gtids);
             }
-            Step::Rewind(fork, result) => self.rewind(world, node, facts, fork, result),
+            Step::Rewind(fork, permit) => self.rewind(world, node, facts, fork, permit),
             Step::SetPosition(gtids) => self.set_gtids(world, node, facts, &gtids.to_string()),
-            Step::SwapData => self.swap_data(world, node),
-            Step::Copy(primary, result) => {
-                return self.begin_copy(world, node, facts, primary, result.clone());
+            Step::SwapData(_) => self.swap_data(world, node),
+            Step::Copy(primary, permit) => {
+                return self.begin_copy(world, node, facts, primary, permit);
             }
             // The world lets time pass during a wait, and its clients hold no locks.
             Step::AwaitApplied(..) | Step::EndClients | Step::EndOldClients => {}
@@ -117,7 +117,10 @@ impl Sql {
             | Step::TryDisableEvents(_)
             | Step::KeepRelayLog(..)
             | Step::RemoveChannel(_)
-            | Step::Reset => world.broken(&format!("n{node} is {step}, which no fact calls for")),
+            | Step::Reset(_)
+            | Step::ResetToLead => {
+                world.broken(&format!("n{node} is {step}, which no fact calls for"))
+            }
         }
         Ok(())
     }

@@ -62,9 +62,11 @@ impl Display for Step {
             }
             Self::Rewind(..) => f.write_str("resetting the binary log to the position of the data"),
             Self::SetPosition(_) => f.write_str("setting the GTID position"),
-            Self::Reset => f.write_str("resetting the binary log of an empty instance"),
-            Self::SwapData => f.write_str("replacing the data directory with its copy"),
-            Self::AskForCopy(_) => f.write_str(super::COPY),
+            Self::Reset(_) | Self::ResetToLead => {
+                f.write_str("resetting the binary log of an empty instance")
+            }
+            Self::SwapData(_) => f.write_str("replacing the data directory with its copy"),
+            Self::AskForCopy(_) => f.write_str(tenure_agent::driver::rejoin::COPY),
             Self::Copy(primary, _) => write!(f, "copying all data from {primary}"),
         }
     }

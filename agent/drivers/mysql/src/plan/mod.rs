@@ -18,8 +18,8 @@ mod tests;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tenure_agent::driver::history::RejoinResult;
-use tenure_core::store::{Aspect, Attempt, Goal, Intent, Next, Planned, Proof, StepKind};
+use tenure_agent::driver::rejoin::{COPY, RejoinPermit};
+use tenure_core::store::{Aspect, Attempt, Goal, Intent, Next, Proof, StepKind};
 use tenure_core::{CopyNeed, Endpoint, Epoch, Position};
 
 use crate::facts::comparison::Comparison;
@@ -28,15 +28,6 @@ use crate::facts::gtid::Gtids;
 use crate::facts::{Facts, LimitRaise, PrimaryRole, Reading, Setup};
 pub(crate) use repairs::repairs;
 pub(crate) use replica::filtered;
-
-/// The acts that destroy something, as the journal and the remark name them.
-const REWIND: &str = "replacing its binary logs";
-const COPY: &str = "replacing all its data";
-const RESET: &str = "deleting its binary logs";
-
-/// The command by which an operator gives up the data of one replica.
-pub(crate) const RESEED: &str =
-    "`tenure service reseed SERVICE --from PRIMARY --only REPLICA --accept-loss`";
 
 /// How long a survey waits for the instance to apply what it received.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -125,7 +116,7 @@ pub(crate) enum Step {
     Attach {
         epoch: Epoch,
         primary: Endpoint,
-        compared: RejoinResult,
+        permit: RejoinPermit,
     },
 
     /// Saves the transactions that only this instance has. None if it has nothing in common with
@@ -136,18 +127,20 @@ pub(crate) enum Step {
     /// Commits these GTIDs at the primary, without any change.
     CommitEmpty(Endpoint, Vec<String>),
     /// Deletes the binary logs, and sets the GTIDs to those that describe the data.
-    Rewind(Gtids, RejoinResult),
+    Rewind(Gtids, RejoinPermit),
     /// Sets the GTIDs of a server with an empty log.
     SetPosition(Gtids),
     /// Deletes the log of a server without data.
-    Reset,
+    Reset(RejoinPermit),
+    /// The same before a promotion, which is no rejoin.
+    ResetToLead,
     /// Only notes the need, which the leader answers by making the instance a reader.
     AskForCopy(CopyNeed),
-    /// Copies all data from the primary. The result is what the leader hears afterwards.
-    Copy(Endpoint, Option<RejoinResult>),
+    /// Copies all data from the primary.
+    Copy(Endpoint, RejoinPermit),
     /// Stops MariaDB, and replaces its data directory with the backup that [`Self::Copy`] has
     /// prepared.
-    SwapData,
+    SwapData(RejoinPermit),
 }
 
 pub(crate) fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
@@ -266,24 +259,4 @@ fn still_applying(facts: &Facts) -> Next<Step> {
         "the replica is applying its relay log, with {} left{stopped}",
         tenure_core::wording::counted(own.lag(), "transaction")
     ))
-}
-
-fn destroy(
-    what: &str,
-    why: &str,
-    epoch: Epoch,
-    detail: impl ToString,
-    step: Step,
-) -> Planned<Step> {
-    let intent = Intent {
-        what: what.to_owned(),
-        why: format!("{why} (epoch {epoch})"),
-        detail: detail.to_string(),
-    };
-    Planned::new(StepKind::Destructive(intent), step)
-}
-
-/// Its log has only the statements that created its accounts. Every replica would repeat those.
-fn reset(epoch: Epoch) -> Next<Step> {
-    Next::Take(destroy(RESET, "it has no data", epoch, "", Step::Reset))
 }

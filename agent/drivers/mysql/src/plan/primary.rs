@@ -13,11 +13,12 @@
 use std::time::Duration;
 
 use tenure_agent::driver::members::{MembersAction, MembersProgress};
-use tenure_core::store::{Attempt, Next, Proof};
+use tenure_core::store::{Attempt, Intent, Next, Proof, StepKind};
 use tenure_core::{Epoch, Position};
 
+use super::rejoin::RESET;
 use super::repairs::ending_non_members;
-use super::{Step, await_applied, fence, reset, still_applying, take};
+use super::{Step, await_applied, fence, still_applying, take};
 use crate::facts::{Facts, PrimaryRole, Suspicion};
 
 /// How long the agent holds writes back until a replica acknowledges. Commits would wait for that
@@ -176,4 +177,14 @@ pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next
         MembersAction::EndLinks => Next::Take(ending_non_members(facts)),
         MembersAction::NotYet(why) => Next::NotYet(why),
     }
+}
+
+/// Its log has only the statements that created its accounts. Every replica would repeat those.
+fn reset(epoch: Epoch) -> Next<Step> {
+    let intent = Intent {
+        what: RESET.to_owned(),
+        why: format!("it has no data (epoch {epoch})"),
+        detail: String::new(),
+    };
+    Next::step(StepKind::Destructive(intent), Step::ResetToLead)
 }

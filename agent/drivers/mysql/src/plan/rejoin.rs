@@ -1,36 +1,32 @@
-//! What happens to a former primary or a replica that returns with writes of its own.
+//! Describes an instance to the shared [`rejoin`] machine, and turns its decision into steps.
 //!
-//! Such writes are *errant transactions*: the instance has them, and its primary does not. A
-//! primary that crashes has usually logged a few that no replica received, and an operator may have
-//! written to a replica. The instance cannot follow while it has them. It stays read-only, and
-//! `replica.rs` lets it stand still and compares the histories. Then:
+//! *Errant transactions* are those that the instance has, and its primary does not. A primary that
+//! crashes has usually logged a few that no replica received, and an operator may have written to a
+//! replica. The instance cannot follow while it has them. It stays read-only, and `replica.rs` lets
+//! it stand still and compares the histories. This is what is particular to MySQL and MariaDB:
 //!
-//! 1. **The agent saves them** ([`Step::SaveTail`]). It copies them from the binary logs into a
-//!    file in `save_dir`, which the receipt names. Nothing ever replays that file. Only a server
-//!    without any data skips this, and with `on_diverged = "block"` the transactions are only
-//!    counted.
-//! 2. **If they changed no data**, like the agent's own test writes or a `FLUSH`, the data stay. In
-//!    MySQL the primary commits their GTIDs as empty transactions ([`Step::CommitEmpty`]).
-//!    Otherwise the agent keeps the binary logs, and resets them to the fork ([`Step::Rewind`]).
-//! 3. **If they changed data**, the agent replaces all data with a copy of the primary
-//!    ([`Step::Copy`]). The instance has no position until the agent has verified that copy, and an
-//!    interrupted copy is made again.
-//! 4. **The instance stays fenced until an operator decides** if `on_diverged` is `block`, or if
-//!    its logs no longer have all those transactions and a copy would not keep the old data.
-//!    Promise 11: nothing is destroyed on a guess.
-//!
-//! A copy begins only at a reader. A member asks the leader first ([`Step::AskForCopy`]), and goes
-//! on acknowledging if it can, until the primary can do without it.
-//!
-//! The agent also copies all data to an instance whose GTIDs do not describe its data
-//! ([`Suspicion`]), that is empty, or that needs logs which the primary has purged. The rewind and
-//! the copy are destructive steps, so the journal records each of them first.
+//! - **Setting aside** ([`Step::SaveTail`]) copies the transactions from the binary logs into a file
+//!   in `save_dir`. Nothing ever replays that file. If the logs no longer have them all, only a copy
+//!   that keeps the old data directory can keep them.
+//! - **If they changed no data**, like the agent's own test writes or a `FLUSH`, the data stay. In
+//!   MySQL the primary commits their GTIDs as empty transactions ([`Step::CommitEmpty`]). Otherwise
+//!   the agent keeps the binary logs, and resets them to the fork ([`Step::Rewind`]).
+//! - **A copy** ([`Step::Copy`]) is also needed by an instance whose GTIDs do not describe its data
+//!   ([`Suspicion`]), that is empty, or that needs logs which the primary has purged. The instance
+//!   has no position until the agent has verified that copy.
+//! - **A member asks the leader first** ([`Step::AskForCopy`]), and goes on acknowledging if it can,
+//!   until the leader has made it a reader.
 
+use tenure_agent::driver::rejoin::{
+    self, Acknowledging, Coverage, GoalAge, OwnData, RESEED, RejoinDecision, RejoinEvidence,
+    RejoinMethod, RejoinPermission, SavedWrites, SetAside, needs_operator,
+};
+use tenure_agent::driver::settings::OnDiverged;
 use tenure_core::store::{Next, Planned, Precondition, StepKind, StoreVersion};
-use tenure_core::{CopyNeed, Endpoint, Rejoin, wording};
+use tenure_core::{CopyNeed, Endpoint, Epoch, Rejoin, wording};
 
 use super::replica::Choice;
-use super::{COPY, RESEED, REWIND, Step, destroy, reset, take};
+use super::{Step, take};
 use crate::facts::accounts::REPLICA_PREFIX;
 use crate::facts::comparison::{Comparison, compare};
 use crate::facts::gtid::Gtids;
@@ -38,244 +34,209 @@ use crate::facts::lineage::SCHEMA;
 use crate::facts::status::Status;
 use crate::facts::{CopyMethod, Suspicion, Tail, TailKey};
 
+/// The two rewinds, as the journal and the remark name them.
+pub(super) const REWIND: &str = "replacing its binary logs";
+pub(super) const RESET: &str = "deleting its binary logs";
+const OLD_DATA: &str = "its old data directory";
+
 /// The most empty commits for one instance. Each waits for the primary's disk and for a replica.
 const EMPTY_COMMITS_MAX: u64 = 256;
 
+/// What the GTIDs and the notes say of an instance.
+struct Diagnosis {
+    data: OwnData,
+    set_aside: SetAside,
+    remedy: Remedy,
+}
+
+/// The least that would let the instance follow.
+enum Remedy {
+    Attach,
+    /// Its log has only the statements that created its accounts. Every replica would repeat those.
+    Reset,
+    /// Its errant transactions change only the agent's own tables, which the primary's overwrite.
+    TakeBack(Comparison),
+    /// Its log must begin at these GTIDs, which it has applied.
+    Advance {
+        to: Gtids,
+        why: String,
+    },
+    Copy {
+        why: String,
+    },
+}
+
+impl Remedy {
+    fn copy(why: &str) -> Self {
+        let why = why.to_owned();
+        Self::Copy { why }
+    }
+
+    fn method(&self) -> RejoinMethod {
+        let rewind = |what, why| RejoinMethod::Rewind { what, why };
+        match self {
+            Self::Attach => RejoinMethod::Attach,
+            Self::Reset => rewind(RESET, "it has no data".to_owned()),
+            Self::TakeBack(found) => {
+                let why = format!("only they have {}, which changed no data", found.own);
+                rewind(REWIND, why)
+            }
+            Self::Advance { why, .. } => rewind(REWIND, why.clone()),
+            Self::Copy { why } => RejoinMethod::copy(why),
+        }
+    }
+}
+
+impl Diagnosis {
+    /// Nothing of the instance has been set aside.
+    fn new(data: OwnData, remedy: Remedy) -> Self {
+        Self {
+            data,
+            set_aside: SetAside::Due,
+            remedy,
+        }
+    }
+
+    /// The primary has all of its transactions.
+    fn shared(found: &Comparison, remedy: Remedy) -> Self {
+        let lacks_writes = found.rejoin == Rejoin::Behind;
+        Self::new(
+            OwnData::Covered(Coverage::Position { lacks_writes }),
+            remedy,
+        )
+    }
+
+    /// Its GTIDs do not describe its data, so no tail can have all its own writes.
+    fn not_compared(why: &str, set_aside: SetAside) -> Self {
+        Self {
+            data: OwnData::NotCompared {
+                why: why.to_owned(),
+            },
+            set_aside,
+            remedy: Remedy::copy(why),
+        }
+    }
+}
+
+/// Each of these describes one state in which `replica.rs` can find an instance.
 impl Choice<'_> {
-    /// Saves the transactions that only this instance has, and removes the difference.
+    pub(super) fn with_shared_history(&self, found: &Comparison) -> Next<Step> {
+        // The receiver has stopped again at once. The next observation shows why.
+        let has_tried = self
+            .attempt
+            .count(|step| matches!(step, Step::Attach { .. }))
+            > 0;
+        // It is a reader only for the sake of a copy, and is about to become a member. If it
+        // received a waiting commit now, it would never acknowledge that.
+        let is_returning = self.facts.is_reader() && self.facts.notes.needs_copy.is_some();
+        if has_tried || is_returning {
+            return Next::Reached(self.facts.notes.rejoin.proof());
+        }
+        self.decide(Diagnosis::shared(found, Remedy::Attach))
+    }
+
+    /// `found` is None if the instance has nothing in common with its primary.
     pub(super) fn with_own_transactions(&self, found: Option<Comparison>) -> Next<Step> {
-        if let Some(wait) = self.with_outdated_goal() {
-            return wait;
-        }
-        let facts = self.facts;
-        let own = &self.facts.own;
         if self.has_no_data() {
-            return reset(self.epoch);
+            return self.decide(Diagnosis::new(OwnData::Empty, Remedy::Reset));
         }
-        let key = TailKey::of(own, found.as_ref());
-        let alone = &key.own;
-        let Some((_, tail)) = facts.tail.as_ref().filter(|(saved, _)| *saved == key) else {
-            // With `on_diverged = "block"` the step only counts the transactions.
-            let room = facts
-                .room
-                .for_tail
-                .clone()
-                .filter(|_| facts.settings.may_resync);
-            let saving = Planned::new(StepKind::Role, Step::SaveTail(self.epoch, found));
-            return Next::Take(saving.needing(room));
+        self.decide(self.errant(found))
+    }
+
+    fn errant(&self, found: Option<Comparison>) -> Diagnosis {
+        let (facts, theirs) = (self.facts, &self.theirs.status);
+        let key = TailKey::of(&facts.own, found.as_ref());
+        let tail = facts.tail.as_ref().filter(|(saved, _)| *saved == key);
+        let tail = tail.map(|(_, tail)| tail);
+        let which = match &found {
+            Some(found) if !found.fork.is_empty() => {
+                format!("after {} and up to {}", found.fork, key.own)
+            }
+            Some(_) | None => format!("up to {}", key.own),
         };
-        let errant = match &found {
-            Some(found) if found.fork.is_empty() => format!("up to {alone}"),
-            Some(found) => format!("up to {alone}, after {}", found.fork),
-            None => format!("up to {alone}, nothing in common with the primary"),
-        };
-        let rejoin = found
-            .as_ref()
-            .map_or(Rejoin::NotCompared, |found| found.rejoin);
+        let set_aside = tail.map_or(SetAside::Due, |tail| self.set_aside(tail, &which));
+        let is_harmless = tail.is_some_and(Tail::is_harmless);
         // Data of another history have no position in this one, whatever their transactions have
         // changed.
-        let is_related =
-            |found: &Comparison| !found.fork.is_empty() || own.lineage.epoch().is_none();
-        if let Some(found) = found.filter(|found| tail.is_harmless() && is_related(found)) {
-            return self.without_a_copy(&found);
+        let is_related = |found: &Comparison| {
+            !found.fork.is_empty() || facts.own.lineage.epoch().is_none() || !is_harmless
+        };
+        let Some(found) = found.filter(is_related) else {
+            let why = "it has no transaction in common with the primary";
+            return Diagnosis::not_compared(why, set_aside);
+        };
+        let writes = match tail.filter(|tail| tail.is_complete) {
+            Some(tail) => wording::counted(tail.transactions, "errant transaction").to_string(),
+            None => "errant transactions".to_owned(),
+        };
+        let data = OwnData::Extra {
+            writes: format!("{writes} ({which})"),
+            lacks_writes: theirs.data().gtids.count() > found.fork.count(),
+        };
+        // A rewind takes back only GTIDs. It neither removes rows nor fills a gap.
+        let remedy = match is_harmless {
+            true => Remedy::TakeBack(found),
+            false => Remedy::copy("its errant transactions have taken the place of the primary's"),
+        };
+        Diagnosis {
+            data,
+            set_aside,
+            remedy,
         }
-        let here = &facts.settings.endpoint;
-        let primary = self.primary;
-        let error = if !tail.is_complete {
-            format!(
-                "{here} has errant transactions that {primary} lacks ({errant}), and its binary logs no longer have \
-                 them all, or are encrypted"
-            )
-        } else if tail.has_gap {
-            format!(
-                "{here} lacks transactions of {primary}, because it has logged errant transactions of its own \
-                 ({errant})"
-            )
+    }
+
+    fn set_aside(&self, tail: &Tail, which: &str) -> SetAside {
+        let saved = tail.path.clone().map(|path| SavedWrites {
+            what: format!(
+                "{} {which}",
+                wording::counted(tail.transactions, "transaction")
+            ),
+            bytes: tail.bytes,
+            path,
+        });
+        if !tail.is_complete {
+            let why = "its binary logs no longer have them all, or are encrypted";
+            self.in_old_data(saved, why)
+        } else if tail.changes == 0 {
+            SetAside::Harmless
         } else {
-            format!(
-                "{here} has {} that {primary} lacks ({errant})",
-                wording::counted(tail.transactions, "errant transaction")
-            )
+            saved.map_or(SetAside::Counted, SetAside::Saved)
+        }
+    }
+
+    /// For writes that no binary log has.
+    fn in_old_data(&self, saved: Option<SavedWrites>, why: &'static str) -> SetAside {
+        let place = OLD_DATA;
+        match self.facts.settings.copy_method.keeps_old_data() {
+            true => SetAside::ByReplacement { place, saved },
+            false => SetAside::Impossible { why },
+        }
+    }
+
+    /// For an operator's order, which the machine hears of with any diagnosis, and for half a copy.
+    pub(super) fn without_comparison(&self) -> Next<Step> {
+        if !self.facts.has_unfinished_copy() {
+            let why = "its data are given up";
+            return self.decide(Diagnosis::not_compared(why, SetAside::Due));
+        }
+        let why = "an earlier copy of all data was interrupted";
+        let data = OwnData::BadCopy {
+            why: why.to_owned(),
         };
-        if !tail.is_complete && !facts.settings.copy_method.keeps_old_data() {
-            return Next::Blocked(format!("{error}. Save what you need, then run {RESEED}"));
-        }
-        if !facts.settings.may_resync {
-            return Next::Blocked(format!(
-                "{error}, and on_diverged is \"block\". Save what you need and run {RESEED}, or set \
-                 on_diverged = \"save-and-resync\""
-            ));
-        }
-        self.copying(
-            "it has transactions that the primary lacks",
-            Some((rejoin, saved(tail, &errant))),
-        )
+        self.decide(Diagnosis::new(data, Remedy::copy(why)))
     }
 
-    /// An agent that is cut off from the servers keeps an old goal, and a later primary at the same
-    /// endpoint may have started empty. This instance would then have the last copy of the data,
-    /// which neither the agent nor an operator should replace. None if the goal is current.
-    fn with_outdated_goal(&self) -> Option<Next<Step>> {
-        let primary = self.primary;
-        // A dump may have brought the primary an epoch of another cluster, which the goal would
-        // never catch up with. So an instance does not wait if it records that epoch too, or if it
-        // has nothing to lose.
-        let known = match self.facts.own.lineage.epoch() {
-            Some(recorded) => recorded.max(self.epoch.0),
-            None if self.has_no_data() => return None,
-            None => self.epoch.0,
-        };
-        (self.theirs.status.lineage.epoch() > Some(known)).then(|| {
-            Next::NotYet(format!(
-                "waiting to hear from the servers, because {primary} is the primary of a later epoch than {}",
-                self.epoch
-            ))
-        })
+    pub(super) fn with_lost_transactions(&self) -> Next<Step> {
+        let (here, primary) = (&self.facts.settings.endpoint, self.primary);
+        let finding = needs_operator(&format!(
+            "the primary {primary} has lost transactions that it wrote itself, so {here} keeps its data and does not \
+             replicate from it"
+        ));
+        let data = OwnData::LostByPrimary { finding };
+        self.decide(Diagnosis::new(data, Remedy::Attach))
     }
 
-    /// Whether the instance is known to have no schema except the agent's own.
-    fn has_no_data(&self) -> bool {
-        let schemas = self.facts.schemas.as_ref();
-        schemas.is_some_and(|all| all.iter().all(|schema| schema == SCHEMA))
-    }
-
-    /// Removes a difference that changes only the agent's own tables. The primary's transactions
-    /// overwrite those.
-    fn without_a_copy(&self, found: &Comparison) -> Next<Step> {
-        let own = &self.facts.own;
-        let theirs = &self.theirs.status;
-        // The rows of epochs that ended before they reached a replica.
-        let oldest = theirs.lineage.changes().last().map(|change| change.epoch);
-        let epochs = own.lineage.changes().iter().map(|change| change.epoch);
-        if let Some(epoch) = epochs
-            .filter(|epoch| Some(*epoch) > oldest)
-            .find(|epoch| !theirs.lineage.has(*epoch))
-        {
-            return take(Step::DeleteEpoch(epoch));
-        }
-        // This keeps the binary logs. It is impossible while commits wait for this very replica.
-        let can_commit = !theirs.semi.enabled || theirs.semi.clients >= theirs.semi.count;
-        // The primary may have used one of these GTIDs again, for a transaction that the replica
-        // would then skip.
-        let are_unused = found.own.without(&theirs.data().gtids) == found.own;
-        if let Some(each) = found
-            .own
-            .each(EMPTY_COMMITS_MAX)
-            .filter(|_| can_commit && are_unused)
-        {
-            return take(Step::CommitEmpty(self.primary.clone(), each));
-        }
-        if let Some(replica) = own
-            .replica()
-            .filter(|replica| replica.applies || replica.has_receiver())
-        {
-            return take(if replica.has_receiver() {
-                Step::StopReceiver
-            } else {
-                Step::StopApplier
-            });
-        }
-        let rejoin = if theirs.data().gtids.count() > found.fork.count() {
-            Rejoin::Behind
-        } else {
-            Rejoin::Identical
-        };
-        let said = "it has no extra writes, except writes of the agent".to_owned();
-        let why = format!("only they have {}, which changed no data", found.own);
-        let step = Step::Rewind(found.fork.clone(), (rejoin, said));
-        let rewind = destroy(REWIND, &why, self.epoch, &found.fork, step);
-        Next::Take(rewind.needing(self.facts.room.for_logs.clone()))
-    }
-
-    /// Copies all data to an instance that has no transactions of its own.
-    pub(super) fn copy(&self, why: &str) -> Next<Step> {
-        if let Some(wait) = self.with_outdated_goal() {
-            return wait;
-        }
-        if self.facts.settings.may_resync {
-            self.copying(
-                why,
-                self.facts.was_primary().then(|| {
-                    (
-                        Rejoin::NotCompared,
-                        format!("all data was copied from the primary, because {why}"),
-                    )
-                }),
-            )
-        } else {
-            Next::Blocked(format!(
-                "{why}, and on_diverged is \"block\". Save what you need, then run {RESEED}"
-            ))
-        }
-    }
-
-    /// Copies all data, whatever the instance has. The operator has accepted their loss.
-    pub(super) fn on_order(&self) -> Next<Step> {
-        if let Some(wait) = self.with_outdated_goal() {
-            return wait;
-        }
-        let why = "an operator has ordered it";
-        let said = format!("all data was copied from the primary, because {why}");
-        self.copying(
-            why,
-            self.facts
-                .was_primary()
-                .then_some((Rejoin::NotCompared, said)),
-        )
-    }
-
-    fn copying(&self, why: &str, result: Option<(Rejoin, String)>) -> Next<Step> {
-        let facts = self.facts;
-        if let Some(error) = &facts.copy.failure {
-            return Next::NotYet(format!(
-                "the latest copy failed, and the agent will try again ({error})"
-            ));
-        }
-        let mut needs = Vec::new();
-        if facts.settings.copy_method == CopyMethod::ClonePlugin {
-            let theirs = &self.theirs.status;
-            needs.extend(not_older(&facts.settings.endpoint, &facts.own, theirs));
-            needs.extend(not_older(self.primary, theirs, &facts.own));
-        }
-        if facts.must_keep_logs() {
-            needs.extend(facts.room.for_logs.clone());
-        }
-        needs.extend(facts.room.for_copy.clone());
-        if facts.settings.can_be_reader && !facts.is_reader() {
-            return self.asking_for_copy(why, needs);
-        }
-        let datadir = facts.own.values.text("datadir");
-        let step = Step::Copy(self.primary.clone(), result);
-        // An interruption may change the reason, but the retry is still the same act.
-        let planned = match self
-            .attempt
-            .open_intent
-            .as_ref()
-            .filter(|intent| intent.what == COPY)
-        {
-            Some(open) => Planned::new(StepKind::Destructive(open.clone()), step),
-            None => destroy(COPY, why, self.epoch, datadir, step),
-        };
-        Next::Take(planned.needing(needs))
-    }
-
-    /// A copy that could not begin is not asked for, because the replica would leave for nothing.
-    fn asking_for_copy(&self, why: &str, needs: Vec<Precondition>) -> Next<Step> {
-        let need = match self.facts.acknowledges_to(self.primary) {
-            true => CopyNeed::Soon,
-            false => CopyNeed::ToFollow,
-        };
-        let noted = self.facts.notes.needs_copy;
-        if noted == Some(need) || noted == Some(CopyNeed::ToFollow) {
-            return Next::NotYet(format!(
-                "this instance needs a copy of all data, because {why}. The copy begins once the primary can do \
-                 without its acknowledgements"
-            ));
-        }
-        Next::Take(Planned::new(StepKind::Routine, Step::AskForCopy(need)).needing(needs))
-    }
-
-    pub(super) fn with_purged_logs(&self) -> Next<Step> {
+    pub(super) fn with_purged_logs(&self, found: &Comparison) -> Next<Step> {
         // Promise 11: its old data are what a delayed replica is kept for.
         if self
             .facts
@@ -289,7 +250,8 @@ impl Choice<'_> {
             ));
         }
         if !self.facts.notes.may_be_importing {
-            return self.copy("the primary has purged binary logs that this instance needs");
+            let why = "the primary has purged binary logs that this instance needs";
+            return self.decide(Diagnosis::shared(found, Remedy::copy(why)));
         }
         Next::Blocked(format!(
             "the primary {} has transactions that are in no binary log, as during an import, and a copy made now \
@@ -300,48 +262,45 @@ impl Choice<'_> {
     }
 
     pub(super) fn with_suspicion(&self, suspicion: &Suspicion) -> Next<Step> {
-        if let Some(wait) = self.with_outdated_goal() {
-            return wait;
-        }
         let facts = self.facts;
-        let primary = self.primary;
-        let never_waited = facts
-            .notes
-            .primary_role()
-            .is_some_and(|role| role.acks == 0);
-        match suspicion {
-            Suspicion::Filtered(filter) => {
-                self.copying(&format!("its filter {filter} left transactions out"), None)
+        let why = match suspicion {
+            Suspicion::Filtered(filter) => format!("its filter {filter} left transactions out"),
+            Suspicion::Shrunk => "somebody has reset its GTID set".to_owned(),
+            Suspicion::LogClosed => "it had turned its binary log off".to_owned(),
+            Suspicion::NoPositionTable => "it has lost the table mysql.gtid_slave_pos".to_owned(),
+            Suspicion::BadCopy(why) => why.clone(),
+        };
+        let remedy = Remedy::copy(&why);
+        let unlogged = self.in_old_data(None, "it may have commits that are in no binary log");
+        let diagnosis = match (suspicion, facts.notes.primary_role()) {
+            (Suspicion::BadCopy(_), None) => Diagnosis::new(OwnData::BadCopy { why }, remedy),
+            (_, None) => Diagnosis::new(OwnData::Covered(Coverage::Replicated), remedy),
+            // Each commit before the reset had reached a replica, and the logs have the later ones.
+            (Suspicion::Shrunk, Some(role)) if role.acks > 0 && facts.must_keep_logs() => {
+                let (place, saved) = ("the binary logs that are kept in save_dir", None);
+                Diagnosis::not_compared(&why, SetAside::ByReplacement { place, saved })
             }
-            // The reset has deleted the logs, so nothing shows which commits never reached a
-            // replica.
-            Suspicion::Shrunk if never_waited && !facts.settings.copy_method.keeps_old_data() => {
-                Next::Blocked(format!(
-                    "the GTID set of {} was reset, and it may have commits that the primary {primary} lacks. Save \
-                     what you need, then run {RESEED}",
-                    facts.settings.endpoint
-                ))
+            (Suspicion::Shrunk | Suspicion::LogClosed, Some(_)) => {
+                Diagnosis::not_compared(&why, unlogged)
             }
-            Suspicion::Shrunk => self.copy("somebody has reset its GTID set"),
-            Suspicion::LogClosed
-                if facts.was_primary() && !facts.settings.copy_method.keeps_old_data() =>
-            {
-                Next::Blocked(format!(
-                    "{} had turned its binary log off, and may have commits that the primary {primary} lacks. Save what \
-                     you need, then run {RESEED}",
-                    facts.settings.endpoint
-                ))
-            }
-            Suspicion::LogClosed => self.copy("it had turned its binary log off"),
-            Suspicion::NoPositionTable => self.copy("it has lost the table mysql.gtid_slave_pos"),
-            Suspicion::BadCopy(why) => self.copy(why),
-        }
+            // It has served as primary all the same, and its log shows what it wrote then.
+            (
+                Suspicion::Filtered(_) | Suspicion::NoPositionTable | Suspicion::BadCopy(_),
+                Some(_),
+            ) => match self.compared() {
+                Some(found) if found.own.is_empty() => Diagnosis::shared(&found, remedy),
+                found => Diagnosis {
+                    remedy,
+                    ..self.errant(found)
+                },
+            },
+        };
+        self.decide(diagnosis)
     }
 
-    /// Copies all data to an empty instance, whatever `on_diverged` says: it has nothing to lose.
     pub(super) fn seed(&self) -> Next<Step> {
-        self.with_outdated_goal()
-            .unwrap_or_else(|| self.copying("it is empty, and the primary has data", None))
+        let remedy = Remedy::copy("it is empty, and the primary has data");
+        self.decide(Diagnosis::new(OwnData::Empty, remedy))
     }
 
     /// Handles a MariaDB that has applied more than its binary log shows. Positions are read from
@@ -353,24 +312,24 @@ impl Choice<'_> {
         data.written = format!("{},{unlogged}", data.written);
         let found = compare(own.dialect, &data, &self.theirs.status.data());
         let Some(found) = found.filter(|found| found.own.is_empty()) else {
-            return Next::Blocked(format!(
+            return Next::Blocked(needs_operator(&format!(
                 "{} has applied transactions that are not in its binary log (up to {unlogged}), and it has \
-                 transactions that {} lacks. Save what you need, then run {RESEED}",
+                 transactions that {} lacks",
                 self.facts.settings.endpoint, self.primary
-            ));
+            )));
         };
         // Both agreed when the agent attached it. Either may be wrong now, as after a restore.
-        if own
+        let was_attached = own
             .replica()
-            .is_some_and(|link| link.user.starts_with(REPLICA_PREFIX))
-        {
-            return self.copy("its gtid_slave_pos is ahead of its binary log");
-        }
-        let why = format!("they lack transactions that it has applied, up to {unlogged}");
-        let result = (found.rejoin, "it has no extra writes".to_owned());
-        let step = Step::Rewind(data.gtids.clone(), result);
-        let reset = destroy(REWIND, &why, self.epoch, &data.gtids, step);
-        Next::Take(reset.needing(self.facts.room.for_logs.clone()))
+            .is_some_and(|link| link.user.starts_with(REPLICA_PREFIX));
+        let remedy = match was_attached {
+            true => Remedy::copy("its gtid_slave_pos is ahead of its binary log"),
+            false => Remedy::Advance {
+                to: data.gtids,
+                why: format!("they lack transactions that it has applied, up to {unlogged}"),
+            },
+        };
+        self.decide(Diagnosis::shared(&found, remedy))
     }
 
     /// Sets the position of an instance that has data but no GTIDs: after an interrupted rewind, or
@@ -403,6 +362,162 @@ impl Choice<'_> {
     }
 }
 
+/// These ask the machine, and plan what it allows.
+impl Choice<'_> {
+    fn decide(&self, diagnosis: Diagnosis) -> Next<Step> {
+        let (facts, remedy) = (self.facts, diagnosis.remedy);
+        let is_ordered = facts.must_rebuild(self.epoch);
+        let failure = facts.copy.failure.as_ref();
+        let failure = failure.filter(|_| matches!(remedy, Remedy::Copy { .. }));
+        let decision = rejoin::decide(&RejoinEvidence {
+            here: &facts.settings.endpoint,
+            primary: self.primary,
+            epoch: self.epoch,
+            goal: self.goal_age(),
+            is_ordered,
+            was_primary: facts.was_primary(),
+            data: diagnosis.data,
+            set_aside: diagnosis.set_aside,
+            method: remedy.method(),
+            on_diverged: facts.settings.on_diverged,
+            acknowledging: self.acknowledging(),
+            failed_copy: failure.map(ToString::to_string),
+        });
+        match decision {
+            RejoinDecision::Wait(why) => Next::NotYet(why),
+            RejoinDecision::Block(why) => Next::Blocked(why),
+            RejoinDecision::SetAside => {
+                // With `on_diverged = "block"` the step only counts the transactions.
+                let saves = facts.settings.on_diverged == OnDiverged::SaveAndResync;
+                let room = facts.room.for_tail.clone().filter(|_| saves);
+                let step = Step::SaveTail(self.epoch, self.compared());
+                Next::Take(Planned::new(StepKind::Role, step).needing(room))
+            }
+            // A copy that could not begin is not asked for, because the replica would leave for
+            // nothing.
+            RejoinDecision::AskToLeave => {
+                let asking = Planned::new(StepKind::Routine, Step::AskForCopy(self.copy_need()));
+                Next::Take(asking.needing(self.needs_of_copy()))
+            }
+            RejoinDecision::Attach(permission) => {
+                let (epoch, primary) = (self.epoch, self.primary.clone());
+                Next::Take(permission.plan(|permit| Step::Attach {
+                    epoch,
+                    primary,
+                    permit,
+                }))
+            }
+            RejoinDecision::Rewind(permission) => self.rewind(permission, remedy),
+            RejoinDecision::Copy(permission) => {
+                let copy = permission
+                    .with_detail(facts.own.values.text("datadir"))
+                    .retrying(self.attempt.open_intent.as_ref())
+                    .plan(|permit| Step::Copy(self.primary.clone(), permit));
+                Next::Take(copy.needing(self.needs_of_copy()))
+            }
+        }
+    }
+
+    fn goal_age(&self) -> GoalAge {
+        let recorded = |status: &Status| status.lineage.epoch().map(Epoch);
+        match recorded(&self.facts.own) {
+            // A new server has nothing to lose, and could never record an epoch that a dump has
+            // brought to the primary from another cluster.
+            None if self.has_no_data() => GoalAge::Current,
+            own => GoalAge::of(self.epoch, own, recorded(&self.theirs.status)),
+        }
+    }
+
+    /// Whether the instance is known to have no schema except the agent's own.
+    fn has_no_data(&self) -> bool {
+        let schemas = self.facts.schemas.as_ref();
+        schemas.is_some_and(|all| all.iter().all(|schema| schema == SCHEMA))
+    }
+
+    fn copy_need(&self) -> CopyNeed {
+        match self.facts.acknowledges_to(self.primary) {
+            true => CopyNeed::Soon,
+            false => CopyNeed::ToFollow,
+        }
+    }
+
+    fn acknowledging(&self) -> Acknowledging {
+        let facts = self.facts;
+        let noted = facts.notes.needs_copy;
+        if !facts.settings.can_be_reader || facts.is_reader() {
+            Acknowledging::NotNeeded
+        } else if noted == Some(self.copy_need()) || noted == Some(CopyNeed::ToFollow) {
+            Acknowledging::AskedToLeave
+        } else {
+            Acknowledging::MayBeNeeded
+        }
+    }
+
+    fn needs_of_copy(&self) -> Vec<Precondition> {
+        let facts = self.facts;
+        let mut needs = Vec::new();
+        if facts.settings.copy_method == CopyMethod::ClonePlugin {
+            let theirs = &self.theirs.status;
+            needs.extend(not_older(&facts.settings.endpoint, &facts.own, theirs));
+            needs.extend(not_older(self.primary, theirs, &facts.own));
+        }
+        if facts.must_keep_logs() {
+            needs.extend(facts.room.for_logs.clone());
+        }
+        needs.extend(facts.room.for_copy.clone());
+        needs
+    }
+
+    fn rewind(&self, permission: RejoinPermission, remedy: Remedy) -> Next<Step> {
+        let gtids = match remedy {
+            Remedy::Reset => return Next::Take(permission.plan(Step::Reset)),
+            Remedy::TakeBack(found) => match self.before_take_back(&found) {
+                Some(step) => return take(step),
+                None => found.fork,
+            },
+            Remedy::Advance { to, .. } => to,
+            Remedy::Attach | Remedy::Copy { .. } => {
+                unreachable!("the driver has offered no rewind")
+            }
+        };
+        let permission = permission.with_detail(&gtids);
+        let rewind = permission.plan(|permit| Step::Rewind(gtids, permit));
+        Next::Take(rewind.needing(self.facts.room.for_logs.clone()))
+    }
+
+    /// A step that prepares the rewind, or makes it unnecessary.
+    fn before_take_back(&self, found: &Comparison) -> Option<Step> {
+        let own = &self.facts.own;
+        let theirs = &self.theirs.status;
+        // The rows of epochs that ended before they reached a replica.
+        let oldest = theirs.lineage.changes().last().map(|change| change.epoch);
+        let epochs = own.lineage.changes().iter().map(|change| change.epoch);
+        if let Some(epoch) = epochs
+            .filter(|epoch| Some(*epoch) > oldest)
+            .find(|epoch| !theirs.lineage.has(*epoch))
+        {
+            return Some(Step::DeleteEpoch(epoch));
+        }
+        // This keeps the binary logs. It is impossible while commits wait for this very replica.
+        let can_commit = !theirs.semi.enabled || theirs.semi.clients >= theirs.semi.count;
+        // The primary may have used one of these GTIDs again, for a transaction that the replica
+        // would then skip.
+        let are_unused = found.own.without(&theirs.data().gtids) == found.own;
+        if let Some(each) = found
+            .own
+            .each(EMPTY_COMMITS_MAX)
+            .filter(|_| can_commit && are_unused)
+        {
+            return Some(Step::CommitEmpty(self.primary.clone(), each));
+        }
+        let replica = own.replica()?;
+        if replica.has_receiver() {
+            return Some(Step::StopReceiver);
+        }
+        replica.applies.then_some(Step::StopApplier)
+    }
+}
+
 /// MySQL clones only within one release series, so neither end may be older than the other.
 fn not_older(instance: &Endpoint, found: &Status, other: &Status) -> Option<Precondition> {
     let version = |status: &Status| StoreVersion::parse(status.values.text("version"));
@@ -411,32 +526,4 @@ fn not_older(instance: &Endpoint, found: &Status, other: &Status) -> Option<Prec
         at_least: version(other)?,
         found: version(found),
     })
-}
-
-/// What the agent did with the transactions that only this instance had.
-fn saved(tail: &Tail, errant: &str) -> String {
-    let rest = if tail.is_complete {
-        ""
-    } else {
-        "; the others are only in its old data directory"
-    };
-    match &tail.path {
-        Some(path) => format!(
-            "{} ({errant}, {}) saved to {}{rest}",
-            wording::counted(tail.transactions, "transaction"),
-            wording::size(tail.bytes),
-            path.display()
-        ),
-        None if tail.is_harmless() => {
-            format!("nothing was saved, because its errant transactions ({errant}) changed no data")
-        }
-        None if tail.has_gap => format!(
-            "this instance lacked transactions of the primary, because it had logged errant transactions ({errant}), \
-             which changed no data"
-        ),
-        None => format!(
-            "nothing was saved, because this instance's binary logs no longer have its errant transactions \
-             ({errant}), or are encrypted{rest}"
-        ),
-    }
 }

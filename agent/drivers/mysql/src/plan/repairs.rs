@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
+use tenure_agent::driver::rejoin::{COPY, RejoinPermission};
 use tenure_core::store::{Intent, Maintenance, Planned, Repair, Repairs, StepKind, Upkeep};
 
-use super::{COPY, Step, has_copy_ended};
+use super::{Step, has_copy_ended};
 use crate::facts::dialect::Dialect;
 use crate::facts::{Deadlock, Facts, PrimaryRole, Reading, Stopped, accounts, variables};
 
@@ -110,7 +111,7 @@ fn of_stopped(stopped: &Stopped) -> Vec<Repair<Step>> {
 /// swap is admitted anew.
 fn swapping(facts: &Facts, open: Option<&Intent>) -> Option<Repair<Step>> {
     let copy = open.filter(|intent| intent.what == COPY && facts.copy.is_prepared)?;
-    let planned = Planned::new(StepKind::Destructive(copy.clone()), Step::SwapData);
+    let planned = RejoinPermission::to_finish(copy).plan(Step::SwapData);
     Some(Repair::new(REPAIR_FAILED, planned))
 }
 

@@ -1,5 +1,5 @@
-//! The steps towards a replica. The agent first compares the histories. If the instance has
-//! transactions of its own, or needs a copy of all data, `rejoin.rs` takes over.
+//! The steps towards a replica. The agent first compares the histories. Once that comparison is
+//! final, `rejoin.rs` takes over.
 //!
 //! A server discards its relay log if it changes its primary while both threads are stopped. But
 //! the replica has acknowledged what is in there. So it first applies that, or the agent checks
@@ -7,10 +7,10 @@
 
 use std::time::Duration;
 
-use tenure_core::store::{Attempt, Next, StepKind};
-use tenure_core::{Endpoint, Epoch, Rejoin};
+use tenure_core::store::{Attempt, Intent, Next, StepKind};
+use tenure_core::{Endpoint, Epoch};
 
-use super::{RESEED, Step, await_applied, destroy, fence, still_applying, take};
+use super::{Step, await_applied, fence, still_applying, take};
 use crate::facts::comparison::{Comparison, compare};
 use crate::facts::dialect::Dialect;
 use crate::facts::status::{Replica, SharedIdentity};
@@ -71,17 +71,16 @@ fn attaching(
     // It would bring transactions that the primary lacks, and the server refuses to attach beside
     // it.
     if let Some((name, from)) = &own.replication.channel {
-        let what = format!(
-            "removing its replication channel '{name}' from {}@{}:{}",
-            from.user, from.host, from.port
-        );
-        return Next::Take(destroy(
-            &what,
-            "a replica follows only its primary",
-            epoch,
-            &from.received,
-            Step::RemoveChannel(name.clone()),
-        ));
+        let intent = Intent {
+            what: format!(
+                "removing its replication channel '{name}' from {}@{}:{}",
+                from.user, from.host, from.port
+            ),
+            why: format!("a replica follows only its primary (epoch {epoch})"),
+            detail: from.received.to_string(),
+        };
+        let step = Step::RemoveChannel(name.clone());
+        return Next::step(StepKind::Destructive(intent), step);
     }
     let installing = own.semi.plugins.missing();
     if !installing.is_empty() {
@@ -158,11 +157,8 @@ impl Choice<'_> {
         if !theirs.has_account {
             return take(Step::CreateAccountAt(primary.clone()));
         }
-        if facts.must_rebuild(self.epoch) {
-            return self.on_order();
-        }
-        if facts.has_unfinished_copy() {
-            return self.copy("an earlier copy of all data was interrupted");
+        if facts.must_rebuild(self.epoch) || facts.has_unfinished_copy() {
+            return self.without_comparison();
         }
         if let Some(suspicion) = &facts.notes.suspicion {
             return self.with_suspicion(suspicion);
@@ -171,7 +167,7 @@ impl Choice<'_> {
         if own.replication.done.is_empty() && own.lineage.epoch().is_some() {
             return self.with_empty_log();
         }
-        let found = compare(own.dialect, &own.data(), &theirs.status.data());
+        let found = self.compared();
         let is_shared = found
             .as_ref()
             .is_some_and(|comparison| comparison.own.is_empty());
@@ -179,13 +175,13 @@ impl Choice<'_> {
             .as_ref()
             .is_some_and(|comparison| self.has_primary_lost(comparison))
         {
-            return Next::NotYet(format!(
-                "the primary {primary} has lost transactions that it wrote itself, so {here} keeps its data and does \
-                 not replicate from it. Save those transactions from {here}, then run {RESEED}"
-            ));
+            return self.with_lost_transactions();
         }
-        if is_shared && facts.needs_purged_logs_of(primary) {
-            return self.with_purged_logs();
+        if let Some(found) = &found
+            && is_shared
+            && facts.needs_purged_logs_of(primary)
+        {
+            return self.with_purged_logs(found);
         }
         let is_mysql = own.dialect == Dialect::MySql;
         match (facts.attached_to(primary), found) {
@@ -238,6 +234,12 @@ impl Choice<'_> {
         })
     }
 
+    /// How the histories compare. None if they have nothing in common.
+    pub(super) fn compared(&self) -> Option<Comparison> {
+        let own = &self.facts.own;
+        compare(own.dialect, &own.data(), &self.theirs.status.data())
+    }
+
     /// The step for an instance whose comparison is final.
     fn at_rest(&self, found: Option<Comparison>) -> Next<Step> {
         let own = &self.facts.own.replication;
@@ -247,7 +249,7 @@ impl Choice<'_> {
             (Some(_), Baseline::Missing) => self.seed(),
             _ if !unlogged.is_empty() => self.with_unlogged(&unlogged),
             (Some(_), Baseline::Unknown) => self.with_empty_log(),
-            (Some(shared), Baseline::Present) => self.attach(shared.rejoin),
+            (Some(shared), Baseline::Present) => self.with_shared_history(shared),
             (None, _) => self.with_own_transactions(found),
         }
     }
@@ -332,26 +334,5 @@ impl Choice<'_> {
         } else {
             None
         }
-    }
-
-    fn attach(&self, rejoin: Rejoin) -> Next<Step> {
-        // The receiver has stopped again at once. The next observation shows why.
-        let has_tried = self
-            .attempt
-            .count(|step| matches!(step, Step::Attach { .. }))
-            > 0;
-        // It is a reader only for the sake of a copy, and is about to become a member. If it
-        // received a waiting commit now, it would never acknowledge that.
-        let is_returning = self.facts.is_reader() && self.facts.notes.needs_copy.is_some();
-        if has_tried || is_returning {
-            return Next::Reached(self.facts.notes.rejoin.proof());
-        }
-        let epoch = self.epoch;
-        let primary = self.primary.clone();
-        take(Step::Attach {
-            epoch,
-            primary,
-            compared: (rejoin, "it has no extra writes".to_owned()),
-        })
     }
 }

@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 
 use tenure_agent::driver::process::StartFacts;
+use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::StoreError;
-use tenure_core::store::{Acks, Intents, Maintenance, Precondition, PrimaryGoal, Repair, Upkeep};
+use tenure_core::store::{
+    Acks, Intents, Maintenance, Planned, Precondition, PrimaryGoal, Repair, Upkeep,
+};
 use tenure_core::{Millis, Rejoin, Timestamp};
 
+use super::rejoin::REWIND;
 use super::*;
 use crate::facts::dialect::Dialect;
 use crate::facts::errant::ErrantTransactions;
@@ -108,7 +112,7 @@ fn replica() -> Facts {
             endpoint: endpoint("own"),
             account: "own".to_owned(),
             needs_tls: false,
-            may_resync: true,
+            on_diverged: OnDiverged::SaveAndResync,
             copy_method: CopyMethod::ClonePlugin,
             link_within: Duration::from_secs(1),
             apply_within: Duration::from_secs(1),
@@ -170,7 +174,7 @@ fn stop_receiver(facts: &mut Facts) {
 fn errant(facts: &mut Facts, changes: u64, is_complete: bool) {
     facts.own.replication.done = gtids("A:1-10,B:1");
     let tail = Tail {
-        path: None,
+        path: (changes > 0).then(|| "tail.binlog".into()),
         bytes: 0,
         transactions: 1,
         changes,
@@ -350,7 +354,7 @@ fn new_server(facts: &mut Facts, own: &[&str], primary: &[&str]) {
     facts.own.replication.replica = None;
     facts.own.replication.done = gtids("");
     facts.own.lineage = lineage(&[]);
-    facts.settings.may_resync = false;
+    facts.settings.on_diverged = OnDiverged::Block;
     facts.baseline = Baseline::of(&facts.own, &contents(own), &contents(primary));
 }
 
@@ -452,7 +456,7 @@ fn data_are_destroyed_only_with_proof() {
             facts.own.replication.done = gtids("A:1-11");
             theirs(facts).status.waiting = gtids("A:11");
         }, "Reached("),
-        ("the primary has lost its own", |facts| facts.own.replication.done = gtids("A:1-11"), "NotYet … keeps its data"),
+        ("the primary has lost its own", |facts| facts.own.replication.done = gtids("A:1-11"), "Blocked … keeps its data"),
         ("an errant transaction", |facts| facts.own.replication.done = gtids("A:1-10,B:1"), "Step(SaveTail"),
         ("a tail of other transactions", |facts| { errant(facts, 0, true); facts.tail.as_mut().unwrap().0.own = gtids("B:2"); }, "Step(SaveTail"),
         ("the replica has gone on since", |facts| {
@@ -468,6 +472,11 @@ fn data_are_destroyed_only_with_proof() {
             facts.notes.suspicion = Some(Suspicion::Shrunk);
             facts.notes.role = Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE }));
         }, "Blocked … Save what you need"),
+        ("a former primary with a filter and writes of its own", |facts| {
+            facts.notes.suspicion = Some(Suspicion::Filtered("f".to_owned()));
+            facts.notes.role = Some(Role::Primary(PRIMARY_ROLE));
+            facts.own.replication.done = gtids("A:1-10,B:1");
+        }, "Step(SaveTail"),
         ("it changed nothing", |facts| errant(facts, 0, true), "Step(CommitEmpty"),
         ("the primary has used its GTIDs again", |facts| begin_epoch(facts, "2", &gtids("A:1-7")), "Step(SaveTail"),
         ("no empty transaction can stand for those", |facts| {
@@ -480,7 +489,7 @@ fn data_are_destroyed_only_with_proof() {
             harmless(facts, "B:1-3");
         }, "Destroy … Copy( … changed no data"),
         ("it changed data", |facts| errant(facts, 1, true), "Destroy … Copy("),
-        ("the operator wants to see it", |facts| { errant(facts, 1, true); facts.settings.may_resync = false; }, "Blocked … on_diverged"),
+        ("the operator wants to see it", |facts| { errant(facts, 1, true); facts.settings.on_diverged = OnDiverged::Block; }, "Blocked … on_diverged"),
         ("no log has it", |facts| errant(facts, 0, false), "Blocked … no longer have them"),
         ("the old data are kept", |facts| { errant(facts, 0, false); facts.settings.copy_method = CopyMethod::MariadbBackup; }, "Destroy … Copy("),
         ("the primary waits for it", |facts| {
@@ -539,14 +548,15 @@ fn a_former_primary_with_extra_writes_says_how_it_returned() {
     errant(&mut facts, 1, true);
     let next = first_step(&facts, &follow());
     let Next::Take(Planned {
-        step: Step::Copy(_, Some((rejoin, _))),
+        step: Step::Copy(_, permit),
         kind: StepKind::Destructive(_),
         ..
     }) = next
     else {
         panic!("{next:?}");
     };
-    assert_eq!(rejoin, Rejoin::Ahead);
+    facts.notes.rejoin.note(&permit);
+    assert_eq!(facts.notes.rejoin.proof().rejoin.unwrap().0, Rejoin::Ahead);
 }
 
 #[test]
@@ -749,7 +759,7 @@ fn a_step_without_room_or_with_another_version_is_not_tried() {
             errant(facts, 1, true);
             facts.tail = None;
             facts.room.for_tail = full_disk();
-            facts.settings.may_resync = false;
+            facts.settings.on_diverged = OnDiverged::Block;
         }, "Step(SaveTail"),
         ("the logs of a rewind", |facts| {
             errant(facts, 0, true);
@@ -1080,7 +1090,7 @@ fn the_tables_of_a_restarted_server_are_compared_again_when_it_attaches() {
 fn an_operators_order_replaces_the_data_once() {
     fn ordered() -> Facts {
         let mut facts = replica();
-        facts.settings.may_resync = false;
+        facts.settings.on_diverged = OnDiverged::Block;
         facts.notes.order_rebuild(Epoch(2));
         facts
     }

@@ -104,7 +104,8 @@ impl Mysql {
                 | Step::DisableEvents(_)
                 | Step::Rewind(..)
                 | Step::SetPosition(_)
-                | Step::Reset
+                | Step::Reset(_)
+                | Step::ResetToLead
                 | Step::TryDisableEvents(_)
         );
         if needs_locks && is_in_the_way && matches!(done, Err(StoreError::TimedOut { .. })) {
@@ -301,17 +302,11 @@ impl Mysql {
             Step::CommitEmpty(primary, gtids) => {
                 return self.commit_empty(primary, gtids, access).await;
             }
-            Step::Rewind(fork, result) => {
+            Step::Rewind(fork, permit) => {
                 let kept = self.keep_logs(own, access).await?;
-                let result = (
-                    result.0,
-                    format!(
-                        "{}; its binary logs are kept in {}",
-                        result.1,
-                        kept.display()
-                    ),
-                );
-                self.remember(|memory, _| memory.note_rejoin(result, facts));
+                let permit =
+                    permit.adding(&format!("its binary logs are kept in {}", kept.display()));
+                self.remember(|memory, _| memory.note_rejoin(&permit));
                 let state = BinlogState::read(own.values.text("written"))
                     .unwrap_or_default()
                     .up_to(fork);
@@ -332,18 +327,16 @@ impl Mysql {
                     .forget_copy(Path::new(own.values.text("datadir")), access)
                     .await;
             }
-            Step::Reset => {
+            Step::Reset(_) | Step::ResetToLead => {
                 self.keep_logs_if_readable(own, access).await?;
                 let what = "resetting the binary log of an empty instance";
                 return self
                     .set_gtids(what, own, "", &Gtids::none(dialect), access)
                     .await;
             }
-            Step::SwapData => return self.begin_swap(facts, access).await,
-            Step::Copy(primary, result) => {
-                return self
-                    .begin_copy(facts, primary, result.clone(), access)
-                    .await;
+            Step::SwapData(_) => return self.begin_swap(facts, access).await,
+            Step::Copy(primary, permit) => {
+                return self.begin_copy(facts, primary, permit, access).await;
             }
         };
         done.map_err(|error| self.connections.about(what, error))

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_agent::driver::disk::{on_disk, prune_saved};
-use tenure_agent::driver::history::RejoinResult;
+use tenure_agent::driver::disk::on_disk;
 use tenure_agent::driver::net::{ConnectionError, host_and_port};
+use tenure_agent::driver::rejoin::{RESEED, RejoinPermit, prune_saved, saved_name};
+use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch};
 
@@ -22,7 +23,7 @@ use crate::facts::row::rows;
 use crate::facts::status::Status;
 use crate::facts::tables::list;
 use crate::facts::{Aside, Facts, TailKey};
-use crate::plan::{RESEED, Step};
+use crate::plan::Step;
 use crate::read::copy_record::{kept_data, next_aside};
 use crate::read::room::binary_logs;
 use crate::read::tables::Tables;
@@ -57,19 +58,15 @@ impl Mysql {
         } else {
             &beyond
         };
-        let name = format!(
-            "{}.epoch-{epoch}.beyond-{beyond}.binlog",
-            self.instance.service
-        );
+        let ending = format!("beyond-{beyond}.binlog");
+        let name = saved_name(&self.instance.service, epoch, &ending);
         let wanted = TailSpec {
             dialect,
             logs: binary_logs(&mut self.connections).await?.paths,
             helper: self.settings.helper.clone(),
             strays: found.and_then(|comparison| comparison.strays.clone()),
             named: (dialect == Dialect::MySql).then(|| key.own.clone()),
-            to: facts
-                .settings
-                .may_resync
+            to: (facts.settings.on_diverged == OnDiverged::SaveAndResync)
                 .then(|| unused(self.settings.save_dir.join(name))),
             fork,
         };
@@ -168,7 +165,7 @@ impl Mysql {
         &mut self,
         facts: &Facts,
         primary: &Endpoint,
-        result: Option<RejoinResult>,
+        permit: &RejoinPermit,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
         let own = &facts.own;
@@ -180,10 +177,8 @@ impl Mysql {
         let method = facts.settings.copy_method;
         let left_behind = || original.left_behind_by(method, &job.datadir);
         if let Some(why) = job.impossible().or_else(left_behind) {
-            let saved: String = result
-                .iter()
-                .map(|outcome| format!("{}; ", outcome.1))
-                .collect();
+            let saved = permit.remark().map(|remark| format!("{remark}; "));
+            let saved = saved.unwrap_or_default();
             return Err(StoreError::Blocked(format!("{saved}{why}")));
         }
         let kept_tables = self.tables_to_keep(facts, primary, &original).await?;
@@ -204,7 +199,7 @@ impl Mysql {
         let rate = self.settings.copy_bytes_per_second;
         job.limit = rate_limit(rate, &theirs.status.semi, facts.room.copy_bytes);
         let copy = facts.copy_note(&theirs.status, job.aside);
-        self.remember(|memory, _| memory.prepare_copy(copy, result, kept_tables));
+        self.remember(|memory, _| memory.prepare_copy(copy, permit, kept_tables));
         self.journal.flush().await?;
         if self
             .copier

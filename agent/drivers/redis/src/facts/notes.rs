@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tenure_agent::driver::history::PendingRejoin;
+use tenure_agent::driver::rejoin::PendingRejoin;
 use tenure_agent::driver::release::{FoundSettings, OperatorSettings};
 use tenure_core::{Endpoint, Epoch};
 

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use tenure_agent::driver::LongStepState;
-use tenure_agent::driver::history::RejoinResult;
+use tenure_agent::driver::rejoin::RejoinPermit;
 use tenure_core::store::{FenceKind, RequestError};
 use tenure_core::{Endpoint, Epoch, Millis, NodeId};
 use tenure_world::store::Process;
@@ -75,8 +75,8 @@ impl RedisModel {
             Step::Attach {
                 epoch,
                 primary,
-                compared,
-            } => self.attach(world, at, (*epoch, primary), compared, facts)?,
+                permit,
+            } => self.attach(world, at, (*epoch, primary), permit, facts)?,
             Step::CloseLogin => instance.server.close_login(world, at),
             Step::Set(name, value) => instance.set(world, at, name, value),
             Step::Relink(away) => self.lend_logins(world, at, away, facts),
@@ -104,7 +104,7 @@ impl RedisModel {
         world: &mut World,
         at: At,
         (epoch, primary): (Epoch, &Endpoint),
-        compared: &RejoinResult,
+        permit: &RejoinPermit,
         facts: &Facts,
     ) -> Result<(), RequestError> {
         let Some(theirs) = &facts.primary else {
@@ -120,10 +120,7 @@ impl RedisModel {
         let instance = self.instance(at);
         instance.agent.to_depose = None;
         instance.notes.followed = Some(theirs.followed(epoch, primary));
-        instance
-            .notes
-            .rejoin
-            .note(compared.clone(), facts.was_primary());
+        instance.notes.rejoin.note(permit);
         instance.count_replicas_again(world, at, facts);
         instance.server.masteruser = user;
         (instance.server.announced_ip, instance.server.announced_port) = address(at);

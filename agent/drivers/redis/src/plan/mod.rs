@@ -8,8 +8,8 @@ mod repairs;
 mod tests;
 mod tuning;
 
-use tenure_agent::driver::history::RejoinResult;
 use tenure_agent::driver::members::MembersAction;
+use tenure_agent::driver::rejoin::RejoinPermit;
 use tenure_core::store::{Aspect, Attempt, Goal, Next, PrimaryGoal, Proof, StepKind};
 use tenure_core::{Endpoint, Epoch, Millis};
 
@@ -46,7 +46,7 @@ pub(crate) enum Step {
     Attach {
         epoch: Epoch,
         primary: Endpoint,
-        compared: RejoinResult,
+        permit: RejoinPermit,
     },
     CloseLogin,
     /// Closes the replication link at both ends. The agent then attaches the replica again.

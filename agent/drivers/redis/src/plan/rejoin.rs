@@ -1,20 +1,18 @@
-//! Makes an instance a replica. This is what happens to a former primary, or to a replica, that
-//! returns with writes of its own:
+//! Makes an instance a replica. The shared [`rejoin`] machine decides what happens to its data, and
+//! this file has what is particular to Redis:
 //!
-//! 1. It is made to refuse writes, and waits until the primary's agent has made an account for it.
-//! 2. Its replication history is compared with the primary's (`facts/history.rs`). If it has
-//!    nothing after the *fork*, the last offset that both share, it is attached at once.
+//! 1. The instance is made to refuse writes, and waits until the primary's agent has made an
+//!    account for it.
+//! 2. Its replication history is compared with the primary's (`facts/history.rs`). The *fork* is
+//!    the last offset that both share.
 //! 3. Without a common history, as after a restart from an append-only file, the keys themselves
-//!    are compared (`run/compare.rs`). If the primary has exactly the same ones, it is attached
-//!    too. An equal test write never counts, because any number of writes may follow it.
-//! 4. Otherwise its *tail*, the commands after the fork, is saved to a file in `save_dir`
-//!    (`run/tail.rs`). If the fork is unknown or older than the backlog, all its data are saved.
-//!    The step waits while there is no room (`needs.rs`). With `on_diverged = "block"` the commands
-//!    are only counted.
-//! 5. A tail of nothing but pings and test writes is harmless, and the instance is attached. With
-//!    real writes, it stays fenced under `on_diverged = "block"`. By default it is attached in a
-//!    destructive step, which the journal records, and a full resync replaces its data.
-//! 6. The proof of the goal carries the comparison and the file's name into the receipt.
+//!    are compared (`run/compare.rs`). An equal test write never counts, because any number of
+//!    writes may follow it.
+//! 4. What is set aside is the *tail*, the commands after the fork (`run/tail.rs`), or all data if
+//!    the fork is unknown or older than the backlog. The step waits while there is no room
+//!    (`needs.rs`). A tail of nothing but pings and test writes is harmless.
+//! 5. Redis makes a full resync by itself where it needs one. So an attach and a copy are the same
+//!    step, and a link verifies it.
 //!
 //! A write to a replica with `replica-read-only no` moves no offset, so this does not find it.
 //! `repairs.rs` keeps that setting at `yes`.
@@ -28,10 +26,12 @@
 use std::time::Duration;
 
 use tenure_agent::driver::LongStepState;
-use tenure_agent::driver::history::RejoinResult;
 use tenure_agent::driver::net::host_and_port;
-use tenure_agent::driver::settings::OnDiverged;
-use tenure_core::store::{Attempt, Intent, Next, Planned, StepKind};
+use tenure_agent::driver::rejoin::{
+    self, Acknowledging, Coverage, GoalAge, OwnData, RejoinDecision, RejoinEvidence, RejoinMethod,
+    RejoinPermission, SavedWrites, SetAside,
+};
+use tenure_core::store::{Attempt, Next, Planned, StepKind};
 use tenure_core::{Endpoint, Epoch, Rejoin, wording};
 
 use super::{Step, needs};
@@ -96,7 +96,7 @@ pub(super) fn as_replica(
     }
 }
 
-/// Checks the primary, and compares the histories.
+/// Waits until both sides can be compared, and then does what the machine decides.
 fn before_attach(
     facts: &Facts,
     epoch: Epoch,
@@ -104,11 +104,6 @@ fn before_attach(
     theirs: &Primary,
     attempt: &Attempt<Step>,
 ) -> Next<Step> {
-    let target = Target {
-        epoch,
-        primary,
-        theirs,
-    };
     // Until Redis has loaded its first key it looks empty. It would be noted as a replica of this
     // primary, and its data would then be replaced without a save.
     if facts.own.persistence.loading {
@@ -125,79 +120,110 @@ fn before_attach(
                  This instance keeps its data. Check that the primary's agent is running"
         ));
     }
-    let (host, port) = host_and_port(primary);
-    let here = &facts.settings.endpoint;
-    if let Some(why) = has_lost_data(facts, epoch, primary, theirs) {
-        return Next::Blocked(format!(
-            "the primary {primary} {why} and has less data than its replica {here}, which keeps its data. Fail over \
-             to the replica, or discard the replica's data by running REPLICAOF {host} {port} on it"
-        ));
-    }
-    // Each full resync costs the primary a fork and all its data. A new primary may need this
-    // replica at once.
-    if facts.is_resync_paused && facts.notes.follows(epoch, primary) {
-        return Next::NotYet(format!(
-            "waiting a few seconds before the next full resynchronization from {primary}, because the latest ones failed"
-        ));
-    }
-    if facts.notes.is_given_up(epoch) {
-        let intent = Intent {
-            why: format!("an operator has ordered it (epoch {epoch})"),
-            ..resync(epoch)
-        };
-        let said = "an operator gave up its data, without a comparison".to_owned();
-        return target.attach(facts, StepKind::Destructive(intent), (Rejoin::Behind, said));
-    }
-    after_comparison(facts, &target)
-}
-
-/// Attaches the instance if it has nothing of its own, and otherwise saves that first.
-fn after_comparison(facts: &Facts, target: &Target<'_>) -> Next<Step> {
-    let (own, epoch, theirs) = (&facts.own.replication.track, target.epoch, target.theirs);
-    let attach =
-        |rejoin, said: &str| target.attach(facts, harmless_kind(facts), (rejoin, said.to_owned()));
-    let fork = match (noted_fork(facts, epoch), facts.compared_with(theirs)) {
-        (Some(noted), _) => noted.clone(),
-        (None, Some(found)) if own.offset <= found.fork => {
-            return attach(found.rejoin, "it has no extra writes");
-        }
-        (None, None) if facts.own.is_empty() => return attach(Rejoin::Behind, "it has no data"),
-        (None, None) if target.is_source_of_data(facts) => {
-            return attach(Rejoin::Behind, "it was a replica before");
-        }
-        (None, found) => Fork {
-            epoch,
-            history: own.history.clone(),
-            offset: found.map(|comparison| comparison.fork),
-        },
+    let rejoining = Rejoining {
+        facts,
+        epoch,
+        primary,
+        theirs,
     };
-    match &facts.saving {
-        LongStepState::Done {
-            key,
-            output: SaveOutcome::Saved(tail),
-        } if *key == fork => after_save(facts, target, &fork, tail),
-        LongStepState::Idle
-        | LongStepState::Running { .. }
-        | LongStepState::Done { .. }
-        | LongStepState::Failed { .. } => before_save(facts, target, fork),
+    match rejoin::decide(&rejoining.evidence()) {
+        RejoinDecision::Wait(why) => Next::NotYet(why),
+        RejoinDecision::Block(why) => Next::Blocked(why),
+        RejoinDecision::SetAside => rejoining.set_aside(),
+        RejoinDecision::Attach(permission) | RejoinDecision::Copy(permission) => {
+            rejoining.attach(permission)
+        }
+        decision @ (RejoinDecision::AskToLeave | RejoinDecision::Rewind(_)) => {
+            unreachable!("no evidence of Redis calls for {decision:?}")
+        }
     }
 }
 
-/// The primary that the instance is to follow.
-struct Target<'a> {
+/// An instance, and the primary that it is to follow.
+struct Rejoining<'a> {
+    facts: &'a Facts,
     epoch: Epoch,
     primary: &'a Endpoint,
     theirs: &'a Primary,
 }
 
-impl Target<'_> {
+impl Rejoining<'_> {
+    fn evidence(&self) -> RejoinEvidence<'_> {
+        let (facts, epoch, primary) = (self.facts, self.epoch, self.primary);
+        let data = self.own_data();
+        // Each full resync costs the primary a fork and all its data. A new primary may need this
+        // replica at once.
+        let is_paused = facts.is_resync_paused && facts.notes.follows(epoch, primary);
+        RejoinEvidence {
+            here: &facts.settings.endpoint,
+            primary,
+            epoch,
+            goal: GoalAge::Current,
+            // The order was not in favour of a process that has lost data since.
+            is_ordered: facts.notes.is_given_up(epoch)
+                && !matches!(data, OwnData::LostByPrimary { .. }),
+            was_primary: facts.was_primary(),
+            data,
+            set_aside: self.tail().map_or(SetAside::Due, set_aside),
+            method: RejoinMethod::Attach,
+            on_diverged: facts.settings.on_diverged,
+            // Redis has no replica that follows without acknowledging.
+            acknowledging: Acknowledging::NotNeeded,
+            failed_copy: is_paused.then(|| {
+                format!("several full resynchronizations from {primary} have failed in a row")
+            }),
+        }
+    }
+
+    fn own_data(&self) -> OwnData {
+        let (facts, primary) = (self.facts, self.primary);
+        if let Some(why) = has_lost_data(facts, self.epoch, primary, self.theirs) {
+            let (here, (host, port)) = (&facts.settings.endpoint, host_and_port(primary));
+            let finding = format!(
+                "the primary {primary} {why} and has less data than its replica {here}, which keeps its data. Fail \
+                 over to the replica, or discard the replica's data by running REPLICAOF {host} {port} on it"
+            );
+            return OwnData::LostByPrimary { finding };
+        }
+        let is_noted = noted_fork(facts, self.epoch).is_some();
+        let Some(fork) = self.fork().offset else {
+            return self.without_history();
+        };
+        match facts.compared_with(self.theirs) {
+            Some(found) if !is_noted && facts.own.replication.track.offset <= fork => {
+                let lacks_writes = found.rejoin == Rejoin::Behind;
+                OwnData::Covered(Coverage::Position { lacks_writes })
+            }
+            Some(_) | None => OwnData::Extra {
+                writes: extra_writes(self.tail()),
+                lacks_writes: self.theirs.replication.track.offset > fork,
+            },
+        }
+    }
+
+    /// What is known of data that have no history in common with the primary's.
+    fn without_history(&self) -> OwnData {
+        let facts = self.facts;
+        if facts.own.is_empty() {
+            OwnData::Empty
+        } else if noted_fork(facts, self.epoch).is_none() && self.is_source_of_data() {
+            OwnData::Covered(Coverage::Replicated)
+        } else if self.compared_keys() == Some(DataMatch::Same) {
+            OwnData::Covered(Coverage::Contents)
+        } else {
+            let why = "it has no replication history in common with the primary".to_owned();
+            OwnData::NotCompared { why }
+        }
+    }
+
     /// Whether the instance has all its data from this very primary, so that they need no save.
     ///
     /// A later primary may have started empty, and then these data are the last copy. An agent that
     /// is cut off from the servers keeps an old goal, so the same endpoint proves nothing: it must
     /// have the same process and the same epoch. That process must also still be in the history
     /// that it sent, which it leaves if its data are replaced.
-    fn is_source_of_data(&self, facts: &Facts) -> bool {
+    fn is_source_of_data(&self) -> bool {
+        let facts = self.facts;
         let (history, theirs) = (&facts.notes.linked_history, &self.theirs.replication.track);
         !facts.was_primary()
             && facts.notes.followed == Some(self.theirs.followed(self.epoch, self.primary))
@@ -206,103 +232,96 @@ impl Target<'_> {
                 .is_some_and(|history| reach(theirs, history).is_some())
     }
 
-    fn attach(&self, facts: &Facts, kind: StepKind, compared: RejoinResult) -> Next<Step> {
-        let step = Step::Attach {
+    fn fork(&self) -> Fork {
+        let facts = self.facts;
+        let noted = noted_fork(facts, self.epoch).cloned();
+        noted.unwrap_or_else(|| Fork {
             epoch: self.epoch,
-            primary: self.primary.clone(),
-            compared,
-        };
-        Next::Take(Planned::new(kind, step).needing(needs::of_attach(
-            facts,
-            self.primary,
-            self.theirs,
-        )))
+            history: facts.own.replication.track.history.clone(),
+            offset: facts.compared_with(self.theirs).map(|found| found.fork),
+        })
     }
-}
 
-/// The kind of an attach that destroys nothing. If an operator has stopped a replica's replication,
-/// attaching it again is no part of a change of role.
-///
-/// A replica that was only restarted is attached in maintenance too. Otherwise each reboot would
-/// leave a member that never links, and such a member blocks a failover.
-fn harmless_kind(facts: &Facts) -> StepKind {
-    if facts.own.replication.upstream.is_none() && !facts.was_primary() {
-        return StepKind::Routine;
-    }
-    StepKind::Role
-}
-
-/// Saves the writes that may exist only here, unless a comparison of the keys proves that there are
-/// none.
-fn before_save(facts: &Facts, target: &Target<'_>, fork: Fork) -> Next<Step> {
-    // Saving may ask the instance for all its data, which only its own failover makes urgent.
-    let kind = if facts.was_primary() {
-        StepKind::Role
-    } else {
-        StepKind::Routine
-    };
-    if fork.offset.is_none() && facts.own.keys == target.theirs.keys {
-        let pair = DataPair {
-            fork: fork.clone(),
-            primary_run: target.theirs.run.clone(),
-        };
-        match &facts.comparing {
+    /// The commands after the fork, once they have been read to their end.
+    fn tail(&self) -> Option<&Tail> {
+        match &self.facts.saving {
             LongStepState::Done {
                 key,
-                output: DataMatch::Same,
-            } if *key == pair => {
-                let said = "all its keys have the same values on the primary".to_owned();
-                return target.attach(facts, harmless_kind(facts), (Rejoin::Identical, said));
-            }
-            LongStepState::Done {
-                key,
-                output: DataMatch::NotProven,
-            } if *key == pair => {}
+                output: SaveOutcome::Saved(tail),
+            } if *key == self.fork() => Some(tail),
             LongStepState::Idle
             | LongStepState::Running { .. }
             | LongStepState::Done { .. }
-            | LongStepState::Failed { .. } => {
-                let primary = target.primary.clone();
-                return Next::step(kind, Step::CompareData { pair, primary });
-            }
+            | LongStepState::Failed { .. } => None,
         }
     }
-    let needs = needs::of_save(facts, &fork);
-    Next::Take(Planned::new(kind, Step::SaveTail(fork)).needing(needs))
+
+    fn pair(&self) -> DataPair {
+        DataPair {
+            fork: self.fork(),
+            primary_run: self.theirs.run.clone(),
+        }
+    }
+
+    /// The result of comparing the keys. None while a comparison could still prove something.
+    fn compared_keys(&self) -> Option<DataMatch> {
+        if self.fork().offset.is_some() || self.facts.own.keys != self.theirs.keys {
+            return Some(DataMatch::NotProven);
+        }
+        match &self.facts.comparing {
+            LongStepState::Done { key, output } if *key == self.pair() => Some(*output),
+            LongStepState::Idle
+            | LongStepState::Running { .. }
+            | LongStepState::Done { .. }
+            | LongStepState::Failed { .. } => None,
+        }
+    }
+
+    /// Saves the writes that may exist only here, unless a comparison of the keys proves that there
+    /// are none.
+    fn set_aside(&self) -> Next<Step> {
+        // Saving may ask the instance for all its data, which only its own failover makes urgent.
+        let kind = if self.facts.was_primary() {
+            StepKind::Role
+        } else {
+            StepKind::Routine
+        };
+        if self.compared_keys().is_none() {
+            let (pair, primary) = (self.pair(), self.primary.clone());
+            return Next::step(kind, Step::CompareData { pair, primary });
+        }
+        let fork = self.fork();
+        let needs = needs::of_save(self.facts, &fork);
+        Next::Take(Planned::new(kind, Step::SaveTail(fork)).needing(needs))
+    }
+
+    fn attach(&self, permission: RejoinPermission) -> Next<Step> {
+        let facts = self.facts;
+        let mut planned = permission.plan(|permit| Step::Attach {
+            epoch: self.epoch,
+            primary: self.primary.clone(),
+            permit,
+        });
+        // If an operator has stopped a replica's replication, attaching it again is no part of a
+        // change of role. A replica that was only restarted is attached in maintenance too.
+        // Otherwise each reboot would leave a member that never links, which blocks a failover.
+        let is_stopped = facts.own.replication.upstream.is_none() && !facts.was_primary();
+        if is_stopped && planned.kind == StepKind::Role {
+            planned.kind = StepKind::Routine;
+        }
+        Next::Take(planned.needing(needs::of_attach(facts, self.primary, self.theirs)))
+    }
 }
 
-fn after_save(facts: &Facts, target: &Target<'_>, fork: &Fork, tail: &Tail) -> Next<Step> {
-    let is_harmless = tail.counted.is_some_and(|counted| counted.changes == 0);
-    if !is_harmless && facts.settings.on_diverged == OnDiverged::Block {
-        let here = &facts.settings.endpoint;
-        let primary = target.primary;
-        let finding = match fork.offset {
-            Some(_) => format!(
-                "{here} has {} that the primary {primary} lacks",
-                extra_writes(tail)
-            ),
-            None => format!(
-                "{here} has data that could not be compared with those of the primary {primary}"
-            ),
-        };
-        return Next::Blocked(format!(
-            "{finding}, and on_diverged is \"block\". Save what you need, then discard the rest with `tenure service \
-             reseed --only`, or set on_diverged = \"save-and-resync\""
-        ));
-    }
-    let has_moved_on = fork
-        .offset
-        .is_none_or(|fork| target.theirs.replication.track.offset > fork);
-    let kind = if is_harmless {
-        harmless_kind(facts)
-    } else {
-        StepKind::Destructive(resync(target.epoch))
+fn set_aside(tail: &Tail) -> SetAside {
+    let what = match tail.counted {
+        Some(counted) if counted.changes == 0 => return SetAside::Harmless,
+        Some(counted) => wording::counted(counted.changes, "change").to_string(),
+        None => "all its data".to_owned(),
     };
-    let compared = match fork.offset {
-        None if !is_harmless => Rejoin::NotCompared,
-        None | Some(_) => rejoin(is_harmless, has_moved_on),
-    };
-    target.attach(facts, kind, (compared, said_of(fork, tail)))
+    let bytes = tail.bytes;
+    let saved = |path| SetAside::Saved(SavedWrites { what, bytes, path });
+    tail.path.clone().map_or(SetAside::Counted, saved)
 }
 
 /// The fork that an earlier comparison with this epoch's primary has found, if it is about the
@@ -322,25 +341,6 @@ fn noted_fork(facts: &Facts, epoch: Epoch) -> Option<&Fork> {
         .as_ref()
         .is_some_and(|before| before.0 == fork.history);
     (is_whole || track.history == fork.history || was_replaced).then_some(fork)
-}
-
-fn resync(epoch: Epoch) -> Intent {
-    Intent {
-        what: "replacing all its data".to_owned(),
-        why: format!("it may have writes that the primary lacks (epoch {epoch})"),
-        detail: String::new(),
-    }
-}
-
-/// How an instance with a tail returns. `has_moved_on` says whether the primary has written since
-/// the fork.
-fn rejoin(is_harmless: bool, has_moved_on: bool) -> Rejoin {
-    match (is_harmless, has_moved_on) {
-        (true, true) => Rejoin::Behind,
-        (true, false) => Rejoin::Identical,
-        (false, true) => Rejoin::Diverged,
-        (false, false) => Rejoin::Ahead,
-    }
 }
 
 /// How the primary has lost data which this instance got from it. Following it would delete the
@@ -375,38 +375,11 @@ fn has_lost_data(
     (lost && !is_checked && !is_given_up && !facts.own.is_empty()).then_some(why)
 }
 
-fn said_of(fork: &Fork, tail: &Tail) -> String {
-    match (&tail.path, tail.counted) {
-        (Some(path), Some(counted)) => format!(
-            "{} ({}) saved to {}",
-            wording::counted(counted.changes, "change"),
-            wording::size(tail.bytes),
-            path.display()
-        ),
-        (Some(path), None) if fork.offset.is_none() => format!(
-            "its data could not be compared with the primary's, so all its data ({}) were saved to {}",
-            wording::size(tail.bytes),
-            path.display()
-        ),
-        (Some(path), None) => {
-            format!(
-                "all its data ({}) saved to {}",
-                wording::size(tail.bytes),
-                path.display()
-            )
-        }
-        (None, _) => "it has no writes that the primary lacks, except heartbeats".to_owned(),
-    }
-}
-
 /// What only this instance has, in words.
-fn extra_writes(tail: &Tail) -> String {
-    match tail.counted {
-        Some(counted) => format!(
-            "{} ({})",
-            wording::counted(counted.changes, "change"),
-            wording::size(tail.bytes)
-        ),
-        None => "writes".to_owned(),
-    }
+fn extra_writes(tail: Option<&Tail>) -> String {
+    let counted = tail.and_then(|tail| Some((tail.counted?.changes, tail.bytes)));
+    counted.map_or("writes".to_owned(), |(changes, bytes)| {
+        let changes = wording::counted(changes, "change");
+        format!("{changes} ({})", wording::size(bytes))
+    })
 }

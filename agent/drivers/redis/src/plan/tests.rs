@@ -132,7 +132,7 @@ fn saved(facts: &mut Facts, changes: u64) {
     };
     let counted = Some(Counted { changes, others: 1 });
     let tail = Tail {
-        path: None,
+        path: (changes > 0).then(|| "tail.resp".into()),
         bytes: 10,
         counted,
     };
@@ -239,7 +239,7 @@ fn primary(pause: Option<Millis>) -> Goal {
 #[rustfmt::skip]
 fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
     check(&replica(), &first(), &[
-        ("(Behind, \"it has no extra", |_| ()),
+        ("Behind, remark: \"it has no extra", |_| ()),
         ("RefuseWrites", |facts| set(facts, "min-replicas-to-write", "0")),
         ("RefuseWrites", |facts| set(facts, "min-replicas-max-lag", "0")),
         ("RefuseWrites", |facts| set(facts, "replica-read-only", "no")),
@@ -318,7 +318,7 @@ fn data_without_a_common_history_are_replaced_unsaved_only_if_the_primary_has_th
     check(&replica(), &first(), &[
         ("SaveTail", |facts| { without_history(facts); }),
         ("CompareData", |facts| { without_history(facts); theirs(facts).keys = 5; }),
-        ("(Identical, \"all its keys", |facts| compared(facts, DataMatch::Same)),
+        ("exactly the same data", |facts| compared(facts, DataMatch::Same)),
         ("SaveTail", |facts| compared(facts, DataMatch::NotProven)),
         // The comparison was with a process that may have had more than the present one.
         ("CompareData", |facts| { compared(facts, DataMatch::Same); theirs(facts).run = "restarted".to_owned(); }),
@@ -380,7 +380,7 @@ fn failed_resyncs_delay_no_attach_to_a_new_primary() {
         facts.notes.followed = Some(Followed { epoch, primary: endpoint("new"), run: "p".to_owned() });
     }
     check(&replica(), &first(), &[
-        ("the latest ones failed", |facts| failed_in(facts, Epoch(2))),
+        ("have failed in a row", |facts| failed_in(facts, Epoch(2))),
         ("Attach", |facts| failed_in(facts, Epoch(1))),
     ]);
 }

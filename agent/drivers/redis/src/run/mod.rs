@@ -16,12 +16,12 @@ pub(crate) mod tail;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::former_primary::Deposal;
-use tenure_agent::driver::history::RejoinResult;
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::process::KillOrder;
+use tenure_agent::driver::rejoin::{RejoinPermit, prune_saved, saved_name};
 use tenure_agent::driver::settings::OnDiverged;
-use tenure_agent::driver::{LongStepState, disk};
 use tenure_client::clock;
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::store::FenceKind;
@@ -108,11 +108,8 @@ impl Redis {
             Step::Attach {
                 epoch,
                 primary,
-                compared,
-            } => {
-                self.attach(*epoch, primary, compared, facts, access)
-                    .await?
-            }
+                permit,
+            } => self.attach(*epoch, primary, permit, facts, access).await?,
             Step::CloseLogin => {
                 self.apply(&commands::close_replication_login(), facts, access)
                     .await?
@@ -316,7 +313,7 @@ impl Redis {
         &mut self,
         epoch: Epoch,
         primary: &Endpoint,
-        compared: &RejoinResult,
+        permit: &RejoinPermit,
         facts: &Facts,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
@@ -366,7 +363,7 @@ impl Redis {
         self.supervisor.quiesced_until = None;
         self.journal.note(|notes| {
             notes.followed = Some(theirs.followed(epoch, primary));
-            notes.rejoin.note(compared.clone(), facts.was_primary());
+            notes.rejoin.note(permit);
             notes.rebuild = is_given_up.then_some(Rebuild::Begun(epoch));
             if is_given_up {
                 notes.rejected_before = facts.own.rejected;
@@ -431,10 +428,7 @@ impl Redis {
             && !fork
                 .offset
                 .is_some_and(|offset| own.has_backlog_after(offset));
-        let stem = format!(
-            "{}.epoch-{}.{}",
-            self.instance.service, fork.epoch, own.track.history
-        );
+        let stem = saved_name(&self.instance.service, fork.epoch, &own.track.history);
         let saves = self.settings.on_diverged == OnDiverged::SaveAndResync;
         let (host, port) = &facts.settings.announced;
         let part = format!("{}.{host}-{port}.part", self.instance.service);
@@ -458,7 +452,7 @@ impl Redis {
             }) = outcome.clone()
             {
                 tokio::task::spawn_blocking(move || {
-                    disk::prune_saved(&path, &service, bytes_max, &access)
+                    prune_saved(&path, &service, bytes_max, &access)
                 });
             }
             Ok(outcome)
