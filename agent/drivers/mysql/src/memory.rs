@@ -21,6 +21,8 @@ mod relay_log;
 pub(crate) mod report;
 mod stuck;
 mod table_check;
+#[cfg(test)]
+mod tests;
 mod timer;
 
 use std::collections::BTreeSet;
@@ -32,7 +34,7 @@ use tenure_agent::driver::health::{ConnectionLimit, Wait};
 use tenure_agent::driver::rejoin::RejoinPermit;
 use tenure_client::store::StoreError;
 use tenure_core::store::{Aspect, Goal, StoreRequest};
-use tenure_core::{Endpoint, Epoch, Moment, TestWrite};
+use tenure_core::{Endpoint, Epoch, Millis, Moment, TestWrite};
 
 use crate::answers::CopySize;
 use crate::facts::accounts::replica_user;
@@ -52,6 +54,10 @@ use stuck::Stuck;
 use table_check::TableComparison;
 use timer::Timer;
 
+/// For this long after the leader has asked for another role, the periodic checks wait. Each of its
+/// next orders would otherwise wait for them.
+const ROLE_NEW_FOR: Millis = Millis(250);
+
 /// What the driver knows of one instance.
 #[derive(Debug, Clone)]
 pub(crate) struct Memory {
@@ -62,6 +68,8 @@ pub(crate) struct Memory {
     notes: Notes,
     /// Whether the agent has ever sent this instance a command. It changes none before that.
     is_managed: bool,
+    /// The role that the leader has asked for last, and since when.
+    asked: Option<(AskedRole, Moment)>,
     /// As primary: the replicas that may be attached. None until the core names them.
     members: Option<Vec<Endpoint>>,
     waits: AckWaits,
@@ -116,6 +124,14 @@ pub(crate) enum Task {
     Keeping,
     Copying,
     Listing,
+}
+
+/// The part of a goal that changes in a failover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum AskedRole {
+    Primary(Epoch),
+    Replica(Epoch),
+    Idle,
 }
 
 /// What the agent has found out about one server process.
@@ -196,6 +212,7 @@ impl Memory {
             account: replica_user(endpoint),
             is_managed: notes.role.is_some(),
             notes,
+            asked: None,
             members: None,
             waits: AckWaits::default(),
             old_clients: OldClients::default(),
@@ -248,6 +265,14 @@ impl Memory {
     /// Notes that a request for a goal begins. A repetition changes nothing.
     pub(crate) fn accept(&mut self, goal: &Goal, aspect: Aspect, now: Moment) {
         self.is_managed |= aspect != Aspect::Position;
+        let role = match goal {
+            Goal::Primary(goal) => AskedRole::Primary(goal.epoch),
+            Goal::Replica { epoch, .. } => AskedRole::Replica(*epoch),
+            Goal::Idle => AskedRole::Idle,
+        };
+        if self.asked.is_none_or(|(asked, _)| asked != role) {
+            self.asked = Some((role, now));
+        }
         if let (Goal::Primary(goal), Aspect::Members) = (goal, aspect) {
             self.members = Some(goal.members.values().cloned().collect());
         }
@@ -478,6 +503,11 @@ impl Memory {
     }
 
     // ----- Shared by steps and readings -----
+
+    fn is_role_new(&self, now: Moment) -> bool {
+        self.asked
+            .is_some_and(|(_, at)| now.since(at) < ROLE_NEW_FOR)
+    }
 
     fn forget(&mut self, task: Task) {
         self.effects.push(Effect::Forget(task));

@@ -145,7 +145,7 @@ impl<'a> Release<'a> {
         };
         let is_primary_released = !is_yes(self.read(&primary, &sql::is_marked()).await?)
             && is_yes(
-                self.read(&primary, &sql::has_account(PLAIN_ACCOUNT))
+                self.read(&primary, &sql::has_account(own.dialect, PLAIN_ACCOUNT))
                     .await?,
             );
         RoleAtRelease::Replica {

@@ -78,6 +78,12 @@ fn in_order(changes: impl IntoIterator<Item = Change>) -> Change {
     change(texts.join("; "))
 }
 
+/// Several queries in one round trip. The server runs them in order.
+pub(crate) fn together(queries: &[&Query]) -> Query {
+    let texts = Vec::from_iter(queries.iter().map(|query| query.text()));
+    query(texts.join("; "))
+}
+
 /// A text as an SQL expression. It does not depend on what the SQL mode does with backslashes.
 fn quoted(text: &str) -> String {
     let hex: String = text.bytes().map(|byte| format!("{byte:02X}")).collect();
@@ -173,6 +179,9 @@ pub(crate) fn days_until(date: &str) -> Query {
 }
 
 // ----- Replication -----
+
+/// How many statements [`status`] has. [`status_without_epochs`] lacks the last one.
+pub(crate) const STATUS_ANSWERS: usize = 4;
 
 /// [`status_without_epochs`], and then the changes of primary that the data record, the latest
 /// first.
@@ -510,8 +519,13 @@ pub(crate) fn accounts(dialect: Dialect, agent: &str) -> Query {
 /// Whether a primary has this replica's account.
 ///
 /// Needs `SELECT` on `mysql.*`.
-pub(crate) fn has_account(user: &str) -> Query {
-    query(format!("SELECT 1 FROM mysql.user WHERE User = '{user}'"))
+pub(crate) fn has_account(dialect: Dialect, user: &str) -> Query {
+    let table = match dialect {
+        // MariaDB's `mysql.user` is a view of this table, and takes several times as long.
+        Dialect::MariaDb => "global_priv",
+        Dialect::MySql => "user",
+    };
+    query(format!("SELECT 1 FROM mysql.{table} WHERE User = '{user}'"))
 }
 
 /// The server's version, and the agent's own account with its privileges.
@@ -764,6 +778,18 @@ pub(crate) fn prepare_pause(lasting: Duration) -> Change {
     ))
 }
 
+/// Closes those of MariaDB's own tables that are usually open. [`pause`] would otherwise sync two
+/// files for each while clients wait. Fails at once if somebody is using one.
+///
+/// Needs `RELOAD`.
+pub(crate) fn close_system_tables() -> Change {
+    change(
+        "SET STATEMENT lock_wait_timeout = 0 FOR FLUSH LOCAL TABLES mysql.global_priv, mysql.db, \
+         mysql.tables_priv, mysql.columns_priv, mysql.procs_priv, mysql.proxies_priv, mysql.roles_mapping, \
+         mysql.servers, mysql.event",
+    )
+}
+
 /// Makes all writes wait, until this connection releases the lock or ends.
 ///
 /// Needs `RELOAD`.
@@ -920,7 +946,8 @@ pub(crate) fn restore_semi_sync(dialect: Dialect, plugins: Plugins, former: Form
 // `RELOAD`.
 
 /// Names the primary, makes a member acknowledge, and starts replication under the replica's own
-/// account. `secret` is the one from which the agent derives passwords.
+/// account. `secret` is the one from which the agent derives passwords. If MariaDB's applier runs,
+/// it must have nothing left to apply.
 pub(crate) fn attach(
     own: &Status,
     primary: &Endpoint,
@@ -928,11 +955,21 @@ pub(crate) fn attach(
     secret: &Secret,
     tls: Option<&Tls>,
 ) -> Change {
-    in_order([
-        name_primary(own, primary, user, secret, tls),
-        acknowledge(own.dialect, own.semi.plugins, user != READER),
-        start_replication(own.dialect),
-    ])
+    let mut all = Vec::new();
+    let mut naming = name_primary(own, primary, user, secret, tls);
+    if own.must_stop_to_attach() {
+        all.push(stop_replication(own.dialect));
+        // The change and the start would each replace the relay log, with five syncs. A position
+        // keeps the change from doing so. That is safe only in releases whose start is known to
+        // discard the log, because the applier would otherwise repeat it.
+        if !at_least(own.values.text("version"), (12, 0)) {
+            naming.0.push_str(", RELAY_LOG_POS = 4");
+        }
+    }
+    all.push(naming);
+    all.push(acknowledge(own.dialect, own.semi.plugins, user != READER));
+    all.push(start_replication(own.dialect));
+    in_order(all)
 }
 
 /// As [`attach`], for a stopped replica that Tenure gives back. It acknowledges as it did before

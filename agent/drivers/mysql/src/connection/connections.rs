@@ -205,13 +205,27 @@ impl Connections {
         on: On<'_>,
         dialect: Dialect,
     ) -> Result<Result<Status, StoreError>, ConnectionError> {
-        let answers = match self.query(on, &sql::status(dialect)).await {
+        Ok(self.status_after(on, dialect, &[]).await?.1)
+    }
+
+    /// Like [`Self::status`], with these queries before it in the same round trip. Returns their
+    /// answers too.
+    pub(crate) async fn status_after(
+        &mut self,
+        on: On<'_>,
+        dialect: Dialect,
+        before: &[&Query],
+    ) -> Result<(ResultSets, Result<Status, StoreError>), ConnectionError> {
+        let with = |status: Query| sql::together(&[before, &[&status]].concat());
+        let (mut answers, of_status) = match self.query(on, &with(sql::status(dialect))).await {
             Err(ConnectionError::Server { code, .. }) if NO_TABLE.contains(&code) => {
-                self.query(on, &sql::status_without_epochs(dialect)).await?
+                let query = with(sql::status_without_epochs(dialect));
+                (self.query(on, &query).await?, sql::STATUS_ANSWERS - 1)
             }
-            answered => answered?,
+            answered => (answered?, sql::STATUS_ANSWERS),
         };
-        Ok(Status::read(dialect, &answers))
+        let status = answers.split_off(answers.len().saturating_sub(of_status));
+        Ok((answers, Status::read(dialect, &status)))
     }
 
     /// Reads the agent's own instance on the connection for steps.

@@ -528,6 +528,8 @@ pub(crate) struct BeforeAdoption {
 pub(crate) struct UpkeepFacts {
     /// Whether this observation has listed the primary's connections, and found that of a member.
     pub(crate) has_attached_member: bool,
+    /// Whether the role has only just changed, so that clients may still wait for the failover.
+    pub(crate) is_role_new: bool,
     /// The time since the promotion, or else since the agent's start.
     pub(crate) as_primary: Duration,
     /// Whether the agent has recently disconnected clients. The last statement of that may still

@@ -395,6 +395,11 @@ impl Status {
         )
     }
 
+    /// Whether the applier runs in a server that can name another primary only while it does not.
+    pub(crate) fn must_stop_to_attach(&self) -> bool {
+        self.dialect == Dialect::MariaDb && self.replica().is_some_and(|replica| replica.applies)
+    }
+
     /// Whether commits may be waiting for replicas while none is attached. They hold a lock that
     /// `sql::binary_log_status` needs.
     pub(crate) fn has_stranded_commits(&self) -> bool {

@@ -100,6 +100,7 @@ impl Inquiry {
         since_cut_off: Option<Duration>,
         now: Moment,
     ) -> Self {
+        facts.upkeep.is_role_new = memory.is_role_new(now);
         facts.upkeep.was_cut_off = since_cut_off.is_some_and(|since| since < CUT_OFF_FOR);
         let mut round = Round {
             memory,
@@ -395,7 +396,7 @@ impl Round<'_> {
             return;
         }
         facts.upkeep.limit_raise = memory.limit.raise;
-        if memory.limit.check.is_due(LIMIT_EVERY, now) {
+        if !facts.upkeep.is_role_new && memory.limit.check.is_due(LIMIT_EVERY, now) {
             self.asked.push(Question::ConnectionUse);
         }
         if facts.settings.is_fence_due {
@@ -405,7 +406,8 @@ impl Round<'_> {
         self.asked.push(Question::Unfenced);
         self.ask_about_waits();
         self.ask_about_relay_log();
-        if !self.facts.is_busy() && self.memory.checks.catalog.is_due(CATALOG_EVERY, now) {
+        let is_busy = self.facts.is_busy() || self.facts.upkeep.is_role_new;
+        if !is_busy && self.memory.checks.catalog.is_due(CATALOG_EVERY, now) {
             self.asked.extend([Question::Files, Question::Accounts]);
         }
     }
@@ -424,7 +426,7 @@ impl Round<'_> {
                         memory.effects.push(Effect::HoldProcess);
                     }
                 }
-                if memory.waits.is_check_due(self.now) {
+                if !facts.upkeep.is_role_new && memory.waits.is_check_due(self.now) {
                     let is_waiting = facts.upkeep.write_waits_for_replicas;
                     let members = memory.members.clone().filter(|_| is_waiting);
                     self.asked
@@ -636,7 +638,10 @@ impl Round<'_> {
         } else if memory.checks.reading_back.is_due(READ_BACK_EVERY, self.now) {
             self.asked.push(Question::TestWrite);
         }
-        self.asked.extend([Question::Logins, Question::Probe]);
+        if !facts.upkeep.is_role_new {
+            self.asked.push(Question::Logins);
+        }
+        self.asked.push(Question::Probe);
     }
 
     /// Notes what the leader must know of the replication that somebody has set up by hand.

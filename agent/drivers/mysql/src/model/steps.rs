@@ -278,10 +278,14 @@ impl Sql {
         facts: &Facts,
         primary: &Endpoint,
     ) -> Result<(), RequestError> {
-        let applies = facts.own.replica().is_some_and(|replica| replica.applies);
+        let mut applies = facts.own.replica().is_some_and(|replica| replica.applies);
+        if facts.own.must_stop_to_attach() {
+            self.stop_replication(world, node);
+            applies = false;
+        }
         let channel = self.server(node).channel.as_ref();
         let is_receiving = channel.is_some_and(|channel| channel.receiver == Receiver::Running);
-        if is_receiving || (applies && self.dialect() == Dialect::MariaDb) {
+        if is_receiving {
             return Err(refused("replication must be stopped first"));
         }
         if !applies {

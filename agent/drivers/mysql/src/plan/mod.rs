@@ -112,7 +112,8 @@ pub(crate) enum Step {
     AwaitApplied(Duration, u64),
     RemoveChannel(String),
     CreateAccountAt(Endpoint),
-    /// Names the primary, and starts replication. If the applier runs, only the receiver changes.
+    /// Names the primary, and starts replication. MySQL's applier may go on running, and MariaDB's
+    /// is stopped first.
     Attach {
         epoch: Epoch,
         primary: Endpoint,

@@ -295,7 +295,7 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
         return repairs;
     };
     // Otherwise somebody could start that replication again.
-    if own.replica().is_some() {
+    if own.replica().is_some() && !facts.upkeep.is_role_new {
         repairs.push(routine(REPAIR_FAILED, Step::ForgetPrimary));
     }
     // Without its tables the probe fails, and no position is known.

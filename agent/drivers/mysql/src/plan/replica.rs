@@ -18,7 +18,9 @@ use crate::facts::{Baseline, Facts, Primary};
 
 /// How long a replica may take to apply what it received. It acknowledges nothing meanwhile.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
-const READ_EVERY: Duration = Duration::from_millis(1);
+/// How often the agent looks for a new link. No commit waits for this, and each look takes locks
+/// that the receiver needs.
+const READ_EVERY: Duration = Duration::from_millis(5);
 /// How soon the agent retries a replica's failed connection. The server itself would wait for a
 /// second.
 const RECONNECT_AFTER: Duration = Duration::from_millis(10);
@@ -287,10 +289,15 @@ impl Choice<'_> {
             &facts.received_data(),
             &self.theirs.status.data(),
         );
+        let is_shared = found.as_ref().is_some_and(|found| found.own.is_empty());
         let has_primary_all = found.is_some_and(|found| found.fork.has_all_of(&replica.received));
         // MySQL keeps its relay log while the applier runs. So no long statement and no backup
         // delays the link.
         if own.dialect == Dialect::MySql && has_primary_all && replica.by_gtid {
+            return None;
+        }
+        // An applier with nothing to do changes no comparison, so the attach can stop it.
+        if is_shared && replica.by_gtid && own.replication.unapplied().is_none() {
             return None;
         }
         // Its relay log would take as long as the delay to apply, and may end in transactions that

@@ -449,6 +449,32 @@ fn mariadb_discards_only_a_relay_log_that_the_primary_has() {
 }
 
 #[test]
+fn an_idle_applier_is_stopped_by_the_attach_only_if_the_primary_has_all() {
+    fn idle(facts: &mut Facts) {
+        with_mariadb_position(facts, "0-1-5", "repl");
+        link(facts).applies = true;
+    }
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
+        ("all is applied", idle, "Step(Attach"),
+        ("it still receives", |facts| {
+            idle(facts);
+            link(facts).receiving = "Yes".to_owned();
+        }, "Step(StopReceiver"),
+        ("its relay log has more", |facts| {
+            idle(facts);
+            link(facts).received = Gtids::read(Dialect::MariaDb, "0-1-7").unwrap();
+        }, "Step(AwaitApplied"),
+        ("it has a write of its own", |facts| {
+            idle(facts);
+            facts.own.replication.done = Gtids::read(Dialect::MariaDb, "0-2-6").unwrap();
+            facts.own.values = Row::of(&[("server_id", "2"), ("written", "0-1-5,0-2-6")]);
+        }, "Step(StopApplier"),
+    ];
+    check(replica, &follow(), cases);
+}
+
+#[test]
 fn data_are_destroyed_only_with_proof() {
     #[rustfmt::skip]
     let cases: &[Case] = &[

@@ -24,7 +24,8 @@ pub(crate) async fn read(
     Ok(parse(&answers, &settings.replication_password))
 }
 
-fn parse(answers: &ResultSets, secret: &Secret) -> Vec<Account> {
+/// Reads the answers to `sql::accounts`.
+pub(super) fn parse(answers: &ResultSets, secret: &Secret) -> Vec<Account> {
     let probes = answers
         .get(1)
         .and_then(|rows| rows.first()?.number("count"));

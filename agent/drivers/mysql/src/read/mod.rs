@@ -43,6 +43,13 @@ use tables::Tables;
 /// How long one read waits for a running copy of the data.
 const COPY_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// What the query for the status has shown of MariaDB's binary log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BinaryLog {
+    Open,
+    Untried,
+}
+
 impl Mysql {
     /// The first query of an observation.
     pub(crate) async fn query_for_observation(&mut self) -> Answers<'static> {
@@ -52,8 +59,10 @@ impl Mysql {
         let run = self.memory.notes().runs.number();
         let unanswered = |seen| ServerAnswers::Unanswered(Box::new(seen));
         let server = match self.read_status().await {
-            Ok(Ok(own)) => ServerAnswers::Observed(Box::new(self.observed(own, theirs).await)),
-            Ok(Err(error)) => {
+            Ok((Ok(own), log)) => {
+                ServerAnswers::Observed(Box::new(self.observed(own, log, theirs).await))
+            }
+            Ok((Err(error), _)) => {
                 let why = error.to_string();
                 unanswered(self.supervisor.unanswered(run, Presence::Running, &why))
             }
@@ -73,16 +82,33 @@ impl Mysql {
         Answers { copier, server }
     }
 
-    async fn read_status(&mut self) -> Result<Result<Status, StoreError>, ConnectionError> {
+    async fn read_status(
+        &mut self,
+    ) -> Result<(Result<Status, StoreError>, BinaryLog), ConnectionError> {
         let conn = match self.connections.watching.take() {
             Some(conn) => conn,
             None => self.connections.connector.open().await?,
         };
         let dialect = self.connections.watching.insert(conn).dialect;
-        self.connections.status(On::Watching, dialect).await
+        // An order waits for the running observation, so the usual one takes a single round trip.
+        if dialect == Dialect::MariaDb && self.memory.is_managed() {
+            let both = sql::together(&[&sql::status(dialect), &sql::try_binary_log()]);
+            match self.connections.query(On::Watching, &both).await {
+                Ok(answers) => return Ok((Status::read(dialect, &answers), BinaryLog::Open)),
+                Err(ConnectionError::Server { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let own = self.connections.status(On::Watching, dialect).await?;
+        Ok((own, BinaryLog::Untried))
     }
 
-    async fn observed(&mut self, own: Status, theirs: Option<PrimaryGtids>) -> ObservedAnswers {
+    async fn observed(
+        &mut self,
+        own: Status,
+        log: BinaryLog,
+        theirs: Option<PrimaryGtids>,
+    ) -> ObservedAnswers {
         self.supervisor.note_running();
         let notes = self.memory.notes();
         let known = notes.runs.process();
@@ -99,7 +125,8 @@ impl Mysql {
         });
         ObservedAnswers {
             new_process: new_process.cloned(),
-            is_log_closed: self.memory.is_managed()
+            is_log_closed: log == BinaryLog::Untried
+                && self.memory.is_managed()
                 && checks::is_log_closed(&mut self.connections, &own).await,
             primary_gtids: theirs,
             copy_files: copy_files.unwrap_or_default(),
@@ -127,21 +154,52 @@ impl Mysql {
         let dialect = self.connections.dialect().await;
         let dialect =
             dialect.map_err(|error| self.connections.about("the query for the version", error))?;
-        let (mut accounts, mut attached) = (None, None);
-        if self.memory.needs_accounts(goal, aspect) {
-            accounts = Some(self.read_accounts(dialect).await?);
-        }
-        if let (Goal::Primary(_), Aspect::Members) = (goal, aspect) {
-            attached = Some(self.read_attached(dialect).await?);
-        }
-        let server = ServerAnswers::ForGoal(Box::new(GoalAnswers {
-            goal,
-            aspect,
-            accounts,
-            attached,
-            own: self.connections.own_status(dialect).await?,
-        }));
+        let answers = match (goal, aspect) {
+            (Goal::Primary(_), Aspect::Members) => self.read_members(goal, dialect).await?,
+            _ => GoalAnswers {
+                goal,
+                aspect,
+                accounts: match self.memory.needs_accounts(goal, aspect) {
+                    true => Some(self.read_accounts(dialect).await?),
+                    false => None,
+                },
+                attached: None,
+                own: self.connections.own_status(dialect).await?,
+            },
+        };
+        let server = ServerAnswers::ForGoal(Box::new(answers));
         Ok(Answers { copier, server })
+    }
+
+    /// Reads the accounts, the attached replicas and the status. No replica attaches to a new
+    /// primary before its members are proven, so this takes one round trip.
+    async fn read_members<'a>(
+        &mut self,
+        goal: &'a Goal,
+        dialect: Dialect,
+    ) -> Result<GoalAnswers<'a>, StoreError> {
+        let of_accounts = sql::accounts(dialect, &self.settings.login.username);
+        let before = [&of_accounts, &sql::attached_replicas()];
+        let answered = self
+            .connections
+            .status_after(On::Acting, dialect, &before)
+            .await;
+        let what = "reading the agent's accounts and the attached replicas";
+        let (mut answers, own) = answered.map_err(|error| self.connections.about(what, error))?;
+        let own = own?;
+        let mut attached = self.links(&answers.pop().unwrap_or_default());
+        attached.acknowledging = attached.has_readers().then_some(own.semi.clients);
+        let accounts = Accounts {
+            found: accounts::parse(&answers, &self.settings.replication_password),
+            lacks_clone_plugin: self.lacks_clone_plugin(dialect).await?,
+        };
+        Ok(GoalAnswers {
+            goal,
+            aspect: Aspect::Members,
+            accounts: Some(accounts),
+            attached: Some(attached),
+            own,
+        })
     }
 
     /// Answers a further question of a reading that has found these facts so far.
@@ -304,17 +362,14 @@ impl Mysql {
     ) -> Result<Primary, StoreError> {
         let own = &facts.own;
         let about = |error: ConnectionError| error.about(primary, "the agent's request");
-        let status = self
-            .connections
-            .status(On::Other(primary), own.dialect)
-            .await
-            .map_err(about)??;
         let on = On::Other(primary);
-        let account = self
+        let of_account = sql::has_account(own.dialect, &facts.settings.account);
+        let answered = self
             .connections
-            .query(on, &sql::has_account(&facts.settings.account))
-            .await
-            .map_err(about)?;
+            .status_after(on, own.dialect, &[&of_account])
+            .await;
+        let (account, status) = answered.map_err(about)?;
+        let status = status?;
         let mut twin = None;
         if own.replica().is_some_and(|replica| replica.was_displaced()) {
             let replicas = self
@@ -347,19 +402,21 @@ impl Mysql {
     }
 
     async fn read_accounts(&mut self, dialect: Dialect) -> Result<Accounts, StoreError> {
-        let found = accounts::read(&mut self.connections, &self.settings, dialect).await?;
-        let mut lacks_clone_plugin = false;
-        if dialect == Dialect::MySql && !self.memory.is_set_up() {
-            let plugin = self
-                .connections
-                .read("looking for the clone plugin", &sql::has_clone_plugin())
-                .await?;
-            lacks_clone_plugin = rows(&plugin, 0).is_empty();
-        }
         Ok(Accounts {
-            found,
-            lacks_clone_plugin,
+            found: accounts::read(&mut self.connections, &self.settings, dialect).await?,
+            lacks_clone_plugin: self.lacks_clone_plugin(dialect).await?,
         })
+    }
+
+    async fn lacks_clone_plugin(&mut self, dialect: Dialect) -> Result<bool, StoreError> {
+        if dialect == Dialect::MariaDb || self.memory.is_set_up() {
+            return Ok(false);
+        }
+        let plugin = self
+            .connections
+            .read("looking for the clone plugin", &sql::has_clone_plugin())
+            .await?;
+        Ok(rows(&plugin, 0).is_empty())
     }
 
     /// Like [`Self::read_accounts`], and in MySQL it also tries their password.
@@ -379,6 +436,15 @@ impl Mysql {
             .connections
             .read("listing the attached replicas", &sql::attached_replicas())
             .await?;
+        let mut attached = self.links(rows(&answers, 0));
+        if attached.has_readers() {
+            attached.acknowledging = Some(self.connections.own_status(dialect).await?.semi.clients);
+        }
+        Ok(attached)
+    }
+
+    /// Reads the answer to `sql::attached_replicas`.
+    fn links(&self, rows: &[Row]) -> ReplicaLinks {
         let link = |row: &Row| {
             let user = row.text("user");
             Some(ReplicaLink {
@@ -391,14 +457,10 @@ impl Mysql {
                 },
             })
         };
-        let mut attached = ReplicaLinks {
-            links: rows(&answers, 0).iter().filter_map(link).collect(),
+        ReplicaLinks {
+            links: rows.iter().filter_map(link).collect(),
             ..ReplicaLinks::default()
-        };
-        if attached.has_readers() {
-            attached.acknowledging = Some(self.connections.own_status(dialect).await?.semi.clients);
         }
-        Ok(attached)
     }
 
     async fn read_files(&self, facts: &Facts) -> Answer {

@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use crate::connection::{Connection, Connections};
+use crate::facts::dialect::Dialect;
 use crate::sql::{self, Change};
 
 /// A pause. It holds the read lock until somebody takes the connection, or until the time is over.
@@ -45,6 +46,14 @@ impl Pause {
         let mut conn = connections.connector.open().await?;
         conn.execute(&sql::prepare_pause(lasting), connections.within, access)
             .await?;
+        if conn.dialect == Dialect::MariaDb {
+            let closing = sql::close_system_tables();
+            match conn.execute(&closing, connections.within, access).await {
+                // A refusal only makes the pause longer.
+                Ok(()) | Err(ConnectionError::Server { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
         // A lock that waits behind a long statement already blocks everybody else. So give up
         // before the pause is over.
         let within = (lasting / 2).max(connections.within.min(lasting));

@@ -38,9 +38,10 @@ impl Mysql {
             &self.settings.replication_password,
             self.settings.tls.as_ref(),
         );
+        let ends_appliers = own.must_stop_to_attach();
         let mut send = async |change| {
             self.connections
-                .send_despite_locks(change, REPLICA_HELD_UP_AFTER, false, access)
+                .send_despite_locks(change, REPLICA_HELD_UP_AFTER, ends_appliers, access)
                 .await
         };
         let renewal = sql::renew_relay_log(
