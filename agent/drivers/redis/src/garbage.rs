@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use crate::connection::Connector;
 use crate::facts::history::compare;
-use crate::facts::info::{Memory, Persistence, Process, Replication, keys};
+use crate::facts::info::{MemoryUse, Persistence, Process, Replication, keys};
 use crate::facts::tail::SaveOutcome;
 use crate::run::stream::{Counter, database_at_end};
 use crate::run::tail::{TailSpec, read};
@@ -74,7 +74,7 @@ proptest! {
     ) {
         frugally(text.len(), || {
             drop((Process::read(&text), Persistence::read(&text), keys(&text)));
-            Memory::read(&text).is_full();
+            MemoryUse::read(&text).is_full();
             assert!(Process::number(&text) > 0);
         });
         let read = frugally(text.len(), || Replication::read(&text));

@@ -107,7 +107,7 @@ impl From<AnswerError> for StoreError {
 }
 
 /// The answers to some commands, and the names of these commands in the same order.
-pub(crate) struct Answers {
+pub(crate) struct Replies {
     names: Vec<String>,
     values: Vec<Value>,
 }
@@ -119,7 +119,7 @@ pub(super) fn name(command: &Words) -> String {
     command[..count.min(command.len())].join(" ")
 }
 
-impl Answers {
+impl Replies {
     pub(super) fn new(commands: &[Words], values: Vec<Value>) -> Self {
         let names = commands.iter().map(name).collect();
         Self { names, values }

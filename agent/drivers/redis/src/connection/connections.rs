@@ -13,7 +13,7 @@ use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::time::timeout;
 
-use super::answer::{Answers, another_run, name};
+use super::answer::{Replies, another_run, name};
 use super::{Connection, Connector};
 use crate::commands::{self, Change, Query, STEPS_NAME, Words};
 use crate::facts::info::Process;
@@ -50,7 +50,7 @@ impl Connections {
     }
 
     /// Reads on the connection for observations.
-    pub(crate) async fn query(&mut self, query: &Query) -> Result<Answers, ConnectionError> {
+    pub(crate) async fn query(&mut self, query: &Query) -> Result<Replies, ConnectionError> {
         self.query_within(query, self.within).await
     }
 
@@ -58,7 +58,7 @@ impl Connections {
         &mut self,
         query: &Query,
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<Replies, ConnectionError> {
         self.connector
             .send(&mut self.watching, query.commands(), within)
             .await
@@ -66,7 +66,7 @@ impl Connections {
 
     /// Reads on the connection for steps, so that no abandoned step can take effect after the
     /// reading.
-    pub(crate) async fn query_after_steps(&mut self, query: &Query) -> Result<Answers, StoreError> {
+    pub(crate) async fn query_after_steps(&mut self, query: &Query) -> Result<Replies, StoreError> {
         self.send(None, query.commands()).await
     }
 
@@ -75,7 +75,7 @@ impl Connections {
         &mut self,
         primary: &Endpoint,
         query: &Query,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Replies, StoreError> {
         self.send_to_primary(primary, query.commands()).await
     }
 
@@ -84,7 +84,7 @@ impl Connections {
         &mut self,
         change: &Change,
         _: &WriteAccess,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Replies, StoreError> {
         self.send(None, change.commands()).await
     }
 
@@ -94,7 +94,7 @@ impl Connections {
         run: &str,
         change: &Change,
         _: &WriteAccess,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Replies, StoreError> {
         self.send(Some(run), change.commands()).await
     }
 
@@ -105,7 +105,7 @@ impl Connections {
         change: &Change,
         within: Duration,
         _: &WriteAccess,
-    ) -> Result<Result<Answers, StoreError>, ConnectionError> {
+    ) -> Result<Result<Replies, StoreError>, ConnectionError> {
         self.act(None, change.commands(), within).await
     }
 
@@ -116,7 +116,7 @@ impl Connections {
         change: &Change,
         within: Duration,
         _: &WriteAccess,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<Replies, ConnectionError> {
         self.connector
             .send(&mut self.watching, change.commands(), within)
             .await
@@ -128,7 +128,7 @@ impl Connections {
         primary: &Endpoint,
         change: &Change,
         _: &WriteAccess,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Replies, StoreError> {
         self.send_to_primary(primary, change.commands()).await
     }
 
@@ -145,7 +145,7 @@ impl Connections {
         }
     }
 
-    async fn send(&mut self, run: Option<&str>, commands: &[Words]) -> Result<Answers, StoreError> {
+    async fn send(&mut self, run: Option<&str>, commands: &[Words]) -> Result<Replies, StoreError> {
         let answers = self.act(run, commands, self.within).await;
         answers.map_err(|error| {
             let first = commands.first().map(name).unwrap_or_default();
@@ -160,7 +160,7 @@ impl Connections {
         run: Option<&str>,
         commands: &[Words],
         within: Duration,
-    ) -> Result<Result<Answers, StoreError>, ConnectionError> {
+    ) -> Result<Result<Replies, StoreError>, ConnectionError> {
         let mut warm = self
             .acting
             .take()
@@ -213,7 +213,7 @@ impl Connections {
         &mut self,
         primary: &Endpoint,
         commands: &[Words],
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Replies, StoreError> {
         let answers = self.send_to_other(primary, commands, self.within).await;
         answers.map_err(|error| error.about(primary, "the agent's request"))
     }
@@ -223,7 +223,7 @@ impl Connections {
         other: &Endpoint,
         commands: &[Words],
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<Replies, ConnectionError> {
         let cached = self
             .to_primary
             .take()

@@ -26,7 +26,7 @@ use tokio_rustls::rustls::{self, pki_types::ServerName};
 
 use crate::commands::{self, Change, Query, Signal, Words};
 use crate::settings::{Login, Renamed, Settings};
-use answer::{Answers, TOO_MANY};
+use answer::{Replies, TOO_MANY};
 
 /// Far more than the answers to any signal.
 const RECEIVED_BYTES_MAX: usize = 4 << 20;
@@ -271,7 +271,7 @@ impl Connector {
         &self,
         query: &Query,
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<Replies, ConnectionError> {
         self.send(&mut None, query.commands(), within).await
     }
 
@@ -301,7 +301,7 @@ impl Connector {
         warm: &mut Option<Connection>,
         commands: &[Words],
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<Replies, ConnectionError> {
         if let Some(mut conn) = warm.take().filter(|conn| !conn.is_closed()) {
             match conn.send(commands, within).await {
                 Ok(answers) => {
@@ -352,7 +352,7 @@ impl Connection {
         &mut self,
         query: &Query,
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<Replies, ConnectionError> {
         self.send(query.commands(), within).await
     }
 
@@ -361,7 +361,7 @@ impl Connection {
         change: &Change,
         within: Duration,
         _: &WriteAccess,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<Replies, ConnectionError> {
         self.send(change.commands(), within).await
     }
 
@@ -369,7 +369,7 @@ impl Connection {
         &mut self,
         signal: &Signal,
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<Replies, ConnectionError> {
         self.send(signal.commands(), within).await
     }
 
@@ -379,11 +379,11 @@ impl Connection {
         &mut self,
         commands: &[Words],
         within: Duration,
-    ) -> Result<Answers, ConnectionError> {
+    ) -> Result<Replies, ConnectionError> {
         let pipe = pipeline(commands, &self.renamed);
         let asking = self.connection.send_packed_commands(&pipe, 0, pipe.len());
         match timeout(within, asking).await {
-            Ok(Ok(values)) => Ok(Answers::new(commands, values)),
+            Ok(Ok(values)) => Ok(Replies::new(commands, values)),
             Ok(Err(error)) => Err(ConnectionError::Unreachable(error.to_string())),
             Err(_) => Err(ConnectionError::Timeout(within)),
         }
@@ -438,7 +438,7 @@ impl RawConnection {
     }
 
     /// As [`Self::exchange`], with parsed answers.
-    pub(crate) async fn signal(&mut self, signal: &Signal) -> Result<Answers, ConnectionError> {
+    pub(crate) async fn signal(&mut self, signal: &Signal) -> Result<Replies, ConnectionError> {
         let broken = |why: &dyn std::fmt::Display| ConnectionError::Unreachable(why.to_string());
         let mut bytes = self
             .exchange(&self.pack(signal))
@@ -449,7 +449,7 @@ impl RawConnection {
         let values = values
             .collect::<Result<_, _>>()
             .map_err(|why| broken(&why))?;
-        Ok(Answers::new(signal.commands(), values))
+        Ok(Replies::new(signal.commands(), values))
     }
 
     pub(crate) async fn query(&mut self, query: &Query) -> io::Result<()> {

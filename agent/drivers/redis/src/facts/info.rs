@@ -281,7 +281,7 @@ fn attached(line: &str) -> Option<Attached> {
 
 /// What `INFO memory` says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryUse {
     /// `maxmemory` in bytes; 0 for none.
     pub(crate) limit: u64,
     /// The memory of the machine.
@@ -290,7 +290,7 @@ pub(crate) struct Memory {
     evicts: bool,
 }
 
-impl Memory {
+impl MemoryUse {
     pub(crate) fn read(text: &str) -> Self {
         let fields = Fields::read(text);
         let bytes = |key: &str| fields.number(key).unwrap_or(0);

@@ -6,7 +6,7 @@ use tenure_agent::driver::former_primary::FormerState;
 use tenure_core::TestWrite;
 use tenure_core::store::Acks;
 
-use super::info::{Memory, Persistence, Process, Replication};
+use super::info::{MemoryUse, Persistence, Process, Replication};
 use super::{CLOSED, FENCED};
 
 /// The parameters with which a full resync takes a second connection, in Redis and in Valkey.
@@ -19,7 +19,7 @@ pub(crate) struct Status {
     pub(crate) process: Process,
     pub(crate) replication: Replication,
     pub(crate) persistence: Persistence,
-    pub(crate) memory: Memory,
+    pub(crate) memory: MemoryUse,
     pub(crate) keys: u64,
     /// How many commands of a primary it has answered with an error. It has acknowledged them all
     /// the same.

@@ -15,7 +15,7 @@ use tenure_world::world::{World, node_of};
 use super::server::{MAX_LAG, Server, address, attached_to, endpoint, store_of};
 use super::{Instance, RedisModel};
 use crate::facts::account::account_of;
-use crate::facts::info::{Memory, Persistence, Process};
+use crate::facts::info::{MemoryUse, Persistence, Process};
 use crate::facts::members::{Attachments, Client};
 use crate::facts::notes::Fork;
 use crate::facts::status::Status;
@@ -120,7 +120,7 @@ impl Server {
                 loading: world.now < store.loads_until,
                 ..Persistence::default()
             },
-            memory: Memory::default(),
+            memory: MemoryUse::default(),
             keys: keys(store, world.now),
             rejected: 0,
             is_failing_over: false,

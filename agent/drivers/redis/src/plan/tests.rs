@@ -10,7 +10,7 @@ use tenure_core::Timestamp;
 use tenure_core::store::{Acks, Intents, Maintenance};
 
 use super::*;
-use crate::facts::info::{Attached, HistoryPosition, Memory, Process, Replication, Upstream};
+use crate::facts::info::{Attached, HistoryPosition, MemoryUse, Process, Replication, Upstream};
 use crate::facts::members::{Attachments, clients};
 use crate::facts::notes::{Followed, Notes, Role};
 use crate::facts::status::Status;
@@ -55,7 +55,7 @@ fn facts() -> Facts {
             },
             replication: at("a", 100, None),
             persistence: Default::default(),
-            memory: Memory::default(),
+            memory: MemoryUse::default(),
             keys: 5,
             rejected: 0,
             is_failing_over: false,

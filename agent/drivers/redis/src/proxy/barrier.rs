@@ -32,7 +32,7 @@ use tokio::time::{sleep, timeout};
 
 use super::cursors::Cursors;
 use crate::commands::{self, PauseStage, Signal};
-use crate::connection::answer::{AnswerError, Answers};
+use crate::connection::answer::{AnswerError, Replies};
 use crate::connection::resp::{strings, take_frame, take_number};
 use crate::connection::{Connector, Packed, RawConnection};
 use crate::facts::info::{Process, Replication};
@@ -273,7 +273,7 @@ impl Message {
         signal.and(commands::get_parameter(acks::PARAMETER))
     }
 
-    fn judge(&mut self, answers: &Answers, instances: &[Endpoint]) -> Result<(), Unconfirmed> {
+    fn judge(&mut self, answers: &Replies, instances: &[Endpoint]) -> Result<(), Unconfirmed> {
         let wait = WAIT + usize::from(self.wait_aof);
         let now = answers.replication(wait + 2).map_err(unusable)?;
         let run = Process::read(&answers.text(wait + 4).map_err(unusable)?).run;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::bypass::Bypass;
 use super::capabilities::CapabilityCheck;
 use crate::commands::{self, RIGHTS_TRIED};
-use crate::connection::answer::{Answers, Refusal, text};
+use crate::connection::answer::{Replies, Refusal, text};
 use crate::connection::connections::Connections;
 use crate::facts::MoreClients;
 use crate::facts::account::PREFIX;
@@ -181,7 +181,7 @@ impl Checks {
     }
 }
 
-fn slowest(slowlog: &Answers) -> Option<String> {
+fn slowest(slowlog: &Replies) -> Option<String> {
     let entries = slowlog
         .get(0)
         .ok()?
@@ -256,7 +256,7 @@ pub(crate) async fn check_readiness(
 
 /// The first refusal among the answers to [`commands::try_rights`] that shows a missing right or
 /// command.
-pub(crate) fn missing_right(answers: &Answers) -> Option<Refusal> {
+pub(crate) fn missing_right(answers: &Replies) -> Option<Refusal> {
     let mut refusals = (0..RIGHTS_TRIED).filter_map(|index| answers.refusal(index));
     refusals.find(|refusal| {
         matches!(refusal.code.as_str(), "NOPERM" | "NOAUTH") || refusal.is_unknown_command()

@@ -6,9 +6,9 @@ use redis::Value;
 use tenure_core::{Epoch, TestWrite};
 
 use crate::commands::{self, Query};
-use crate::connection::answer::{AnswerError, Answers, text};
+use crate::connection::answer::{AnswerError, Replies, text};
 use crate::facts::info::{
-    Memory, Persistence, Process, is_failing_over, keys, link_silent_s, rejected,
+    MemoryUse, Persistence, Process, is_failing_over, keys, link_silent_s, rejected,
 };
 use crate::facts::status::{SECOND_CHANNEL, Status};
 
@@ -53,7 +53,7 @@ pub(crate) fn query() -> Query {
 
 /// Reads the answers to [`query`], and that to an `EXISTS` or a `GET` of the probe's key if it
 /// follows.
-pub(crate) fn parse(answers: &Answers) -> Result<Status, AnswerError> {
+pub(crate) fn parse(answers: &Replies) -> Result<Status, AnswerError> {
     let process = Process::read(&answers.text(0)?);
     let replication = answers.replication(1)?;
     let mut config = BTreeMap::new();
@@ -73,7 +73,7 @@ pub(crate) fn parse(answers: &Answers) -> Result<Status, AnswerError> {
         process,
         replication,
         persistence: Persistence::read(&answers.text(2)?),
-        memory: Memory::read(&answers.text(3)?),
+        memory: MemoryUse::read(&answers.text(3)?),
         keys: keys(&answers.text(4)?),
         rejected: rejected(&answers.text(5)?),
         is_failing_over: is_failing_over(&answers.text(1)?),
@@ -88,7 +88,7 @@ pub(crate) fn parse(answers: &Answers) -> Result<Status, AnswerError> {
 }
 
 /// Reads the value of the probe's key from the answer at this index.
-pub(super) fn test_write(answers: &Answers, index: usize) -> Option<TestWrite> {
+pub(super) fn test_write(answers: &Replies, index: usize) -> Option<TestWrite> {
     let value = answers.get(index).ok().and_then(text)?;
     let (epoch, number) = value.split_once(':')?;
     Some(TestWrite {

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::commands::{self, Query};
 use crate::connection::Connector;
-use crate::connection::answer::{Answers, text};
+use crate::connection::answer::{Replies, text};
 use crate::connection::connections::Connections;
 use crate::facts::KEY_PREFIX;
 use crate::facts::info::{Process, databases};
@@ -48,7 +48,7 @@ struct Sides {
     primary: Connections,
 }
 
-async fn ask(connections: &mut Connections, query: &Query) -> Option<Answers> {
+async fn ask(connections: &mut Connections, query: &Query) -> Option<Replies> {
     let answers = connections.query(query).await.ok()?;
     answers.all_done().is_ok().then_some(answers)
 }

@@ -7,7 +7,7 @@ use tenure_client::store::{StoreError, WriteAccess};
 
 use crate::commands;
 use crate::connection::Connection;
-use crate::connection::answer::Answers;
+use crate::connection::answer::Replies;
 use crate::connection::connections::Connections;
 use crate::read::status;
 
@@ -22,7 +22,7 @@ pub(super) struct FormerRedis {
 }
 
 impl FormerRedis {
-    async fn read(&mut self, look: DeposalLook) -> Result<Answers, ConnectionError> {
+    async fn read(&mut self, look: DeposalLook) -> Result<Replies, ConnectionError> {
         let within = self.connections.within;
         let connection = match look {
             DeposalLook::First | DeposalLook::AfterWait => {

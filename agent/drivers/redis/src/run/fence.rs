@@ -8,7 +8,7 @@ use tenure_client::store::{StoreError, WriteAccess};
 use tokio::time::{Instant, sleep};
 
 use crate::commands::{self, Change, FENCE_REPLICATION, FENCE_SETTING, PROBE_NAME};
-use crate::connection::answer::Answers;
+use crate::connection::answer::Replies;
 use crate::connection::connections::Connections;
 use crate::facts::FENCED;
 use crate::facts::info::Replication;
@@ -122,7 +122,7 @@ async fn send(
 }
 
 /// Checks the instance's answers to a fence. Returns its replication state.
-pub(super) fn proven(answers: &Answers) -> Result<Replication, StoreError> {
+pub(super) fn proven(answers: &Replies) -> Result<Replication, StoreError> {
     // An instance that still loads its data takes no writes. It also refuses to become a replica,
     // which does no harm.
     if !answers.has("LOADING") {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::login::password;
 use crate::commands::{self, Change, Query, STEPS_NAME};
-use crate::connection::answer::Answers;
+use crate::connection::answer::Replies;
 use crate::connection::connections::Connections;
 use crate::facts::account::account_of;
 use crate::facts::info::Replication;
@@ -75,7 +75,7 @@ struct Loan {
     shared: Login,
 }
 
-async fn query(connections: &mut Connections, query: &Query) -> Result<Answers, StoreError> {
+async fn query(connections: &mut Connections, query: &Query) -> Result<Replies, StoreError> {
     let answers = connections.query(query).await;
     answers.map_err(|error| failed(error, connections))
 }
@@ -86,7 +86,7 @@ async fn execute(
     connections: &mut Connections,
     change: &Change,
     access: &WriteAccess,
-) -> Result<Answers, StoreError> {
+) -> Result<Replies, StoreError> {
     let answers = connections
         .execute_unclaimed(change, connections.within, access)
         .await;

@@ -11,7 +11,7 @@ use tenure_core::{Endpoint, Mode};
 use crate::commands::{self, RIGHTS_TRIED};
 use crate::connection::Connector;
 use crate::facts::account::PREFIX;
-use crate::facts::info::{Memory, Process, Upstream};
+use crate::facts::info::{MemoryUse, Process, Upstream};
 use crate::read::checks::missing_right;
 use crate::read::report::MEMORY_FULL;
 
@@ -103,7 +103,7 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
 fn mode_of(info: &str, min_replicas: Option<u32>, max_lag: Option<u32>) -> Option<Mode> {
     match (min_replicas, max_lag) {
         (Some(acks @ 1..), Some(1..)) => Some(Mode::Strict { acks }),
-        _ => (Memory::read(info).limit > 0 && info.contains("maxmemory_policy:allkeys-"))
+        _ => (MemoryUse::read(info).limit > 0 && info.contains("maxmemory_policy:allkeys-"))
             .then_some(Mode::ASYNCHRONOUS),
     }
 }
@@ -170,7 +170,7 @@ fn without_rights(why: impl std::fmt::Display, grants: Option<Vec<String>>) -> I
 
 fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<InspectionFinding> {
     let mut lacks = Vec::from_iter(
-        Memory::read(info)
+        MemoryUse::read(info)
             .is_full()
             .then(|| InspectionFinding::warning(MEMORY_FULL)),
     );
