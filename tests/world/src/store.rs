@@ -375,18 +375,28 @@ impl Store {
             self.compares_for -= 1;
             seen.health = Health::Starting;
         }
+        (seen.writes, seen.stalled) = (self.writes(now), self.stalled(now));
+        seen
+    }
+
+    /// What becomes of a test write.
+    pub fn writes(&self, now: Moment) -> Writes {
         let recent = self
             .acked_at
             .values()
             .filter(|at| now.since(**at) < WAITS_FOR);
-        seen.writes = match self.takes_writes(now) && recent.count() >= self.acks_needed {
+        match self.takes_writes(now) && recent.count() >= self.acks_needed {
             true => Writes::Confirmed,
             false => Writes::Failing,
-        };
-        if self.jammed {
-            seen.stalled = now.since(self.jammed_since).max(Millis(1));
         }
-        seen
+    }
+
+    /// For how long writes have been stuck.
+    pub fn stalled(&self, now: Moment) -> Millis {
+        match self.jammed {
+            true => now.since(self.jammed_since).max(Millis(1)),
+            false => Millis(0),
+        }
     }
 
     fn stop_if_due(&mut self, now: Moment) {

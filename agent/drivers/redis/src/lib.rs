@@ -1,9 +1,10 @@
 //! The driver of Redis. It makes an instance follow a primary, take writes, refuse writes and
 //! pause.
 //!
-//! `read/` reads the instance into the values of `facts/`, `plan/` chooses each step from those,
-//! and `run/` takes it. `commands.rs` has every command that is ever sent. `plan/rejoin.rs` says
-//! what happens to an instance that returns with writes of its own.
+//! `memory` says what to ask, `read/` asks it, and `memory` makes the values of `facts/` from the
+//! answers. `plan/` chooses each step from those, and `run/` takes it. Only `read/` and `run/` do
+//! IO. `commands.rs` has every command that is ever sent. `plan/rejoin.rs` says what happens to an
+//! instance that returns with writes of its own.
 //!
 //! # How it works
 //!
@@ -44,6 +45,7 @@ mod connection;
 mod facts;
 #[cfg(test)]
 mod garbage;
+mod memory;
 #[cfg(test)]
 mod model;
 mod plan;
@@ -57,34 +59,27 @@ mod settings;
 mod test_server;
 mod tools;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use tenure_agent::driver::former_primary::OldClients;
+use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
+use tenure_client::clock;
 use tenure_client::store::{
-    Aspect, Attempt, FenceKind, FenceResult, Goal, Next, Observation, Purpose, Reconciler, Repairs,
-    Store, StoreError, StoreRequest, Upkeep, WriteAccess,
+    Attempt, FenceKind, FenceResult, Goal, Next, Observation, Purpose, Reconciler, Repairs, Store,
+    StoreError, StoreRequest, Upkeep, WriteAccess,
 };
-use tenure_core::{Endpoint, Epoch};
-use tokio::time::Instant;
+use tenure_core::{Endpoint, Epoch, Millis};
 
 use connection::Connector;
 use connection::connections::Connections;
-use facts::info::Process;
-use facts::members::Members;
-use facts::notes::{Fork, Notes, Rebuild};
-use facts::received::Received;
+use facts::notes::{Fork, Notes};
 use facts::tail::{DataMatch, DataPair, SaveOutcome};
-use facts::{Facts, Found, Pause};
+use facts::{Found, PlanSettings};
+use memory::{Effect, Memory};
 use plan::Step;
 use read::checks::Checks;
-use read::config_file::FileWatch;
-use read::resync::Resync;
-use read::stream::StreamWatch;
-use run::probe::KeyWriter;
+use run::probe::{KeyWriter, ProbeTarget};
 use run::relink;
 use settings::Settings;
 pub use tools::manual::settings_table;
@@ -106,42 +101,19 @@ pub const KIND: DriverKind = DriverKind {
 /// the new primary has to run the same command.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
-/// One instance of Redis.
+/// One instance of Redis: the connections, files and tasks around the driver's [`Memory`].
 struct Redis {
     instance: InstanceAt,
     settings: Settings,
+    memory: Memory,
+    journal: Journal<Notes>,
     connections: Connections,
     supervisor: Supervisor,
-    journal: Journal<Notes>,
-    /// As primary: the replicas that may be attached. None until the core names them.
-    members: Option<Members>,
-    /// How many replicas the probe waits for. It runs in its own task.
-    probe_acks: Arc<AtomicU32>,
-    /// How many writes the probe has sent.
-    test_writes: Arc<AtomicU64>,
-    /// The only process to which the probe writes.
-    probed_process: Arc<AtomicU64>,
-    received: Received,
+    probe: ProbeTarget,
+    checks: Checks,
     saving: LongStep<Fork, SaveOutcome>,
     comparing: LongStep<DataPair, DataMatch>,
-    /// Since when a failed save, here or at the primary, has kept the agent from asking for another
-    /// one.
-    save_avoided_since: Option<Instant>,
-    resync: Resync,
-    stream: StreamWatch,
-    /// The run whose data the present process has loaded, if that run synced each write.
-    continued: Option<u64>,
-    /// Whether the latest reading calls for the test write in the next. None if the agent has not
-    /// read this process, or has been locked out of it since.
-    needs_test_write: Option<bool>,
-    config_file: FileWatch,
-    old_clients: OldClients,
-    /// The pause that the agent has begun and not ended, and when.
-    paused: Option<(Pause, Instant)>,
-    checks: Checks,
     relinking: LongStep<(), ()>,
-    /// Whether the latest step has run the start program.
-    has_just_started: bool,
 }
 
 fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
@@ -162,21 +134,24 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
 
 impl Redis {
     fn new(instance: InstanceAt, settings: Settings, journal: Journal<Notes>) -> Self {
-        let notes = journal.notes();
+        let plan_settings = PlanSettings {
+            endpoint: settings.endpoint.clone(),
+            announced: host_and_port(&instance.endpoint),
+            shared_user: settings.replication.username.clone(),
+            max_lag_s: settings.min_replicas_max_lag,
+            link_within: settings.link_within,
+            on_diverged: settings.on_diverged,
+            save_dir: settings.save_dir.display().to_string(),
+        };
+        let memory = Memory::new(plan_settings, journal.notes().clone());
         let connector = Connector::new(&settings);
-        let probe_acks = Arc::new(AtomicU32::new(
-            notes.as_primary().map_or(0, |(_, acks)| acks),
-        ));
+        let probe = ProbeTarget::default();
         let writer = KeyWriter::new(
             connector.clone(),
             &instance.service,
             &settings,
-            probe_acks.clone(),
+            probe.clone(),
         );
-        let (test_writes, probed_process) = (writer.sent.clone(), writer.process.clone());
-        if let Some(run) = notes.as_primary().and(notes.run.as_deref()) {
-            probed_process.store(Process::number(run), Ordering::Relaxed);
-        }
         let mut supervisor = Supervisor::new(
             &instance,
             settings.endpoint.clone(),
@@ -185,44 +160,43 @@ impl Redis {
             connector.clone(),
             writer,
         );
-        supervisor.managed = notes.role.is_some();
+        supervisor.managed = memory.is_managed();
         Self {
             connections: Connections::new(connector, settings.answer_within),
-            supervisor,
-            members: None,
-            probe_acks,
-            test_writes,
-            probed_process,
-            received: notes.received.clone(),
+            checks: Checks::default(),
             saving: LongStep::new(Duration::from_secs(1), Duration::from_secs(60)),
             comparing: LongStep::new(Duration::from_secs(1), Duration::from_secs(60)),
-            save_avoided_since: None,
-            resync: Resync::default(),
-            stream: StreamWatch::default(),
-            continued: None,
-            needs_test_write: None,
-            config_file: FileWatch::default(),
-            old_clients: OldClients::default(),
-            paused: None,
-            checks: Checks::default(),
             relinking: LongStep::new(relink::TRY_EVERY, relink::TRY_EVERY),
-            has_just_started: false,
-            journal,
             instance,
             settings,
+            memory,
+            journal,
+            supervisor,
+            probe,
         }
     }
 
-    /// Forgets what was saved or compared, because the data may have changed since.
-    fn forget_tail(&mut self) {
-        self.saving.forget();
-        self.comparing.forget();
-    }
-
-    fn note_following(&mut self, epoch: Epoch, primary: &Endpoint, facts: &Facts) {
-        self.supervisor.fence_due = false;
-        self.journal
-            .note(|notes| facts.note_following(notes, epoch, primary));
+    /// Changes the memory, saves its notes, and carries out its effects. Every change goes through
+    /// here, and nothing can cancel it halfway.
+    fn update<T>(&mut self, change: impl FnOnce(&mut Memory) -> T) -> T {
+        let result = change(&mut self.memory);
+        if self.journal.notes() != self.memory.notes() {
+            self.journal
+                .note(|notes| notes.clone_from(self.memory.notes()));
+        }
+        for effect in self.memory.take_effects() {
+            match effect {
+                Effect::AimProbe { process, acks } => self.probe.aim(process, acks),
+                Effect::TurnProbe(epoch) => self.supervisor.probe().turn(epoch),
+                Effect::ResetProbe => self.supervisor.probe().reset(),
+                Effect::WatchProcess => self.supervisor.watch(self.checks.to_watch.take()),
+                Effect::ForgetTail => {
+                    self.saving.forget();
+                    self.comparing.forget();
+                }
+            }
+        }
+        result
     }
 }
 
@@ -231,12 +205,25 @@ impl Store for Redis {
     type Step = Step;
 
     async fn read(&mut self, purpose: Purpose<'_>) -> Result<Found, StoreError> {
-        match purpose {
-            Purpose::Observation => Ok(self.observe().await),
-            Purpose::Goal(goal, aspect) => {
-                Ok(Found::Running(Box::new(self.read_for(goal, aspect).await?)))
+        let mut answers = match purpose {
+            Purpose::Observation => {
+                let question = self.memory.observation_question();
+                match self.query_for_observation(question).await {
+                    Ok(answers) => answers,
+                    Err(silence) => {
+                        return Ok(self.update(|memory| memory.interpret_silence(silence)));
+                    }
+                }
             }
-        }
+            Purpose::Goal(goal, aspect) => {
+                self.query_for_goal(Memory::goal_question(goal, aspect))
+                    .await?
+            }
+        };
+        let now = clock::now();
+        self.complete(purpose, &mut answers, now).await;
+        let facts = self.update(|memory| memory.interpret(purpose, answers, now))?;
+        Ok(Found::Running(Box::new(facts)))
     }
 
     fn plan(found: &Found, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
@@ -261,11 +248,28 @@ impl Store for Redis {
     }
 
     fn run_number(&self, _: &Found) -> u64 {
-        self.latest_run()
+        self.memory.run_number()
     }
 
+    /// The supervisor adds what it knows of any store: a long command, and the agent's readiness.
     fn report(&mut self, found: Found) -> Observation {
-        self.report_of(found)
+        let facts = match found {
+            Found::Running(facts) => facts,
+            Found::Stopped(_, seen) | Found::Unanswered(seen) => {
+                self.supervisor.saw(&seen, None);
+                return *seen;
+            }
+        };
+        let mut seen = self.update(|memory| memory.report(&facts, clock::now()));
+        self.supervisor.position = seen.position.clone();
+        if let Some(busy) = self.supervisor.saw(&seen, self.checks.process) {
+            // The probe's write has waited for the same command.
+            self.supervisor.probe().reset();
+            seen.stalled = Millis(0);
+            self.checks.was_busy = Some(busy);
+        }
+        self.supervisor.readiness.report(&mut seen);
+        seen
     }
 
     fn repairs(found: &Found, _: Upkeep<'_>) -> Repairs<Step> {
@@ -276,57 +280,38 @@ impl Store for Redis {
     /// an answer too. The answer of a restarted primary does not count: it takes no writes without
     /// its agent.
     async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
-        let followed = self.journal.notes().followed.as_ref();
-        let run = followed
-            .filter(|followed| followed.primary == *primary)
-            .map(|followed| followed.run.as_str());
+        let run = self.memory.run_of(primary);
         Ok(Some(self.connections.answers(primary, run).await))
     }
 
     fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
-        self.received.give_up();
-        self.journal
-            .note(|notes| notes.rebuild = Some(Rebuild::Ordered(epoch)));
+        self.update(|memory| memory.rebuild(epoch));
         Ok(())
     }
 
     /// While writers wait for the replicas of a new primary, only an observation shows that those
     /// have attached.
     async fn changed(&mut self) {
-        match self.paused {
-            Some((Pause::WaitingForReplicas | Pause::Adoption, since)) => {
-                tokio::time::sleep(since.elapsed() / 8).await
+        match self.memory.pause(clock::now()) {
+            Some(paused) if paused.pause.waits_for_replicas() => {
+                tokio::time::sleep(paused.lasted / 8).await;
             }
-            Some((Pause::SwitchoverFence, _)) | None => std::future::pending().await,
+            Some(_) | None => std::future::pending().await,
         }
     }
 
     async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
-        self.supervisor.accept(request).await
+        self.supervisor.accept(request).await?;
+        if let StoreRequest::Reach { goal, aspect } = request {
+            self.update(|memory| memory.accept(goal, *aspect));
+        }
+        Ok(())
     }
 
     fn concluded(&mut self, request: &StoreRequest, outcome: Result<Option<&Found>, &StoreError>) {
-        let Ok(found) = outcome else {
-            return;
-        };
-        self.supervisor.fulfilled(request);
-        let (
-            StoreRequest::Reach {
-                goal,
-                aspect: Aspect::Role,
-            },
-            Some(Found::Running(facts)),
-        ) = (request, found)
-        else {
-            return;
-        };
-        match goal {
-            Goal::Primary(goal) => {
-                self.supervisor.fence_due = false;
-                self.supervisor.probe().turn(Some(goal.epoch));
-            }
-            Goal::Replica { epoch, primary, .. } => self.note_following(*epoch, primary, facts),
-            Goal::Idle => {}
+        if let Ok(found) = outcome {
+            self.supervisor.fulfilled(request);
+            self.update(|memory| memory.fulfilled(request, found.and_then(Found::running)));
         }
     }
 }

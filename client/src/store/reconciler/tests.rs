@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use tenure_core::store::{
-    Acks, Attempt, Intent, Next, Planned, Precondition, PrimaryGoal, Repair, Repairs,
-    StepKind, Upkeep, Withheld,
+    Acks, Attempt, Intent, Next, Planned, Precondition, PrimaryGoal, Repair, Repairs, StepKind,
+    Upkeep, Withheld,
 };
 use tenure_core::{Endpoint, Epoch, Presence};
 

@@ -125,6 +125,14 @@ impl Replies {
         Self { names, values }
     }
 
+    /// Takes away the replies from this index on, and returns them.
+    pub(crate) fn split_off(&mut self, index: usize) -> Self {
+        Self {
+            names: self.names.split_off(index.min(self.names.len())),
+            values: self.values.split_off(index.min(self.values.len())),
+        }
+    }
+
     pub(crate) fn values(&self) -> &[Value] {
         &self.values
     }

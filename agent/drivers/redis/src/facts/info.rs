@@ -327,6 +327,13 @@ pub(crate) fn rejected(stats: &str) -> u64 {
         .unwrap_or(0)
 }
 
+/// How many writes Redis has answered with `READONLY`, by `INFO errorstats`.
+pub(crate) fn refused_writes(errorstats: &str) -> u64 {
+    let mut lines = errorstats.lines();
+    let count = lines.find_map(|line| line.strip_prefix("errorstat_READONLY:count="));
+    count.and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
 /// For how many seconds a replica has received nothing, by `INFO replication`. 0 without a link.
 pub(crate) fn link_silent_s(replication: &str) -> u64 {
     Fields::read(replication)

@@ -1,8 +1,9 @@
-//! What the agent knows when it chooses a step: what it has just read, and its notes. `read` makes
+//! What the agent knows when it chooses a step: what it has just read, and its notes. `memory` makes
 //! these values, and `plan` sees nothing else. Nothing here reads a clock or a socket.
 
 pub(crate) mod account;
 pub(crate) mod acks;
+pub(crate) mod answers;
 pub(crate) mod history;
 pub(crate) mod info;
 pub(crate) mod members;
@@ -15,6 +16,7 @@ pub(crate) mod tail;
 use std::time::Duration;
 
 use tenure_agent::driver::LongStepState;
+use tenure_agent::driver::health::ProbeStatus;
 use tenure_agent::driver::net::host_and_port;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::settings::OnDiverged;
@@ -56,7 +58,7 @@ pub(crate) enum Pause {
 }
 
 impl Pause {
-    fn waits_for_replicas(self) -> bool {
+    pub(crate) fn waits_for_replicas(self) -> bool {
         matches!(self, Self::WaitingForReplicas | Self::Adoption)
     }
 
@@ -104,6 +106,17 @@ impl Restart {
             Self::Unknown => "unknown",
         }
     }
+
+    /// The warning about an instance that may take writes as soon as it is started without its
+    /// agent.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let Self::Unfenced(why) = self else {
+            return None;
+        };
+        Some(format!(
+            "if Redis is restarted without its agent, it may take writes at once, because {why}"
+        ))
+    }
 }
 
 /// Whether the fence would outlast a restart, and what may help if not.
@@ -119,6 +132,15 @@ pub(crate) struct ConfigFile {
 pub(crate) struct MoreClients {
     pub(crate) from: u64,
     pub(crate) to: u64,
+}
+
+/// What the periodic checks have to tell an operator.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Warnings {
+    /// About applications whose writes wait for no replica.
+    pub(crate) bypass: Option<String>,
+    pub(crate) tls: Option<String>,
+    pub(crate) general: Vec<String>,
 }
 
 /// What only an observation reads.
@@ -137,6 +159,8 @@ pub(crate) struct Chores {
     pub(crate) bytes_per_second: u64,
     /// Whether the link is up, but does not deliver what the primary has.
     pub(crate) is_link_dead: bool,
+    pub(crate) probe: ProbeStatus,
+    pub(crate) warnings: Warnings,
 }
 
 /// What a primary says of itself.
@@ -171,7 +195,7 @@ pub(crate) struct PlanSettings {
     pub(crate) announced: (String, u16),
     /// The one user of all replicas. None if each has its own account.
     pub(crate) shared_user: Option<String>,
-    pub(crate) max_lag: String,
+    pub(crate) max_lag_s: u64,
     pub(crate) link_within: Duration,
     pub(crate) on_diverged: OnDiverged,
     pub(crate) save_dir: String,
@@ -182,10 +206,20 @@ pub(crate) struct PlanSettings {
 pub(crate) enum Found {
     Running(Box<Facts>),
     /// The process has exited. Only an observation finds this.
-    Stopped(StartFacts),
+    Stopped(StartFacts, Box<Observation>),
     /// The instance cannot be read, and this is all that is known of it. Only an observation finds
     /// this.
     Unanswered(Box<Observation>),
+}
+
+impl Found {
+    /// The facts, if the instance has answered.
+    pub(crate) fn running(&self) -> Option<&Facts> {
+        match self {
+            Self::Running(facts) => Some(facts),
+            Self::Stopped(..) | Self::Unanswered(_) => None,
+        }
+    }
 }
 
 /// The facts of an instance that answers.
@@ -282,7 +316,12 @@ impl Facts {
     }
 
     pub(crate) fn takes_writes(&self) -> bool {
-        self.role() == Observed::Writable && !self.own.persistence.loading
+        self.own.takes_writes()
+    }
+
+    /// Whether a promotion leaves the instance without the replicas that its writes need.
+    pub(crate) fn would_await_replicas(&self, acks: u32) -> bool {
+        acks > 0 && self.own.replication.upstream.is_some()
     }
 
     /// After a restart, a replica looks like a primary, because it follows nothing. Its last role

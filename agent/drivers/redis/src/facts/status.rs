@@ -13,7 +13,8 @@ use super::{CLOSED, FENCED};
 pub(crate) const SECOND_CHANNEL: [&str; 2] =
     ["repl-rdb-channel", "dual-channel-replication-enabled"];
 
-/// What an instance says of itself in one round trip.
+/// What an instance says of itself in one round trip. A [brief](super::answers::Scope::Brief)
+/// reading has only `process`, `replication`, `persistence`, `keys` and a part of `config`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Status {
     pub(crate) process: Process,
@@ -64,6 +65,10 @@ impl Status {
         } else {
             FormerState::Fenced
         }
+    }
+
+    pub(crate) fn takes_writes(&self) -> bool {
+        self.replication.upstream.is_none() && !self.is_fenced() && !self.persistence.loading
     }
 
     /// How many replicas Redis demands for a write, by an operator's settings.

@@ -1,15 +1,15 @@
-//! A model of Redis and of its driver, with which the real plan and the real repairs run in the
+//! A model of Redis, with which the real memory, the real plan and the real repairs run in the
 //! model world.
 //!
 //! The world's store has the data and the replication link. `server.rs` adds the settings and
-//! accounts of Redis, and says what each command does to both. `read.rs` builds the facts, and
-//! `run.rs` takes the steps, as the driver does. The model obeys every step, however harmful, so
-//! only the plan keeps the promises. `simulation.rs` runs the random faults, and `conformance/`
-//! compares the model with real servers.
+//! accounts of Redis, and obeys the commands that the real memory gives. `read.rs` answers the
+//! memory's questions, and `run.rs` stands in for the driver's other tasks. The model obeys every
+//! command, however harmful, so only the driver keeps the promises. `simulation.rs` runs the random
+//! faults, and `conformance/` compares the model with real servers.
 //!
-//! The model leaves out the configuration file, the clients' connections, a shared login for
-//! replicas, replicas that an operator has attached, and full disks. It counts a replica's loss of
-//! writes by the truth, and not by [`Received`](crate::facts::received::Received).
+//! The model leaves out the periodic checks, the configuration file, the clients' connections, a
+//! shared login for replicas, replicas that an operator has attached, and full disks. The world
+//! stands in for the supervisor, which reports an instance that does not answer.
 
 mod conformance;
 mod read;
@@ -18,26 +18,33 @@ mod server;
 mod simulation;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use tenure_agent::driver::LongStepState;
+use tenure_agent::driver::former_primary::Deposal;
+use tenure_agent::driver::process::StartFacts;
+use tenure_agent::driver::settings::OnDiverged;
+use tenure_client::store::Purpose;
 use tenure_core::store::{
     Aspect, Attempt, FenceKind, Goal, Intent, Next, Observation, Observed, Repairs, RequestError,
     StoreRequest, Upkeep,
 };
-use tenure_core::{Millis, Moment, Position, Presence};
+use tenure_core::{Health, Millis, Moment, Position, Presence};
 use tenure_world::store::Store;
 use tenure_world::world::World;
-use tenure_world::world::model::{At, Model};
+use tenure_world::world::model::{At, Model, refused};
 
-use crate::facts::members::Members;
+use crate::commands;
+use crate::facts::answers::Silence;
 use crate::facts::notes::{Fork, Notes};
 use crate::facts::tail::{DataMatch, DataPair, Tail};
-use crate::facts::{Facts, Found, Pause};
+use crate::facts::{Facts, Found, PlanSettings};
+use crate::memory::{Effect, Memory};
 use crate::plan::{self, Step};
-use server::{Following, Server};
+use server::{Following, MAX_LAG, Server, address, endpoint, store_of};
 
-/// How often the repairs are planned while nothing changes.
-const REPAIRS_EVERY: Millis = Millis(500);
+/// How often an instance is read while nothing changes but the length of its log. The driver is not
+/// optimized in tests, and a reading for each observation would take most of their time.
+const READ_EVERY: Millis = Millis(500);
 
 /// All instances of one service.
 #[derive(Clone)]
@@ -46,11 +53,13 @@ struct RedisModel {
     instances: Vec<Instance>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct Instance {
     server: Server,
-    notes: Notes,
-    agent: AgentMemory,
+    memory: Memory,
+    tasks: Tasks,
+    /// None after a step.
+    latest: Option<Reading>,
     /// The writes in the files of saved tails.
     saved: BTreeSet<u64>,
     /// Whether the journal has an open act.
@@ -59,23 +68,37 @@ struct Instance {
     is_resync_journalled: bool,
 }
 
-/// What the driver forgets when the agent restarts.
+/// Stands in for the driver's tasks, which end with the agent.
 #[derive(Clone, Default)]
-struct AgentMemory {
-    has_looked: bool,
-    is_managed: bool,
-    is_fence_due: bool,
-    members: Option<Members>,
-    paused: Option<(Pause, Moment)>,
+struct Tasks {
+    is_probing: bool,
     fenced_at: Moment,
     saving: Option<Save>,
     compared: Option<(DataPair, DataMatch)>,
-    /// The former primary and its replication id, while it could not be reached.
-    to_depose: Option<(tenure_core::Endpoint, String)>,
+    deposing: Option<Deposing>,
     /// The replicas that have a login from this agent, and since when.
     loans: Vec<(At, Moment)>,
-    /// The latest observation for which the facts were built. None after a step.
-    latest: Option<Reading>,
+}
+
+impl Tasks {
+    /// Ends a deposal as the supervisor of the process does.
+    fn hear(&mut self, request: impl FnOnce() -> StoreRequest) {
+        self.deposing
+            .take_if(|_| Deposal::is_ended_by_request(&request()));
+    }
+
+    fn saw(&mut self, seen: &Observation) {
+        self.deposing
+            .take_if(|deposing| deposing.deposal.is_ended_by_observation(seen));
+    }
+}
+
+/// A new primary's fence of the primary before.
+#[derive(Clone)]
+struct Deposing {
+    deposal: Deposal,
+    /// The replication id of the epoch that has ended.
+    history: String,
 }
 
 #[derive(Clone)]
@@ -87,41 +110,44 @@ struct Save {
     ends: Moment,
 }
 
-/// The result of an observation. It is reused until the instance changes, because building the
-/// facts is slow.
+/// A reading for which the repairs were planned.
 #[derive(Clone)]
 struct Reading {
     at: Moment,
     of: Outline,
-    role: Observed,
-    position: Position,
-    are_repairs_planned: bool,
+    /// The report after those repairs.
+    seen: Option<Observation>,
 }
 
-/// All by which the world can change an instance's repairs, and its role and position while it
-/// receives nothing.
+/// All by which the world can change an instance's repairs or its report, except the writes that it
+/// takes or receives.
 #[derive(Clone, Copy, PartialEq)]
 struct Outline {
-    restarts: u64,
+    run: u64,
     is_linked: bool,
     is_syncing: bool,
     is_loading: bool,
     is_fenced: bool,
+    is_jammed: bool,
     lacks_login: bool,
     history: u64,
+    attached: usize,
     length_at_rest: Option<usize>,
 }
 
 impl Outline {
-    fn of(store: &Store, now: Moment) -> Self {
+    fn of(world: &World, at: At) -> Self {
+        let (store, now) = (store_of(world, at), world.now);
         Self {
-            restarts: store.restarts,
+            run: store.run,
             is_linked: store.linked,
             is_syncing: store.is_receiving_all(),
             is_loading: now < store.loads_until,
             is_fenced: store.fenced,
+            is_jammed: store.jammed,
             lacks_login: store.lacks_login,
             history: store.history,
+            attached: server::attached_to(world, at).count(),
             length_at_rest: (!store.linked && !store.is_open()).then_some(store.log.len()),
         }
     }
@@ -143,16 +169,67 @@ impl ModelFacts {
     }
 
     fn running(&self) -> &Facts {
-        let Found::Running(facts) = &self.found else {
-            unreachable!("the world calls a model only for a store that answers");
-        };
-        facts
+        let facts = self.found.running();
+        facts.expect("the world calls a model only for a store that answers")
     }
+}
+
+/// Lets the world go on under the run number that the driver reports. The world raises its number
+/// when a replica discards acknowledged writes, and the driver must have noticed that too.
+fn take_run_number(world: &mut World, at: At, reported: u64) {
+    let store = world.store_at(at);
+    let is_unnoticed = store.run != store.shown && reported == store.shown;
+    store.run = reported;
+    if is_unnoticed && store.is_receiving_all() {
+        let node = at.node;
+        world.broken(&format!(
+            "n{node} has discarded acknowledged writes, and reports the same run"
+        ));
+    }
+}
+
+fn index(at: At) -> usize {
+    usize::try_from(at.node - 1).expect("in range")
 }
 
 impl RedisModel {
     fn instance(&mut self, at: At) -> &mut Instance {
-        &mut self.instances[usize::try_from(at.node - 1).expect("in range")]
+        &mut self.instances[index(at)]
+    }
+
+    fn read_for_observation(&mut self, world: &mut World, at: At) -> Facts {
+        let facts = self.read_for(world, at, Purpose::Observation);
+        facts.expect("only a reading for a goal fails")
+    }
+
+    /// The real report of a store that answers. `truth` is the world's observation, which has the
+    /// latest writes.
+    fn report(&mut self, world: &mut World, at: At, truth: &Observation) -> Observation {
+        let (now, store) = (world.now, store_of(world, at));
+        let instance = self.instance(at);
+        if let Some(reading) = instance.recent(world, at)
+            && !store.jammed
+            && let Some(mut seen) = reading.seen.clone()
+        {
+            if reading.of.length_at_rest.is_none() {
+                seen.position = truth.position.clone();
+                seen.facts.test_write = seen.facts.test_write.and(truth.facts.test_write);
+                seen.writes = instance.probe(store, now).writes;
+            }
+            return seen;
+        }
+        let facts = self.read_for_observation(world, at);
+        let instance = self.instance(at);
+        let was_probing = instance.tasks.is_probing;
+        let seen = instance.update(|memory| memory.report(&facts, now));
+        instance.tasks.saw(&seen);
+        take_run_number(world, at, seen.run);
+        let are_repairs_planned = instance.recent(world, at).is_some();
+        let may_repeat = was_probing == instance.tasks.is_probing;
+        if let Some(reading) = instance.latest.as_mut().filter(|_| are_repairs_planned) {
+            reading.seen = may_repeat.then(|| seen.clone());
+        }
+        seen
     }
 
     /// The instance, after the model has caught up with what the world has done to it.
@@ -164,7 +241,74 @@ impl RedisModel {
     }
 }
 
+/// The memory of an agent that starts with these notes.
+fn memory_of(at: At, notes: Notes) -> Memory {
+    let settings = PlanSettings {
+        endpoint: endpoint(at),
+        announced: address(at),
+        shared_user: None,
+        max_lag_s: MAX_LAG.into(),
+        link_within: Duration::from_millis(100),
+        on_diverged: OnDiverged::SaveAndResync,
+        save_dir: String::new(),
+    };
+    Memory::new(settings, notes)
+}
+
 impl Instance {
+    fn new(at: At) -> Self {
+        Self {
+            server: Server::default(),
+            memory: memory_of(at, Notes::default()),
+            tasks: Tasks::default(),
+            latest: None,
+            saved: BTreeSet::new(),
+            has_open_intent: false,
+            is_resync_journalled: false,
+        }
+    }
+
+    /// Changes the memory, and carries out its effects.
+    fn update<T>(&mut self, change: impl FnOnce(&mut Memory) -> T) -> T {
+        let result = change(&mut self.memory);
+        for effect in self.memory.take_effects() {
+            match effect {
+                Effect::TurnProbe(epoch) => self.tasks.is_probing = epoch.is_some(),
+                Effect::ForgetTail => (self.tasks.saving, self.tasks.compared) = (None, None),
+                Effect::AimProbe { .. } | Effect::ResetProbe | Effect::WatchProcess => {}
+            }
+        }
+        result
+    }
+
+    /// The latest observation, if it still holds.
+    fn recent(&self, world: &World, at: At) -> Option<&Reading> {
+        let reading = self.latest.as_ref()?;
+        let holds = world.now.since(reading.at) < READ_EVERY
+            && self.memory.pause(world.now).is_none()
+            && reading.of == Outline::of(world, at);
+        holds.then_some(reading)
+    }
+
+    /// Passes on the world's observation of a store that does not answer.
+    fn hear_silence(&mut self, mut seen: Observation) -> Observation {
+        if seen.run != 0 {
+            seen.run = self.memory.run_number();
+        }
+        self.tasks.saw(&seen);
+        let copy = Box::new(seen.clone());
+        let silence = if seen.presence == Presence::Exited {
+            Silence::Exited(StartFacts::default(), copy)
+        } else if seen.is_unseen() {
+            Silence::LockedOut(copy)
+        } else {
+            Silence::Unanswered(copy)
+        };
+        self.latest = None;
+        self.update(|memory| memory.interpret_silence(silence));
+        seen
+    }
+
     /// Promise 11: a full resync replaces writes that the primary lacks only after they were saved
     /// and the act was journalled.
     fn check_overwritten(&mut self, world: &mut World, at: At) {
@@ -233,9 +377,10 @@ impl Model for RedisModel {
 
     const STEP_TIME: Millis = Millis(1);
 
-    fn new(world: &World, _: usize) -> Self {
+    fn new(world: &World, service: usize) -> Self {
+        let instance = |node| Instance::new(At { node, service });
         Self {
-            instances: vec![Instance::default(); world.nodes.len()],
+            instances: world.node_ids().map(instance).collect(),
         }
     }
 
@@ -246,9 +391,28 @@ impl Model for RedisModel {
         goal: &Goal,
         aspect: Aspect,
     ) -> Result<ModelFacts, RequestError> {
-        self.current(world, at).server.maybe_drift(world, at);
-        let facts = self.read_for(world, at, goal, aspect)?;
+        let instance = self.current(world, at);
+        instance.server.maybe_drift(world, at);
+        instance.latest = None;
+        instance.tasks.hear(|| StoreRequest::Reach {
+            goal: goal.clone(),
+            aspect,
+        });
+        instance.update(|memory| memory.accept(goal, aspect));
+        let facts = self.read_for(world, at, Purpose::Goal(goal, aspect));
+        let facts = facts.map_err(|error| refused(&error.to_string()))?;
+        let (shown, run) = (
+            world.store_at(at).shown,
+            self.instance(at).memory.run_number(),
+        );
+        if goal.relies_on_data(aspect) && shown != run {
+            return Err(refused("the data are not those that were reported"));
+        }
         Ok(ModelFacts::new(facts, world.store_at(at)))
+    }
+
+    fn run_number(&self, _: &World, at: At, _: &ModelFacts) -> u64 {
+        self.instances[index(at)].memory.run_number()
     }
 
     fn plan(facts: &ModelFacts, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
@@ -274,47 +438,43 @@ impl Model for RedisModel {
     ) -> Result<(), RequestError> {
         let instance = self.current(world, at);
         if !is_periodic(step) {
-            instance.agent.latest = None;
+            instance.latest = None;
         }
         self.take(world, at, step, facts.running())
     }
 
     fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Position {
         let instance = self.current(world, at);
-        instance.agent.latest = None;
-        instance.agent.members = None;
-        instance.agent.is_managed = true;
-        instance.fence(world, at, kind);
+        instance.latest = None;
+        instance.tasks.hear(|| StoreRequest::Fence(kind));
+        instance.update(Memory::begin_fence);
+        let fence = match kind {
+            FenceKind::Full => commands::fence(MAX_LAG.into()),
+            FenceKind::Switchover => commands::orderly_fence(MAX_LAG.into()),
+        };
+        instance.server.fence(world, at, &fence);
+        instance.tasks.fenced_at = world.now;
         if world.store_at(at).is_mute {
             return Position::Unknown;
         }
-        let was_primary = instance.notes.as_primary().is_some();
-        instance.server.replication(world, at).position(was_primary)
+        let own = instance.server.replication(world, at);
+        instance.memory.position_at_fence(&own)
     }
 
     fn read_for_repairs(&mut self, world: &mut World, at: At) -> Option<ModelFacts> {
         self.end_loans(world, at);
-        let now = world.now;
+        self.go_on_deposing(world, at);
         let instance = self.current(world, at);
-        let outline = Outline::of(world.store_at(at), now);
-        let is_recent = |reading: &Reading| {
-            reading.are_repairs_planned
-                && reading.of == outline
-                && now.since(reading.at) < REPAIRS_EVERY
-        };
-        if instance.agent.paused.is_none() && instance.agent.latest.as_ref().is_some_and(is_recent)
-        {
+        if instance.recent(world, at).is_some() {
             return None;
         }
         instance.server.maybe_drift(world, at);
-        let facts = instance.read_for_observation(world, at);
-        instance.agent.latest = Some(Reading {
-            at: now,
-            of: outline,
-            role: facts.role(),
-            position: facts.position(),
-            are_repairs_planned: true,
+        instance.latest = Some(Reading {
+            at: world.now,
+            of: Outline::of(world, at),
+            seen: None,
         });
+        let facts = self.read_for_observation(world, at);
         Some(ModelFacts::new(facts, world.store_at(at)))
     }
 
@@ -322,71 +482,52 @@ impl Model for RedisModel {
         plan::repairs(&facts.found)
     }
 
-    /// The world's observation. The role and the position of an instance that receives nothing come
-    /// from the real facts, because they depend on the driver's notes.
     fn observe(&mut self, world: &mut World, at: At) -> Observation {
         let now = world.now;
         let instance = self.current(world, at);
-        let store = world.store_at(at);
-        let mut seen = store.observe(now);
-        let answers = seen.presence == Presence::Running && seen.role != Observed::Nothing;
-        if !answers || store.linked || store.is_open() {
-            return seen;
+        let truth = world.store_at(at).observe(now);
+        if truth.presence != Presence::Running || truth.role == Observed::Nothing {
+            return instance.hear_silence(truth);
         }
-        let is_mute = store.is_mute;
-        let outline = Outline::of(store, now);
-        let reading = match instance.agent.latest.take() {
-            Some(reading) if reading.of == outline => reading,
-            Some(_) | None => {
-                let facts = instance.facts(world, at);
-                Reading {
-                    at: now,
-                    of: outline,
-                    role: facts.role(),
-                    position: facts.position(),
-                    are_repairs_planned: false,
-                }
-            }
-        };
-        seen.role = reading.role;
-        if !is_mute {
-            seen.position = reading.position.clone();
+        // The world observes during a request too. An agent does not, so it never reports a new
+        // process before the repairs have fenced that.
+        if instance.memory.notes().run.as_ref() != Some(&instance.server.run) {
+            return Observation {
+                presence: Presence::Running,
+                health: Health::Failing,
+                ..Observation::nothing()
+            };
         }
-        instance.agent.latest = Some(reading);
+        let mut seen = self.report(world, at, &truth);
+        // No answer of Redis shows these two faults of the world.
+        if world.store_at(at).is_mute {
+            seen.position = Position::Unknown;
+        }
+        if truth.health == Health::Failing {
+            seen.health = Health::Failing;
+        }
         seen
     }
 
     fn fulfilled(&mut self, at: At, request: &StoreRequest, facts: Option<&ModelFacts>) {
         let instance = self.instance(at);
-        instance.agent.latest = None;
-        if *request == StoreRequest::Fence(FenceKind::Switchover) {
-            instance.agent.paused = Some((Pause::SwitchoverFence, instance.agent.fenced_at));
-        }
-        let (StoreRequest::Reach { goal, aspect }, Some(facts)) = (request, facts) else {
-            return;
-        };
-        instance.check_reached(goal, *aspect);
-        if *aspect != Aspect::Role {
-            return;
-        }
-        match goal {
-            Goal::Primary(_) => instance.agent.is_fence_due = false,
-            Goal::Replica { epoch, primary, .. } => {
-                instance.agent.is_fence_due = false;
-                facts
-                    .running()
-                    .note_following(&mut instance.notes, *epoch, primary);
+        instance.latest = None;
+        match request {
+            StoreRequest::Fence(kind) => {
+                let now = instance.tasks.fenced_at;
+                instance.update(|memory| memory.finish_fence(*kind, now));
             }
-            Goal::Idle => {}
+            StoreRequest::Reach { goal, aspect } => instance.check_reached(goal, *aspect),
+            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {}
         }
+        instance.update(|memory| memory.fulfilled(request, facts.map(ModelFacts::running)));
     }
 
     fn agent_started(&mut self, at: At) {
         let instance = self.instance(at);
-        instance.agent = AgentMemory {
-            is_managed: instance.notes.role.is_some(),
-            ..AgentMemory::default()
-        };
+        instance.memory = memory_of(at, instance.memory.notes().clone());
+        instance.tasks = Tasks::default();
+        instance.latest = None;
     }
 }
 
@@ -394,18 +535,4 @@ impl Model for RedisModel {
 fn is_periodic(step: &Step) -> bool {
     matches!(step, Step::Relink(_) | Step::Depose(_))
         || matches!(step, Step::Admit(admission) if admission.is_done())
-}
-
-impl AgentMemory {
-    fn forget_tail(&mut self) {
-        self.saving = None;
-        self.compared = None;
-    }
-
-    fn comparing(&self) -> LongStepState<DataPair, DataMatch> {
-        match self.compared.clone() {
-            Some((key, output)) => LongStepState::Done { key, output },
-            None => LongStepState::Idle,
-        }
-    }
 }

@@ -1,68 +1,90 @@
-//! Builds the real facts from the model, as `crate::read` builds them from the answers of Redis.
+//! Answers the real memory's questions from the modelled database, as `crate::read` answers them
+//! from Redis.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use tenure_agent::driver::LongStepState;
-use tenure_agent::driver::net::host_and_port;
-use tenure_agent::driver::settings::OnDiverged;
-use tenure_core::store::{Aspect, Goal, RequestError};
-use tenure_core::{Endpoint, Moment};
+use tenure_agent::driver::health::ProbeStatus;
+use tenure_agent::driver::release::FoundSettings;
+use tenure_client::store::{Purpose, StoreError};
+use tenure_core::store::RequestError;
+use tenure_core::{Endpoint, Health, Moment};
 use tenure_world::store::Store;
 use tenure_world::world::model::{At, refused};
 use tenure_world::world::{World, node_of};
 
-use super::server::{MAX_LAG, Server, address, attached_to, endpoint, store_of};
+use super::server::{Server, address, attached_to, store_of};
 use super::{Instance, RedisModel};
 use crate::facts::account::account_of;
+use crate::facts::answers::{
+    Answers, BRIEF_PARAMETERS, Background, Findings, Question, Replicas, Reply, Scope,
+    StatusQuestion,
+};
 use crate::facts::info::{MemoryUse, Persistence, Process};
-use crate::facts::members::{Attachments, Client};
+use crate::facts::members::Client;
 use crate::facts::notes::Fork;
 use crate::facts::status::Status;
 use crate::facts::tail::SaveOutcome;
-use crate::facts::{Chores, Facts, Pause, Paused, PlanSettings, Primary};
+use crate::facts::{Facts, Primary};
+use crate::memory::Memory;
 
 const VERSION: &str = "7.0.15";
 
 impl RedisModel {
+    /// Asks, answers and interprets, as `Redis::read` does.
     pub(super) fn read_for(
         &mut self,
         world: &mut World,
         at: At,
-        goal: &Goal,
-        aspect: Aspect,
-    ) -> Result<Facts, RequestError> {
+        purpose: Purpose<'_>,
+    ) -> Result<Facts, StoreError> {
+        let now = world.now;
         let instance = self.current(world, at);
-        instance.agent.is_managed |= aspect != Aspect::Position;
-        let mut attachments = None;
-        match (goal, aspect) {
-            (Goal::Primary(goal), Aspect::Members) => {
-                instance.agent.members = Some(goal.members.values().map(host_and_port).collect());
-                attachments = instance.attachments(world, at);
+        let first = match purpose {
+            Purpose::Observation => {
+                let question = instance.memory.observation_question();
+                question.expect("the model has no start program")
             }
-            (Goal::Replica { .. }, Aspect::Role) => instance.agent.members = None,
-            (Goal::Primary(_) | Goal::Replica { .. } | Goal::Idle, _) => {}
+            Purpose::Goal(goal, aspect) => Memory::goal_question(goal, aspect),
+        };
+        let own = instance.server.status(world, at, first);
+        let mut answers = Answers::new(own, instance.background(world, at));
+        if first == StatusQuestion::BriefWithReplicas {
+            answers.replicas = Reply::Given(instance.server.replicas(world, at));
         }
-        let run = &instance.server.run;
-        if instance.notes.run.get_or_insert_with(|| run.clone()) != run {
-            return Err(refused("Redis was restarted"));
-        }
-        let store = store_of(world, at);
-        if goal.relies_on_data(aspect) && store.shown != store.run {
-            return Err(refused(
-                "the replica has lost writes since the agent last observed it",
-            ));
-        }
-        let mut facts = instance.facts(world, at);
-        facts.attachments = attachments;
-        if let (Goal::Replica { epoch, primary, .. }, Aspect::Role) = (goal, aspect)
-            && facts.refuses_writes()
-            && !(facts.is_attached_to(primary) && facts.notes.follows(*epoch, primary))
+        while let Some(question) = self
+            .instance(at)
+            .memory
+            .next_question(purpose, &answers, now)
         {
-            facts.primary = Some(self.read_primary(world, at, primary)?);
-            facts.free_space = Some(u64::MAX);
+            self.answer(world, at, question, &mut answers);
         }
-        Ok(facts)
+        self.instance(at)
+            .update(|memory| memory.interpret(purpose, answers, now))
+    }
+
+    fn answer(&mut self, world: &mut World, at: At, question: Question, answers: &mut Answers) {
+        match question {
+            Question::Replicas => {
+                answers.replicas = Reply::Given(self.instance(at).server.replicas(world, at));
+            }
+            Question::Primary(primary) => {
+                answers.primary = Some(self.read_primary(world, at, &primary));
+            }
+            Question::FreeSpace => answers.free_space = Reply::Given(u64::MAX),
+            Question::FormerSettings => {
+                answers.former_settings = Reply::Given(FoundSettings::Incomplete)
+            }
+            Question::RefusedWrites => answers.refused_writes = Reply::Given(0),
+            Question::UpstreamPosition(_) => unreachable!("no link of the model is silent"),
+            Question::Checks(_) => {
+                let mut findings = Findings::default();
+                if store_of(world, at).health == Health::Degraded {
+                    findings.warnings.general = vec!["a check has failed".to_owned()];
+                }
+                answers.findings = Some(findings);
+            }
+        }
     }
 
     fn read_primary(
@@ -70,8 +92,11 @@ impl RedisModel {
         world: &mut World,
         at: At,
         primary: &Endpoint,
-    ) -> Result<Primary, RequestError> {
-        let there = reach(world, at, primary)?;
+    ) -> Result<Primary, StoreError> {
+        let there = reach(world, at, primary).map_err(|error| StoreError::Refused {
+            what: "the agent's request".to_owned(),
+            answer: error.why().to_string(),
+        })?;
         let server = &self.current(world, there).server;
         let (host, port) = address(at);
         let account = account_of(&host, port, &server.run);
@@ -107,8 +132,28 @@ fn keys(store: &Store, now: Moment) -> u64 {
 }
 
 impl Server {
-    pub(super) fn status(&self, world: &World, at: At) -> Status {
+    /// Has nothing that the question does not ask for, so that the plan cannot rely on more.
+    pub(super) fn status(&self, world: &World, at: At, question: StatusQuestion) -> Status {
         let store = store_of(world, at);
+        let is_loading = world.now < store.loads_until;
+        let mut config = BTreeMap::from([
+            ("masteruser", self.masteruser.clone()),
+            ("min-replicas-max-lag", self.max_lag.to_string()),
+            ("min-replicas-to-write", self.min_replicas.to_string()),
+            ("replica-announce-ip", self.announced_ip.clone()),
+            ("replica-announce-port", self.announced_port.to_string()),
+            ("replica-read-only", "yes".to_owned()),
+        ]);
+        if self.syncs_each_write {
+            config.insert("appendfsync", "always".to_owned());
+            config.insert("no-appendfsync-on-rewrite", "no".to_owned());
+        }
+        let mut link = self.link(store);
+        if question.scope() == Scope::Brief {
+            config.retain(|name, _| BRIEF_PARAMETERS.contains(name));
+            link = "";
+        }
+        let has_test_write = question == StatusQuestion::ObservationWithTestWrite && !is_loading;
         Status {
             process: Process {
                 run: self.run.clone(),
@@ -117,7 +162,8 @@ impl Server {
             },
             replication: self.replication(world, at),
             persistence: Persistence {
-                loading: world.now < store.loads_until,
+                loading: is_loading,
+                is_appending: self.syncs_each_write,
                 ..Persistence::default()
             },
             memory: MemoryUse::default(),
@@ -126,55 +172,67 @@ impl Server {
             is_failing_over: false,
             link_silent_s: 0,
             is_probed: false,
-            test_write: None,
-            link: self.link(store).to_owned(),
-            config: BTreeMap::from([
-                ("masteruser", self.masteruser.clone()),
-                ("min-replicas-max-lag", self.max_lag.to_string()),
-                ("min-replicas-to-write", self.min_replicas.to_string()),
-                ("replica-announce-ip", self.announced_ip.clone()),
-                ("replica-announce-port", self.announced_port.to_string()),
-                ("replica-read-only", "yes".to_owned()),
-            ]),
+            test_write: store.test_write().filter(|_| has_test_write),
+            link: link.to_owned(),
+            config,
+        }
+    }
+
+    /// A replica's connection has the number of its node.
+    fn replicas(&self, world: &World, at: At) -> Replicas {
+        let connection = |replica: At| {
+            let (host, port) = address(replica);
+            Client {
+                id: replica.node,
+                user: account_of(&host, port, &self.run),
+                host,
+                ..Client::default()
+            }
+        };
+        Replicas {
+            attached: self.replication(world, at).attached,
+            connections: attached_to(world, at).map(connection).collect(),
+            users: Some(self.accounts.keys().cloned().collect()),
         }
     }
 }
 
 impl Instance {
-    /// Puts the notes beside a reading.
-    pub(super) fn facts(&mut self, world: &World, at: At) -> Facts {
-        Facts {
-            own: self.server.status(world, at),
-            primary: None,
-            attachments: None,
+    fn background(&mut self, world: &World, at: At) -> Background {
+        let comparing = match self.tasks.compared.clone() {
+            Some((key, output)) => LongStepState::Done { key, output },
+            None => LongStepState::Idle,
+        };
+        let deposing = self.tasks.deposing.as_ref();
+        let due = deposing
+            .map(|deposing| &deposing.deposal)
+            .filter(|deposal| deposal.is_retry_due(world.now));
+        Background {
             saving: self.saving(world.now),
-            comparing: self.agent.comparing(),
-            free_space: None,
-            save_avoided_for: Duration::ZERO,
-            is_resync_paused: false,
-            notes: self.notes.clone(),
-            settings: PlanSettings {
-                endpoint: endpoint(at),
-                announced: address(at),
-                shared_user: None,
-                max_lag: MAX_LAG.to_string(),
-                link_within: Duration::from_millis(100),
-                on_diverged: OnDiverged::SaveAndResync,
-                save_dir: String::new(),
-            },
-            is_managed: self.agent.is_managed,
-            is_fence_due: self.agent.is_fence_due,
-            paused: self.agent.paused.map(|(pause, since)| Paused {
-                pause,
-                lasted: Duration::from_millis(world.now.since(since).0),
-            }),
-            chores: Chores::default(),
+            comparing,
+            to_depose: due.map(|deposal| deposal.former().clone()),
+            may_relink: self.tasks.loans.is_empty(),
+            probe: self.probe(store_of(world, at), world.now),
+        }
+    }
+
+    /// What the test writes show.
+    pub(super) fn probe(&self, store: &Store, now: Moment) -> ProbeStatus {
+        if !self.tasks.is_probing {
+            return ProbeStatus::default();
+        }
+        ProbeStatus {
+            writes: store.writes(now),
+            stalled: store.stalled(now),
+            why: store
+                .jammed
+                .then(|| "the test write gets no reply".to_owned()),
         }
     }
 
     /// The state of the save. Its writes are safe only once it has ended.
     pub(super) fn saving(&mut self, now: Moment) -> LongStepState<Fork, SaveOutcome> {
-        let Some(save) = &mut self.agent.saving else {
+        let Some(save) = &mut self.tasks.saving else {
             return LongStepState::Idle;
         };
         let key = save.fork.clone();
@@ -184,66 +242,5 @@ impl Instance {
         self.saved.extend(save.writes.drain(..));
         let output = SaveOutcome::Saved(save.tail.clone());
         LongStepState::Done { key, output }
-    }
-
-    /// A replica's connection has the number of its node.
-    fn attachments(&mut self, world: &World, at: At) -> Option<Attachments> {
-        let members = self.agent.members.clone()?;
-        self.notes.adopted_up_to.get_or_insert(0);
-        let connection = |replica: At| {
-            let (host, port) = address(replica);
-            Client {
-                port: 0,
-                age_s: 0,
-                idle_s: 0,
-                id: replica.node,
-                user: account_of(&host, port, &self.server.run),
-                host,
-                name: String::new(),
-                command: String::new(),
-                is_blocked: false,
-            }
-        };
-        Some(Attachments {
-            members,
-            attached: self.server.replication(world, at).attached,
-            connections: attached_to(world, at).map(connection).collect(),
-            users: Some(self.server.accounts.keys().cloned().collect()),
-        })
-    }
-
-    pub(super) fn read_for_observation(&mut self, world: &World, at: At) -> Facts {
-        let agent = &mut self.agent;
-        let is_another = self.notes.run.as_ref() != Some(&self.server.run);
-        if is_another {
-            agent.is_fence_due |= self.notes.run.is_some() && agent.is_managed;
-            agent.members = None;
-            agent.paused = None;
-            agent.to_depose = None;
-            agent.forget_tail();
-            self.notes.note_new_run(&self.server.run);
-        }
-        if !std::mem::replace(&mut agent.has_looked, true) && !is_another && agent.paused.is_none()
-        {
-            match self.server.status(world, at).inherited_pause(&self.notes) {
-                Some(pause @ (Pause::WaitingForReplicas | Pause::Adoption)) => {
-                    agent.paused = Some((pause, world.now))
-                }
-                Some(Pause::SwitchoverFence) => agent.is_fence_due = true,
-                None => {}
-            }
-        }
-        if store_of(world, at).linked && agent.is_managed {
-            self.notes.note_link(&self.server.status(world, at));
-        }
-        let mut facts = self.facts(world, at);
-        if facts.own.replication.upstream.is_none() {
-            facts.attachments = self.attachments(world, at);
-        }
-        facts.chores.to_depose = self.agent.to_depose.clone().map(|(former, _)| former);
-        if self.agent.loans.is_empty() {
-            facts.chores.members_to_help = self.agent.members.clone().unwrap_or_default();
-        }
-        facts
     }
 }

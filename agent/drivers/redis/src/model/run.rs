@@ -1,24 +1,26 @@
-//! Takes steps in the model. Each sends the same commands, and makes the same notes, as its
-//! counterpart in `crate::run`.
+//! Takes steps in the model. The real memory notes each step and gives its commands. This module
+//! stands in for the work of `crate::run` at other instances and in tasks of its own.
 
 use std::path::PathBuf;
 
 use tenure_agent::driver::LongStepState;
-use tenure_agent::driver::rejoin::RejoinPermit;
-use tenure_core::store::{FenceKind, RequestError};
-use tenure_core::{Endpoint, Epoch, Millis, NodeId};
+use tenure_agent::driver::former_primary::{Deposal, DeposalAction, FormerState};
+use tenure_core::store::RequestError;
+use tenure_core::{Endpoint, Millis, NodeId};
 use tenure_world::store::Process;
 use tenure_world::world::model::{At, refused};
 use tenure_world::world::{World, node_of};
 
 use super::read::reach;
-use super::server::{FENCE, Following, MAX_LAG, address, endpoint, node_at, store_of};
-use super::{Instance, RedisModel, Save};
-use crate::facts::account::{account_of, replica_of};
-use crate::facts::members::{Admission, Members};
+use super::server::{MAX_LAG, address, endpoint, node_at, store_of};
+use super::{Deposing, Instance, RedisModel, Save};
+use crate::commands::{self, Change};
+use crate::facts::Facts;
+use crate::facts::account::account_of;
+use crate::facts::answers::StatusQuestion;
+use crate::facts::members::Members;
 use crate::facts::notes::Fork;
 use crate::facts::tail::{Counted, DataMatch, Tail};
-use crate::facts::{Facts, Pause, acks};
 use crate::plan::Step;
 use crate::run::relink::may_reconnect;
 
@@ -35,33 +37,44 @@ impl RedisModel {
         step: &Step,
         facts: &Facts,
     ) -> Result<(), RequestError> {
+        let now = world.now;
+        let mut has_login = None;
+        if let Step::Attach { primary, .. } = step {
+            has_login = Some(self.renew_login(world, at, primary, facts)?);
+        }
+        let instance = self.instance(at);
+        let change = instance.update(|memory| memory.begin_step(step, facts, now));
+        self.perform(world, at, step, &change, facts)?;
+        if let Some(has_login) = has_login {
+            world.store_at(at).lacks_login = !has_login;
+        }
+        self.instance(at)
+            .update(|memory| memory.finish_step(step, now));
+        Ok(())
+    }
+
+    fn perform(
+        &mut self,
+        world: &mut World,
+        at: At,
+        step: &Step,
+        change: &Change,
+        facts: &Facts,
+    ) -> Result<(), RequestError> {
         let instance = self.instance(at);
         match step {
-            Step::Promote { epoch, acks } => {
-                let promoted = instance.promote(world, at, *epoch, *acks, facts);
+            Step::Promote { epoch, .. } => {
+                let promoted = instance.server.execute_promotion(world, at, change, *epoch);
                 if let Some(former) = facts.former_primary() {
-                    let history = facts.own.replication.track.history.clone();
-                    self.depose(world, at, former.clone(), history);
+                    instance.tasks.deposing = Some(Deposing {
+                        deposal: Deposal::new(former.clone(), instance.memory.run_number()),
+                        history: facts.own.replication.track.history.clone(),
+                    });
+                    self.go_on_deposing(world, at);
                 }
                 promoted?;
             }
-            Step::Admit(admission) => instance.admit(world, at, admission),
-            Step::Pause(lasting) => {
-                instance.count_replicas_again(world, at, facts);
-                instance.server.pause(world, at, Some(*lasting));
-            }
-            Step::Unpause => {
-                instance.count_replicas_again(world, at, facts);
-                instance.server.unpause(world, at);
-            }
-            Step::Detach => instance
-                .server
-                .replicate_from(world, at, Following::Nowhere)?,
-            Step::Fence => instance.fence(world, at, FenceKind::Full),
-            Step::RefuseWrites => {
-                instance.agent.forget_tail();
-                instance.server.require_replicas(world, at, FENCE, MAX_LAG);
-            }
+            Step::Fence => instance.server.fence(world, at, change),
             Step::CompareData { pair, primary } => {
                 let is_same = |there| store_of(world, there).log == store_of(world, at).log;
                 let found = if reach(world, at, primary).is_ok_and(is_same) {
@@ -69,89 +82,95 @@ impl RedisModel {
                 } else {
                     DataMatch::NotProven
                 };
-                instance.agent.compared = Some((pair.clone(), found));
+                instance.tasks.compared = Some((pair.clone(), found));
             }
-            Step::SaveTail(fork) => instance.save_tail(world, at, fork, facts)?,
-            Step::Attach {
-                epoch,
-                primary,
-                permit,
-            } => self.attach(world, at, (*epoch, primary), permit, facts)?,
-            Step::CloseLogin => instance.server.close_login(world, at),
-            Step::Set(name, value) => instance.set(world, at, name, value),
+            Step::SaveTail(fork) if change.commands().is_empty() => {
+                instance.save_tail(world, at, fork, facts)?;
+            }
             Step::Relink(away) => self.lend_logins(world, at, away, facts),
             Step::Depose(_) => {
-                if let Some((former, history)) = instance.agent.to_depose.take() {
-                    self.depose(world, at, former, history);
+                if let Some(deposing) = &mut instance.tasks.deposing {
+                    deposing.deposal.retry(world.now);
                 }
+                self.go_on_deposing(world, at);
             }
             Step::CreateBacklog => instance.server.create_backlog(store_of(world, at)),
+            Step::DisconnectClients => {
+                instance.update(|memory| memory.note_disconnected(0, world.now));
+            }
+            Step::Admit(_)
+            | Step::Pause(_)
+            | Step::Unpause
+            | Step::Detach
+            | Step::RefuseWrites
+            | Step::SaveTail(_)
+            | Step::Attach { .. }
+            | Step::CloseLogin
+            | Step::Set(..) => instance.server.execute(world, at, change)?,
             Step::AbortFailover
             | Step::DropLink
             | Step::ResizeBacklog(_)
             | Step::SkipSyncDelay
             | Step::RestoreSyncDelay(_)
             | Step::EditFile
-            | Step::DisconnectClients
             | Step::RaiseMaxClients(_)
-            | Step::Start => unreachable!("no fact of the model calls for {step}"),
+            | Step::Start => unreachable!("no answer of the model calls for {step}"),
         }
         Ok(())
     }
 
-    fn attach(
+    /// Gives the replica the login of its account. Returns whether the primary still has that.
+    fn renew_login(
         &mut self,
         world: &mut World,
         at: At,
-        (epoch, primary): (Epoch, &Endpoint),
-        permit: &RejoinPermit,
+        primary: &Endpoint,
         facts: &Facts,
-    ) -> Result<(), RequestError> {
-        let Some(theirs) = &facts.primary else {
-            return Ok(());
-        };
-        let user = theirs.user.clone().unwrap_or_default();
+    ) -> Result<bool, RequestError> {
+        let user = facts
+            .primary
+            .as_ref()
+            .and_then(|theirs| theirs.user.clone());
+        let user = user.expect("the plan attaches only a replica with an account");
         let there = reach(world, at, primary)?;
-        let has_account = self
-            .current(world, there)
-            .server
-            .accounts
-            .contains_key(&user);
+        let accounts = &self.current(world, there).server.accounts;
+        let has_account = accounts.contains_key(&user);
         let instance = self.instance(at);
-        instance.agent.to_depose = None;
-        instance.notes.followed = Some(theirs.followed(epoch, primary));
-        instance.notes.rejoin.note(permit);
-        instance.count_replicas_again(world, at, facts);
         instance.server.masteruser = user;
-        (instance.server.announced_ip, instance.server.announced_port) = address(at);
         instance.is_resync_journalled = instance.has_open_intent;
-        let primary = node_of(primary);
-        let attached = instance
-            .server
-            .replicate_from(world, at, Following::Node(primary));
-        let store = world.store_at(at);
-        store.lacks_login = !has_account || store.follows != Some(primary);
-        instance.server.unpause(world, at);
-        attached
+        Ok(has_account)
     }
 
-    /// Fences the primary before this one, if it still takes writes under the history that has
-    /// ended.
-    fn depose(&mut self, world: &mut World, at: At, former: Endpoint, history: String) {
-        let node = node_of(&former).0;
-        let there = At { node, ..at };
-        self.instance(at).agent.to_depose = None;
-        if !world.sees(at, &former) {
-            let is_refused = store_of(world, there).process == Process::Gone;
-            self.instance(at).agent.to_depose = (!is_refused).then_some((former, history));
+    /// Does what the real [`Deposal`] asks for, until it has to wait.
+    pub(super) fn go_on_deposing(&mut self, world: &mut World, at: At) {
+        let Some(mut deposing) = self.instance(at).tasks.deposing.take() else {
             return;
+        };
+        let deposal = &mut deposing.deposal;
+        let (node, now) = (node_of(deposal.former()).0, world.now);
+        let there = At { node, ..at };
+        loop {
+            match deposal.next(now) {
+                DeposalAction::Done => return,
+                DeposalAction::Wait(_) | DeposalAction::Retry(_) => break,
+                DeposalAction::Look(_) if world.sees(at, deposal.former()) => {
+                    let server = &self.current(world, there).server;
+                    let status = server.status(world, there, StatusQuestion::Observation);
+                    deposal.saw(status.as_former_primary(&deposing.history), now);
+                }
+                DeposalAction::Look(_) if store_of(world, there).process == Process::Gone => {
+                    deposal.saw(FormerState::Gone, now);
+                }
+                DeposalAction::Look(_) => deposal.failed(now),
+                DeposalAction::Fence => {
+                    world.count("former primary deposed");
+                    let fence = commands::fence(MAX_LAG.into());
+                    self.instance(there).server.fence(world, there, &fence);
+                    deposal.fenced();
+                }
+            }
         }
-        let other = self.current(world, there);
-        let found = other.server.replication(world, there);
-        if store_of(world, there).is_open() && found.track.history == history {
-            world.count("former primary deposed");
-            other.server.fence(world, there, FenceKind::Full);
-        }
+        self.instance(at).tasks.deposing = Some(deposing);
     }
 
     fn lend_logins(&mut self, world: &mut World, at: At, away: &Members, facts: &Facts) {
@@ -173,101 +192,26 @@ impl RedisModel {
             other.server.masteruser = account_of(&host, port, &facts.own.process.run);
             let store = world.store_at(replica);
             store.lacks_login = store.follows != Some(NodeId(at.node));
-            self.instance(at).agent.loans.push((replica, world.now));
+            self.instance(at).tasks.loans.push((replica, world.now));
         }
     }
 
     /// Takes back the logins that were used, or are too old.
     pub(super) fn end_loans(&mut self, world: &mut World, at: At) {
-        for (replica, since) in std::mem::take(&mut self.instance(at).agent.loans) {
+        for (replica, since) in std::mem::take(&mut self.instance(at).tasks.loans) {
             let store = store_of(world, replica);
             if !store.linked && !store.is_receiving_all() && world.now.since(since) < LENT_FOR {
-                self.instance(at).agent.loans.push((replica, since));
+                self.instance(at).tasks.loans.push((replica, since));
             } else if world.sees(at, &endpoint(replica)) {
-                self.current(world, replica)
-                    .server
-                    .close_login(world, replica);
+                let close = commands::close_replication_login();
+                let server = &mut self.current(world, replica).server;
+                server.execute(world, replica, &close).expect("it works");
             }
         }
     }
 }
 
 impl Instance {
-    pub(super) fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) {
-        self.agent.paused = None;
-        self.agent.to_depose = None;
-        self.server.fence(world, at, kind);
-        self.agent.fenced_at = world.now;
-        self.agent.is_fence_due = false;
-        self.agent.forget_tail();
-    }
-
-    fn promote(
-        &mut self,
-        world: &mut World,
-        at: At,
-        epoch: Epoch,
-        acks: u32,
-        facts: &Facts,
-    ) -> Result<(), RequestError> {
-        self.agent.members = None;
-        self.agent.paused = None;
-        self.agent.forget_tail();
-        self.notes.note_promotion(epoch, acks);
-        // A history that begins now is that of the new epoch.
-        world.store_at(at).epoch = epoch;
-        self.server.announced_ip = acks::shown(acks);
-        self.server.require_replicas(world, at, acks, MAX_LAG);
-        let promoted = self.server.replicate_from(world, at, Following::Nobody);
-        if self.server.following == Following::Nobody {
-            world.promote_store(at, epoch, acks);
-            self.server.create_backlog(store_of(world, at));
-        }
-        self.server.unpause(world, at);
-        if acks > 0 && facts.own.replication.upstream.is_some() {
-            self.agent.paused = Some((Pause::WaitingForReplicas, world.now));
-            self.server.pause(world, at, None);
-            self.server.require_replicas(world, at, 0, MAX_LAG);
-        }
-        promoted
-    }
-
-    fn admit(&mut self, world: &mut World, at: At, admission: &Admission) {
-        for account in &admission.accounts {
-            let (host, _) = replica_of(account).split_once(':').expect("an address");
-            self.server
-                .make_account(world, at, account, NodeId(node_at(host)));
-        }
-        for account in &admission.stale {
-            self.server.delete_account(world, at, account);
-        }
-        for node in admission.kill.iter().copied() {
-            world.store_at(At { node, ..at }).unlink();
-        }
-    }
-
-    /// What precedes a command that ends the agent's pause, or begins another.
-    fn count_replicas_again(&mut self, world: &mut World, at: At, facts: &Facts) {
-        if let Some((pause, _)) = self.agent.paused.take() {
-            let count = facts.replicas_after(pause).unwrap_or(FENCE);
-            self.server.require_replicas(world, at, count, MAX_LAG);
-        }
-    }
-
-    fn set(&mut self, world: &mut World, at: At, name: &str, value: &str) {
-        let server = &mut self.server;
-        let number = || value.parse().expect("a number");
-        match name {
-            "min-replicas-to-write" => server.require_replicas(world, at, number(), server.max_lag),
-            "min-replicas-max-lag" => {
-                server.require_replicas(world, at, server.min_replicas, number())
-            }
-            "replica-announce-ip" => server.announced_ip = value.to_owned(),
-            "replica-announce-port" => server.announced_port = value.parse().expect("a port"),
-            other => unreachable!("the model never changes {other}"),
-        }
-    }
-
     fn save_tail(
         &mut self,
         world: &mut World,
@@ -275,22 +219,18 @@ impl Instance {
         fork: &Fork,
         facts: &Facts,
     ) -> Result<(), RequestError> {
-        self.notes.fork = Some(fork.clone());
         let own = &facts.own.replication;
-        if own.upstream.is_some() {
-            return self.server.replicate_from(world, at, Following::Nobody);
-        }
         if world.now < store_of(world, at).loads_until {
             return Err(refused("LOADING Redis is loading the dataset in memory"));
         }
         if self
-            .agent
+            .tasks
             .saving
             .as_ref()
             .is_none_or(|save| save.fork != *fork)
         {
             let in_backlog = fork.offset.filter(|offset| own.has_backlog_after(*offset));
-            self.agent.saving = Some(self.begin_save(world, at, fork, in_backlog));
+            self.tasks.saving = Some(self.begin_save(world, at, fork, in_backlog));
         }
         if matches!(self.saving(world.now), LongStepState::Running { .. }) {
             return Err(refused(

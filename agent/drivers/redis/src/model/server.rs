@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 
 use tenure_core::store::{FenceKind, RequestError};
-use tenure_core::{Endpoint, Millis, Moment, NodeId};
+use tenure_core::{Endpoint, Epoch, Millis, Moment, NodeId};
 use tenure_world::store::{Process, Store};
 use tenure_world::world::World;
 use tenure_world::world::model::{At, refused};
 
+use crate::commands::{Change, Words};
+use crate::facts::account::replica_of;
 use crate::facts::info::{Attached, HistoryPosition, Replication, Upstream};
-use crate::facts::{CLOSED, NOWHERE};
+use crate::facts::{CLOSED, NOWHERE, acks};
 
 /// [`FENCED`](crate::facts::FENCED) as a number.
 pub(super) const FENCE: u32 = 2_147_483_647;
@@ -44,6 +46,8 @@ pub(super) struct Server {
     pub(super) announced_port: u16,
     /// The replicas' accounts, with the node that each is for.
     pub(super) accounts: BTreeMap<String, NodeId>,
+    /// Whether its configuration has `appendonly yes` and `appendfsync always`.
+    pub(super) syncs_each_write: bool,
     /// The offset at which the backlog was created. None without a backlog.
     backlog_since: Option<u64>,
 }
@@ -62,6 +66,7 @@ impl Default for Server {
             announced_ip: String::new(),
             announced_port: 0,
             accounts: BTreeMap::new(),
+            syncs_each_write: false,
             backlog_since: None,
         }
     }
@@ -126,12 +131,20 @@ impl Server {
         if store.fenced && self.min_replicas != FENCE {
             self.min_replicas = FENCE;
         }
+        if self.syncs_each_write {
+            world.store_at(at).have_synced();
+        }
     }
 
-    /// Now and then, while clients write, an operator takes the fence off a replica.
+    /// Now and then, while clients write, an operator takes the fence off a replica, or makes Redis
+    /// sync each write from then on.
     pub(super) fn maybe_drift(&mut self, world: &mut World, at: At) {
         if world.writing && self.following != Following::Nobody && world.dice.percent(1) {
             self.require_replicas(world, at, 0, self.max_lag);
+        }
+        if world.writing && world.store_at(at).is_open() && world.dice.below(200) == 0 {
+            self.syncs_each_write = true;
+            world.store_at(at).have_synced();
         }
     }
 
@@ -143,8 +156,12 @@ impl Server {
         *self = Self {
             restarts: Some(store.restarts),
             run: format!("{:08x}{:08x}", at.node, store.restarts),
+            syncs_each_write: self.syncs_each_write,
             ..Self::default()
         };
+        if self.syncs_each_write {
+            store.forget_history(history);
+        }
         store.bytes_per_write = BYTES_PER_WRITE;
         let offset = store.offset_at(store.log.len());
         if offset > 0 {
@@ -232,30 +249,121 @@ impl Server {
         }
     }
 
-    /// `CONFIG SET` of `min-replicas-to-write` and `min-replicas-max-lag`.
-    pub(super) fn require_replicas(&mut self, world: &mut World, at: At, count: u32, max_lag: u32) {
+    /// Runs all commands, and returns the first error.
+    pub(super) fn execute(
+        &mut self,
+        world: &mut World,
+        at: At,
+        change: &Change,
+    ) -> Result<(), RequestError> {
+        let commands = change.commands().iter();
+        let results = Vec::from_iter(commands.map(|command| self.obey(world, at, command)));
+        results.into_iter().collect()
+    }
+
+    /// Runs the commands of a fence. Redis refuses `REPLICAOF` while it loads its data, but takes
+    /// no writes then either.
+    pub(super) fn fence(&mut self, world: &mut World, at: At, fence: &Change) {
+        let _is_loading = self.execute(world, at, fence);
+    }
+
+    /// As [`Self::execute`], for the commands of a promotion, which the world must check.
+    pub(super) fn execute_promotion(
+        &mut self,
+        world: &mut World,
+        at: At,
+        change: &Change,
+        epoch: Epoch,
+    ) -> Result<(), RequestError> {
+        // A history that begins now is that of the new epoch.
+        world.store_at(at).epoch = epoch;
+        let mut result = Ok(());
+        for command in change.commands() {
+            result = result.and(self.obey(world, at, command));
+            if command[0] == "REPLICAOF" && self.following == Following::Nobody {
+                // The world's clients are behind durable proxies, which read this number.
+                let acks = acks::read(self.announced_ip.as_bytes()).unwrap_or(0);
+                world.promote_store(at, epoch, acks);
+                self.create_backlog(store_of(world, at));
+            }
+        }
+        result
+    }
+
+    fn obey(&mut self, world: &mut World, at: At, command: &Words) -> Result<(), RequestError> {
+        match Vec::from_iter(command.iter().map(String::as_str))[..] {
+            ["CONFIG", "SET", name, value] => self.set(world, at, name, value),
+            ["REPLICAOF", "NO", "ONE"] => self.replicate_from(world, at, Following::Nobody)?,
+            ["REPLICAOF", host, _] if host == NOWHERE.0 => {
+                self.replicate_from(world, at, Following::Nowhere)?;
+            }
+            ["REPLICAOF", host, _] => {
+                self.replicate_from(world, at, Following::Node(NodeId(node_at(host))))?;
+            }
+            ["CLIENT", "PAUSE", lasting, "WRITE"] => {
+                self.pause(world, at, Millis(lasting.parse().expect("a number")));
+            }
+            ["CLIENT", "UNPAUSE"] => self.unpause(world, at),
+            // A replica's connection has the number of its node.
+            ["CLIENT", "KILL", "ID", id] => {
+                let node = id.parse().expect("a number");
+                world.store_at(At { node, ..at }).unlink();
+            }
+            ["CLIENT", "KILL", "TYPE", "replica"] => {
+                for replica in Vec::from_iter(attached_to(world, at)) {
+                    world.store_at(replica).unlink();
+                }
+            }
+            ["ACL", "SETUSER", account, "on", ..] => self.make_account(world, at, account),
+            ["ACL", "DELUSER", account] => self.delete_account(world, at, account),
+            ["CLIENT", "KILL", "TYPE", "normal" | "pubsub"]
+            | ["CONFIG", "GET", _]
+            | ["INFO", _] => {}
+            _ => unreachable!("the model does not know {command:?}"),
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, world: &mut World, at: At, name: &str, value: &str) {
+        let number = || value.parse().expect("a number");
+        match (name, value) {
+            ("min-replicas-to-write", _) => {
+                self.require_replicas(world, at, number(), self.max_lag)
+            }
+            ("min-replicas-max-lag", _) => {
+                self.require_replicas(world, at, self.min_replicas, number());
+            }
+            ("replica-announce-ip", _) => value.clone_into(&mut self.announced_ip),
+            ("replica-announce-port", _) => self.announced_port = value.parse().expect("a port"),
+            ("masteruser", _) => value.clone_into(&mut self.masteruser),
+            ("masterauth", CLOSED) => world.store_at(at).lacks_login = true,
+            ("replica-read-only", "yes") => {}
+            _ => unreachable!("the model never sets {name} to {value}"),
+        }
+    }
+
+    fn require_replicas(&mut self, world: &mut World, at: At, count: u32, max_lag: u32) {
         self.min_replicas = count;
         self.max_lag = max_lag;
         self.enforce(world, at);
     }
 
-    /// `CLIENT PAUSE`, which never shortens a pause. None stands for
-    /// [`commands::ENDLESS`](crate::commands::ENDLESS).
-    pub(super) fn pause(&mut self, world: &mut World, at: At, lasting: Option<Millis>) {
-        let until = world.now.after(lasting.unwrap_or(ENDLESS));
+    /// `CLIENT PAUSE`, which never shortens a pause.
+    fn pause(&mut self, world: &mut World, at: At, lasting: Millis) {
+        let until = world.now.after(lasting.min(ENDLESS));
         let store = world.store_at(at);
         store.quiesced_until = store.quiesced_until.max(until);
-        self.is_paused_for_good |= lasting.is_none();
+        self.is_paused_for_good |= lasting >= ENDLESS;
     }
 
-    pub(super) fn unpause(&mut self, world: &mut World, at: At) {
+    fn unpause(&mut self, world: &mut World, at: At) {
         world.store_at(at).quiesced_until = Moment(0);
         self.is_paused_for_good = false;
         self.enforce(world, at);
     }
 
     /// `REPLICAOF`. Redis refuses it while it loads its data.
-    pub(super) fn replicate_from(
+    fn replicate_from(
         &mut self,
         world: &mut World,
         at: At,
@@ -298,47 +406,21 @@ impl Server {
         self.create_backlog(store_of(world, at));
     }
 
-    /// [`commands::fence`](crate::commands::fence) and
-    /// [`commands::orderly_fence`](crate::commands::orderly_fence).
-    pub(super) fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) {
-        match kind {
-            FenceKind::Full => {
-                self.require_replicas(world, at, FENCE, MAX_LAG);
-                let _takes_no_writes_while_loading =
-                    self.replicate_from(world, at, Following::Nowhere);
-                self.unpause(world, at);
-            }
-            FenceKind::Switchover => {
-                self.pause(world, at, None);
-                self.require_replicas(world, at, FENCE, 0);
-            }
-        }
-    }
-
-    pub(super) fn make_account(
-        &mut self,
-        world: &mut World,
-        at: At,
-        account: &str,
-        replica: NodeId,
-    ) {
+    fn make_account(&mut self, world: &mut World, at: At, account: &str) {
+        let (host, _) = replica_of(account).split_once(':').expect("an address");
+        let replica = NodeId(node_at(host));
         self.accounts.insert(account.to_owned(), replica);
         self.enforce(world, at);
     }
 
     /// The password goes with the account, so the replica's login does not work for a later account
     /// of the same name.
-    pub(super) fn delete_account(&mut self, world: &mut World, at: At, account: &str) {
+    fn delete_account(&mut self, world: &mut World, at: At, account: &str) {
         let deleted = self.accounts.remove(account);
         let replica = followers(world, at).find(|follower| Some(NodeId(follower.node)) == deleted);
         if let Some(replica) = replica {
             world.store_at(replica).lacks_login = true;
         }
         self.enforce(world, at);
-    }
-
-    pub(super) fn close_login(&mut self, world: &mut World, at: At) {
-        CLOSED.clone_into(&mut self.masteruser);
-        world.store_at(at).lacks_login = true;
     }
 }

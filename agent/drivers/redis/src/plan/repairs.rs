@@ -12,7 +12,7 @@ pub(crate) fn repairs(found: &Found) -> Repairs<Step> {
             // The only destructive act is a full resync, and a link proves its end.
             closes_intent: facts.is_managed && facts.own.is_linked(),
         },
-        Found::Stopped(start) => Vec::from_iter(start.repair(Step::Start)).into(),
+        Found::Stopped(start, _) => Vec::from_iter(start.repair(Step::Start)).into(),
         Found::Unanswered(_) => Vec::new().into(),
     }
 }
@@ -164,7 +164,7 @@ fn wanted_settings(facts: &Facts) -> Vec<(&'static str, String)> {
         return Vec::new();
     }
     // With 0, Redis would ignore `min-replicas-to-write` and accept every write.
-    let mut wanted = vec![("min-replicas-max-lag", facts.settings.max_lag.clone())];
+    let mut wanted = vec![("min-replicas-max-lag", facts.settings.max_lag_s.to_string())];
     if facts.own.replication.upstream.is_none() {
         // If an operator has fenced the primary by hand, only a new promotion by the agent lifts
         // that fence.

@@ -7,7 +7,7 @@ use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::process::StartFacts;
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_core::Timestamp;
-use tenure_core::store::{Acks, Intents, Maintenance};
+use tenure_core::store::{Acks, Intents, Maintenance, Observation};
 
 use super::*;
 use crate::facts::info::{Attached, HistoryPosition, MemoryUse, Process, Replication, Upstream};
@@ -90,7 +90,7 @@ fn facts() -> Facts {
             endpoint: endpoint("own"),
             announced: ("own".to_owned(), 1),
             shared_user: None,
-            max_lag: "3".to_owned(),
+            max_lag_s: 3,
             link_within: Duration::from_millis(100),
             on_diverged: OnDiverged::SaveAndResync,
             save_dir: "tails".to_owned(),
@@ -539,8 +539,8 @@ fn each_chore_is_a_step_of_its_kind() {
     ]);
     let deposing = changed(|facts| facts.chores.to_depose = Some(endpoint("old")));
     assert!(repairs_of(&deposing).starts_with("Fence Depose"));
-    assert_eq!(repairs_of(&Found::Stopped(StartFacts { is_due: true })), "Routine Start");
-    assert_eq!(repairs_of(&Found::Stopped(StartFacts { is_due: false })), "");
+    assert_eq!(repairs_of(&Found::Stopped(StartFacts { is_due: true }, Box::new(Observation::nothing()))), "Routine Start");
+    assert_eq!(repairs_of(&Found::Stopped(StartFacts { is_due: false }, Box::new(Observation::nothing()))), "");
 }
 
 #[test]

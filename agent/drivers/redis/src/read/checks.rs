@@ -1,25 +1,27 @@
 //! Checks now what only a failover would show otherwise: commands, rights, certificates and free
-//! connections.
+//! connections. Each check keeps its own interval and its latest result. They only ask, and return
+//! [`Findings`].
 
 use std::time::Duration;
 
 use redis::Value;
-use tenure_agent::driver::health::{ConnectionLimit, Every, LimitAction, MARK};
-use tenure_agent::driver::process::Supervisor;
+use tenure_agent::driver::health::{ConnectionLimit, LimitAction, MARK, Readiness};
+use tenure_agent::driver::process::pid::{LocalProcess, is_local};
 use tenure_agent::driver::settings::TlsCheck;
-use tenure_client::store::warn;
 use tenure_core::ServiceName;
-use tenure_core::store::Observation;
 use tokio::time::Instant;
 
 use super::bypass::Bypass;
 use super::capabilities::CapabilityCheck;
+use super::config_file::{FileWatch, Place};
 use crate::commands::{self, RIGHTS_TRIED};
-use crate::connection::answer::{Replies, Refusal, text};
+use crate::connection::answer::{Refusal, Replies, text};
 use crate::connection::connections::Connections;
-use crate::facts::MoreClients;
 use crate::facts::account::PREFIX;
-use crate::settings::Settings;
+use crate::facts::answers::{CheckOrder, Findings};
+use crate::facts::info::Process;
+use crate::facts::{MoreClients, Warnings};
+use crate::settings::{OnRestart, Settings};
 
 /// The commands that a change of role needs. The last one is only for accounts.
 const NEEDED: [&str; 6] = ["replicaof", "client", "role", "script", "psync", "acl"];
@@ -32,17 +34,18 @@ const NAMED_WITHIN: Duration = Duration::from_secs(1);
 /// What the agent has found out about one process of Redis.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    /// The id of the process, if it runs on this machine. None before the agent has looked.
-    pub(crate) process: Option<Option<i32>>,
-    /// When the accounts of the attached replicas are read.
-    pub(crate) attachments: Every,
-    pub(super) bypass: Bypass,
-    pub(super) capabilities: CapabilityCheck,
+    /// The id of the process, if it runs on this machine.
+    pub(crate) process: Option<i32>,
+    /// The process, if the agent can watch it, until the supervisor takes it over.
+    pub(crate) to_watch: Option<LocalProcess>,
+    pub(crate) file: FileWatch,
+    bypass: Bypass,
+    capabilities: CapabilityCheck,
     missing_commands: Vec<String>,
     /// Whether Redis has denied the latest attempt to read the test write.
     is_get_denied: bool,
     /// How long the instance was busy, until the agent has asked with what.
-    pub(super) was_busy: Option<Duration>,
+    pub(crate) was_busy: Option<Duration>,
     /// Why the instance recently did not answer, and when it answered again.
     slow: Option<(String, Instant)>,
     tls: TlsCheck,
@@ -51,44 +54,109 @@ pub(crate) struct Checks {
     more_clients: Option<MoreClients>,
 }
 
+/// The instance that is checked.
+pub(super) struct Subject<'a> {
+    pub(super) process: &'a Process,
+    pub(super) service: &'a ServiceName,
+    pub(super) settings: &'a Settings,
+    pub(super) connections: &'a mut Connections,
+    /// It outlasts the process, and the supervisor reports it.
+    pub(super) readiness: &'a mut Readiness,
+    /// How many test writes the agent has sent so far.
+    pub(super) test_writes: u64,
+}
+
 impl Checks {
-    pub(crate) fn of(process: Option<i32>) -> Self {
+    /// Finds the instance's process by its id. The id counts only if it is proven to be this
+    /// instance on this machine.
+    fn of(process: &Process, port: u16) -> Self {
+        let found = process.id.and_then(|id| LocalProcess::find(id, port));
+        // The agent may run as another user, and then cannot see the sockets of the process.
+        let local = process
+            .id
+            .filter(|id| found.is_some() || is_local(*id, port, process.uptime_s));
         Self {
-            process: Some(process),
+            process: local,
+            to_watch: found,
             ..Self::default()
         }
     }
 
-    /// Adds all warnings to the observation.
-    pub(crate) fn report(&mut self, seen: &mut Observation) {
-        self.slow.take_if(|(_, at)| at.elapsed() > NAMED_FOR);
-        warn(seen, self.slow.as_ref().map(|(said, _)| said.clone()));
-        for name in &self.missing_commands {
-            let said = format!(
+    /// Makes the checks that are due.
+    pub(super) async fn run(&mut self, order: &CheckOrder, subject: Subject<'_>) -> Findings {
+        let (connections, settings) = (&mut *subject.connections, subject.settings);
+        let port = connections.connector.port();
+        if order.is_new_process {
+            *self = Self::of(subject.process, port);
+            self.look_for_commands(connections, settings).await;
+        }
+        let mut findings = Findings {
+            file: self.file.latest(),
+            ..Findings::default()
+        };
+        if order.is_urgent {
+            findings.warnings = self.warnings();
+            return findings;
+        }
+        if order.is_managed {
+            connections.warm_up().await;
+            if settings.on_restart == OnRestart::Fence {
+                let place = self.config_place(subject.process, port);
+                findings.file = self.file.look(place).await;
+            }
+            findings.more_clients = self.look_at_clients(connections).await;
+        }
+        if order.promises_no_loss {
+            self.bypass.look(connections, subject.test_writes).await;
+        } else {
+            self.bypass = Bypass::default();
+        }
+        if let Some(primary) = &order.linked_to
+            && let Some(lacks) = self.capabilities.poll(&connections.connector, primary)
+        {
+            let is_intended = |name| settings.may_differ.iter().any(|allowed| allowed == name);
+            findings.may_reject = Some(!lacks.into_iter().all(is_intended));
+        }
+        self.name_slow_command(connections).await;
+        self.check_tls(connections, settings).await;
+        check_readiness(self, order, subject).await;
+        findings.warnings = self.warnings();
+        findings
+    }
+
+    pub(crate) fn config_place(&self, process: &Process, port: u16) -> Place {
+        Place {
+            file: process.file.clone().into(),
+            process: self.process,
+            port,
+        }
+    }
+
+    fn warnings(&self) -> Warnings {
+        let slow = self.slow.iter().filter(|(_, at)| at.elapsed() <= NAMED_FOR);
+        let mut general = Vec::from_iter(slow.map(|(said, _)| said.clone()));
+        general.extend(self.missing_commands.iter().map(|name| {
+            format!(
                 "the agent needs the command {name}, which this Redis does not have. Give its new name in the \
                  setting `renamed`, or remove its rename-command"
-            );
-            warn(seen, Some(said));
-        }
+            )
+        }));
         if self.is_get_denied {
             let said = "the agent cannot read its test write, so it cannot date a loss and may save data without need. \
                         Grant its user +get and ~tenure:probe:*";
-            warn(seen, Some(said.to_owned()));
+            general.push(said.to_owned());
         }
-        if seen.health.serves() {
-            warn(seen, self.tls.said());
+        general.extend(self.room.said());
+        Warnings {
+            bypass: self.bypass.warning(),
+            tls: self.tls.said(),
+            general,
         }
-
-        warn(seen, self.room.said());
     }
 
     /// Finds commands that `rename-command` has removed. Redis renames commands only when it
     /// starts.
-    pub(crate) async fn look_for_commands(
-        &mut self,
-        connections: &mut Connections,
-        settings: &Settings,
-    ) {
+    async fn look_for_commands(&mut self, connections: &mut Connections, settings: &Settings) {
         let needed = &NEEDED[..NEEDED.len() - usize::from(settings.replication.username.is_some())];
         let names = Vec::from_iter(needed.iter().map(|command| settings.renamed.name(command)));
         // If the agent lacks the right to ask, it notices a missing command only when it needs it.
@@ -111,7 +179,7 @@ impl Checks {
     }
 
     /// Notes which command has kept the instance from answering. Its arguments may be private.
-    pub(crate) async fn name_slow_command(&mut self, connections: &mut Connections) {
+    async fn name_slow_command(&mut self, connections: &mut Connections) {
         let Some(busy) = self.was_busy.take() else {
             return;
         };
@@ -131,7 +199,7 @@ impl Checks {
     }
 
     /// Checks the certificates, and that the instance would use TLS as a replica.
-    pub(crate) async fn check_tls(&mut self, connections: &mut Connections, settings: &Settings) {
+    async fn check_tls(&mut self, connections: &mut Connections, settings: &Settings) {
         if !self.tls.begin(settings.tls.as_ref()) {
             return;
         }
@@ -147,10 +215,7 @@ impl Checks {
     }
 
     /// A higher `maxclients`, while few connections are left for replicas and the agent.
-    pub(crate) async fn look_at_clients(
-        &mut self,
-        connections: &mut Connections,
-    ) -> Option<MoreClients> {
+    async fn look_at_clients(&mut self, connections: &mut Connections) -> Option<MoreClients> {
         if !self.room.is_due() {
             return self.more_clients;
         }
@@ -197,14 +262,14 @@ fn slowest(slowlog: &Replies) -> Option<String> {
 
 /// Marks the instance, or looks for another agent's mark. Tries the agent's login and rights on a
 /// new connection.
-pub(crate) async fn check_readiness(
-    checks: &mut Checks,
-    connections: &mut Connections,
-    supervisor: &mut Supervisor,
-    service: &ServiceName,
-) {
-    let is_managed = supervisor.managed;
-    let readiness = &mut supervisor.readiness;
+async fn check_readiness(checks: &mut Checks, order: &CheckOrder, subject: Subject<'_>) {
+    let Subject {
+        connections,
+        readiness,
+        service,
+        ..
+    } = subject;
+    let is_managed = order.is_managed;
     if !readiness.begin() {
         return;
     }

@@ -199,16 +199,6 @@ pub(crate) fn quoted(value: &str) -> String {
     )
 }
 
-/// The warning about an instance that may take writes as soon as it is started without its agent.
-pub(crate) fn warning(restart: &Restart) -> Option<String> {
-    let Restart::Unfenced(why) = restart else {
-        return None;
-    };
-    Some(format!(
-        "if Redis is restarted without its agent, it may take writes at once, because {why}"
-    ))
-}
-
 /// The latest result, and the check that is running. A check runs in the background, so that a slow
 /// disk never delays the agent.
 #[derive(Debug, Default)]
@@ -241,6 +231,14 @@ impl FileWatch {
         ConfigFile {
             restart: self.known.clone(),
             is_edit_due,
+        }
+    }
+
+    /// The latest result, without another check.
+    pub(crate) fn latest(&self) -> ConfigFile {
+        ConfigFile {
+            restart: self.known.clone(),
+            is_edit_due: false,
         }
     }
 

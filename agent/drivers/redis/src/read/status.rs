@@ -7,21 +7,22 @@ use tenure_core::{Epoch, TestWrite};
 
 use crate::commands::{self, Query};
 use crate::connection::answer::{AnswerError, Replies, text};
+use crate::facts::answers::{BRIEF_PARAMETERS, Scope};
 use crate::facts::info::{
     MemoryUse, Persistence, Process, is_failing_over, keys, link_silent_s, rejected,
 };
 use crate::facts::status::{SECOND_CHANNEL, Status};
 
-/// The sections of `INFO` that each reading has, in this order.
+/// The sections of `INFO`, in this order. A brief reading has the first four.
 const SECTIONS: [&str; 6] = [
     "server",
     "replication",
     "persistence",
-    "memory",
     "keyspace",
+    "memory",
     "stats",
 ];
-/// The parameters that each reading has. Every version knows the first six.
+/// The parameters of a whole reading. Every version knows the first six.
 const PARAMETERS: [&str; 15] = [
     "min-replicas-to-write",
     "min-replicas-max-lag",
@@ -40,41 +41,76 @@ const PARAMETERS: [&str; 15] = [
     "repl-diskless-sync-delay",
 ];
 
-pub(crate) fn query() -> Query {
-    let mut query = Query::default();
-    for section in SECTIONS {
-        query.push(commands::info(section));
+fn sections_and_parameters(scope: Scope) -> (&'static [&'static str], &'static [&'static str]) {
+    match scope {
+        Scope::Whole => (&SECTIONS, &PARAMETERS),
+        Scope::Brief => (&SECTIONS[..4], &BRIEF_PARAMETERS),
     }
-    for name in PARAMETERS {
-        query.push(commands::get_parameter(name));
-    }
-    query.and(commands::role())
 }
 
-/// Reads the answers to [`query`], and that to an `EXISTS` or a `GET` of the probe's key if it
-/// follows.
+/// Asks for the whole status.
+pub(crate) fn query() -> Query {
+    query_in(Scope::Whole)
+}
+
+/// Reads the answers to [`query`].
 pub(crate) fn parse(answers: &Replies) -> Result<Status, AnswerError> {
+    parse_in(Scope::Whole, answers)
+}
+
+pub(super) fn query_in(scope: Scope) -> Query {
+    let (sections, parameters) = sections_and_parameters(scope);
+    let mut query = Query::default();
+    for section in sections {
+        query.push(commands::info(section));
+    }
+    for name in parameters {
+        query.push(commands::get_parameter(name));
+    }
+    if scope == Scope::Whole {
+        query.push(commands::role());
+    }
+    query
+}
+
+/// Reads the answers to [`query_in`], and that to an `EXISTS` or a `GET` of the probe's key if it
+/// follows a whole reading.
+pub(super) fn parse_in(scope: Scope, answers: &Replies) -> Result<Status, AnswerError> {
+    let (sections, parameters) = sections_and_parameters(scope);
     let process = Process::read(&answers.text(0)?);
     let replication = answers.replication(1)?;
     let mut config = BTreeMap::new();
-    for (at, name) in PARAMETERS.into_iter().enumerate() {
-        match answers.parameter(SECTIONS.len() + at) {
-            Ok(value) => drop(config.insert(name, value)),
+    for (at, name) in parameters.iter().enumerate() {
+        match answers.parameter(sections.len() + at) {
+            Ok(value) => drop(config.insert(*name, value)),
             Err(error) if at < 6 => return Err(error),
             Err(_) => {}
         }
     }
-    let role = SECTIONS.len() + PARAMETERS.len();
+    let brief = Status {
+        process,
+        replication,
+        persistence: Persistence::read(&answers.text(2)?),
+        keys: keys(&answers.text(3)?),
+        config,
+        memory: MemoryUse::default(),
+        rejected: 0,
+        is_failing_over: false,
+        is_probed: false,
+        test_write: None,
+        link: String::new(),
+        link_silent_s: 0,
+    };
+    if scope == Scope::Brief {
+        return Ok(brief);
+    }
+    let role = sections.len() + parameters.len();
     let link = answers
         .get(role)
         .ok()
         .and_then(|reply| reply.as_sequence()?.get(3));
     Ok(Status {
-        process,
-        replication,
-        persistence: Persistence::read(&answers.text(2)?),
-        memory: MemoryUse::read(&answers.text(3)?),
-        keys: keys(&answers.text(4)?),
+        memory: MemoryUse::read(&answers.text(4)?),
         rejected: rejected(&answers.text(5)?),
         is_failing_over: is_failing_over(&answers.text(1)?),
         is_probed: answers
@@ -83,7 +119,7 @@ pub(crate) fn parse(answers: &Replies) -> Result<Status, AnswerError> {
         test_write: test_write(answers, role + 1),
         link: link.and_then(text).unwrap_or_default(),
         link_silent_s: link_silent_s(&answers.text(1)?),
-        config,
+        ..brief
     })
 }
 

@@ -27,12 +27,25 @@ pub(crate) struct KeyWriter {
     /// The number of the latest write.
     number: u64,
     acknowledgers: Acknowledgers,
-    /// How many replicas must confirm a write. The driver sets it at each promotion.
+    target: ProbeTarget,
+}
+
+/// What the driver shares with the probe's task.
+#[derive(Clone, Default)]
+pub(crate) struct ProbeTarget {
+    /// The number of the process that was promoted last; 0 while that is unknown.
+    process: Arc<AtomicU64>,
+    /// How many replicas must confirm a write.
     acks: Arc<AtomicU32>,
     /// How many writes were sent.
     pub(crate) sent: Arc<AtomicU64>,
-    /// The number of the process that was promoted last; 0 while that is unknown.
-    pub(crate) process: Arc<AtomicU64>,
+}
+
+impl ProbeTarget {
+    pub(crate) fn aim(&self, process: u64, acks: u32) {
+        self.process.store(process, Relaxed);
+        self.acks.store(acks, Relaxed);
+    }
 }
 
 impl KeyWriter {
@@ -40,16 +53,14 @@ impl KeyWriter {
         connector: Connector,
         service: &ServiceName,
         settings: &Settings,
-        acks: Arc<AtomicU32>,
+        target: ProbeTarget,
     ) -> Self {
         Self {
             connector,
             service: service.clone(),
             number: 0,
             acknowledgers: Acknowledgers::new(settings.replication.username.clone()),
-            acks,
-            sent: Arc::default(),
-            process: Arc::default(),
+            target,
         }
     }
 
@@ -108,7 +119,7 @@ impl ProbeWriter for KeyWriter {
         let query = commands::name_connection(PROBE_NAME).and(commands::info("server"));
         let answers = conn.query(&query, self.connector.within).await?;
         // A test write would make the data of a restarted primary look like the most recent ones.
-        let promoted = self.process.load(Relaxed);
+        let promoted = self.target.process.load(Relaxed);
         let is_another = |server: String| Process::number(&Process::read(&server).run) != promoted;
         if promoted != 0 && answers.text(1).is_ok_and(is_another) {
             let why = "Redis was restarted".to_owned();
@@ -124,7 +135,7 @@ impl ProbeWriter for KeyWriter {
     ) -> (ProbeOutcome, Option<Connection>) {
         self.number = wall_clock_ms().max(self.number.saturating_add(1));
         let write = commands::set_probe_key(&self.service, &format!("{epoch}:{}", self.number));
-        self.sent.fetch_add(1, Relaxed);
+        self.target.sent.fetch_add(1, Relaxed);
         match conn.signal(&write, Duration::MAX).await {
             Ok(answers) => (classify(answers.refusal(0)), Some(conn)),
             Err(error) => {
@@ -142,7 +153,7 @@ impl ProbeWriter for KeyWriter {
 
     /// Redis answers a write before any replica has it. So only `WAIT` shows whether they confirm.
     async fn confirm(&mut self, conn: &mut Connection) -> ProbeOutcome {
-        let acks = self.acks.load(Relaxed);
+        let acks = self.target.acks.load(Relaxed);
         if acks == 0 {
             return ProbeOutcome::Written;
         }

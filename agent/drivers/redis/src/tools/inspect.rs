@@ -12,8 +12,8 @@ use crate::commands::{self, RIGHTS_TRIED};
 use crate::connection::Connector;
 use crate::facts::account::PREFIX;
 use crate::facts::info::{MemoryUse, Process, Upstream};
+use crate::memory::report::MEMORY_FULL;
 use crate::read::checks::missing_right;
-use crate::read::report::MEMORY_FULL;
 
 /// The rights of the agent's user, as in `docs/guides/redis.md`. Redis 6.2 does not know those in
 /// [`SINCE_7`].

@@ -8,8 +8,6 @@ mod profile;
 mod release;
 pub(crate) mod sentinels;
 
-use std::sync::Arc;
-
 use tenure_agent::driver::health::ProbeWriter as _;
 use tenure_agent::driver::{
     DriverFuture, Inspection, InstanceAt, Journal, OperatorTools, Prepared, Profile, SettingsError,
@@ -24,7 +22,7 @@ use crate::facts::info::Process;
 use crate::facts::notes::Notes;
 use crate::read::config_file::Place;
 use crate::run::config_file::{self, Editable};
-use crate::run::probe::KeyWriter;
+use crate::run::probe::{KeyWriter, ProbeTarget};
 use crate::settings::{OnRestart, Settings};
 use release::Release;
 
@@ -75,12 +73,9 @@ impl OperatorTools for Tools {
         acks: u32,
     ) -> DriverFuture<'a, bool> {
         let connector = Connector::new(&self.settings).to(at);
-        let writer = KeyWriter::new(
-            connector,
-            &self.instance.service,
-            &self.settings,
-            Arc::new(acks.into()),
-        );
+        let target = ProbeTarget::default();
+        target.aim(0, acks);
+        let writer = KeyWriter::new(connector, &self.instance.service, &self.settings, target);
         Box::pin(writer.write_once(epoch))
     }
 

@@ -72,7 +72,7 @@ impl Modelled {
         self.settle();
         let seen = NODES.map(|node| {
             let steps = self.steps.iter().filter(|(of, _)| *of == node);
-            let facts = self.model.instance(at(node)).facts(&self.world, at(node));
+            let facts = self.model.read_for_observation(&mut self.world, at(node));
             (facts, steps.map(|(_, step)| step.clone()).collect())
         });
         Record::new(proof.as_ref().map(ProofSummary::of), &seen)

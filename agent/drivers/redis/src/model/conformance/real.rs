@@ -217,10 +217,7 @@ impl Store for Recorded {
     }
 
     fn report(&mut self, found: Found) -> Observation {
-        self.recording.lock().unwrap().facts = match &found {
-            Found::Running(facts) => Some((**facts).clone()),
-            Found::Stopped(_) | Found::Unanswered(_) => None,
-        };
+        self.recording.lock().unwrap().facts = found.running().cloned();
         self.redis.report(found)
     }
 
