@@ -289,15 +289,8 @@ impl Store for Redis {
         Ok(())
     }
 
-    /// While writers wait for the replicas of a new primary, only an observation shows that those
-    /// have attached.
     async fn changed(&mut self) {
-        match self.memory.pause(clock::now()) {
-            Some(paused) if paused.pause.waits_for_replicas() => {
-                tokio::time::sleep(paused.lasted / 8).await;
-            }
-            Some(_) | None => std::future::pending().await,
-        }
+        self.await_replicas().await;
     }
 
     async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {

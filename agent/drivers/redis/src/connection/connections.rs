@@ -64,6 +64,12 @@ impl Connections {
             .await
     }
 
+    /// Reads on the connection for observations, if that is open. Unlike any other call, this one
+    /// leaves the connection open if it is cancelled. The library then discards the answer.
+    pub(crate) async fn peek(&mut self, query: &Query) -> Option<Replies> {
+        self.watching.as_mut()?.query(query, self.within).await.ok()
+    }
+
     /// Reads on the connection for steps, so that no abandoned step can take effect after the
     /// reading.
     pub(crate) async fn query_after_steps(&mut self, query: &Query) -> Result<Replies, StoreError> {

@@ -327,8 +327,8 @@ impl Connector {
 }
 
 /// A connection for commands, used by one caller at a time. A caller that stops waiting for an
-/// answer must drop the connection. Otherwise the next caller would take the late answer for its
-/// own.
+/// answer must drop the connection, unless it has only read. Otherwise its commands could take
+/// effect at any later time.
 #[derive(Debug)]
 pub(crate) struct Connection {
     connection: MultiplexedConnection,

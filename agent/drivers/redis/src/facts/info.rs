@@ -237,6 +237,17 @@ impl Replication {
         })
     }
 
+    /// Whether this many replicas are attached.
+    pub(crate) fn has_replicas(&self, count: u32) -> bool {
+        self.replicas() >= count as usize
+    }
+
+    /// How many replicas are attached, without those that wait for their data.
+    pub(crate) fn replicas(&self) -> usize {
+        let attached = self.attached.iter();
+        attached.filter(|replica| !replica.waits()).count()
+    }
+
     /// Whether the backlog still has all that was written after this offset.
     pub(crate) fn has_backlog_after(&self, offset: u64) -> bool {
         self.backlog_from

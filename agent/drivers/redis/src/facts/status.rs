@@ -91,15 +91,13 @@ impl Status {
             && self.get("no-appendfsync-on-rewrite") == "no"
     }
 
-    /// Whether this many replicas are attached.
     pub(crate) fn has_replicas(&self, count: u32) -> bool {
-        self.replicas() >= count as usize
+        self.replication.has_replicas(count)
     }
 
     /// How many replicas are attached, without those that wait for their data.
     pub(crate) fn replicas(&self) -> usize {
-        let attached = self.replication.attached.iter();
-        attached.filter(|replica| !replica.waits()).count()
+        self.replication.replicas()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

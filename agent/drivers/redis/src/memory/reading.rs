@@ -317,7 +317,8 @@ impl Memory {
             self.replicas_read_at = Some(now);
         }
         let attachments = self.attachments(answers.replicas.given());
-        let mut chores = self.chores(&answers.background, answers.findings.unwrap_or_default());
+        let findings = answers.findings.unwrap_or_default();
+        let mut chores = self.chores(&answers.background, findings, now);
         if let Some(refused) = answers.refused_writes.given() {
             self.old_clients.counted(refused, now);
         }
@@ -450,7 +451,7 @@ impl Memory {
         })
     }
 
-    fn chores(&mut self, background: &Background, findings: Findings) -> Chores {
+    fn chores(&mut self, background: &Background, findings: Findings, now: Moment) -> Chores {
         self.notes.was_included |= findings.file.restart == Restart::Fenced;
         self.notes.may_reject = findings.may_reject.unwrap_or(self.notes.may_reject);
         let mut chores = Chores {
@@ -461,7 +462,8 @@ impl Memory {
             probe: background.probe.clone(),
             ..Chores::default()
         };
-        if background.may_relink {
+        // The members of a new primary are on their way. Each loan would open two connections.
+        if background.may_relink && !self.do_writers_wait(now) {
             chores.members_to_help = self.members.clone().unwrap_or_default();
         }
         chores

@@ -7,6 +7,7 @@ pub(crate) mod capabilities;
 pub(crate) mod checks;
 pub(crate) mod config_file;
 mod exit;
+mod replicas;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;
