@@ -114,7 +114,7 @@ pub struct Store {
     /// The epoch of the primary to which the replica was linked last.
     received_in: Option<Epoch>,
     /// Whether the process has neither followed a primary nor been one since it restarted.
-    is_fresh: bool,
+    pub is_fresh: bool,
     /// The position that the agent observed last. It repeats that while the store does not answer.
     shown_position: Position,
     /// Whether the store was promoted, and in which epoch.

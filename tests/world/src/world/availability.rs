@@ -152,7 +152,9 @@ impl World {
         let reached = replicas
             .iter()
             .filter(|replica| self.net.talk(Place::Node(primary), Place::Node(**replica)));
+        // A restarted Redis may be a fenced primary, but it gets its role back only by a failover.
         store.writable
+            && !store.is_fresh
             && self.has_logged_data(primary)
             && !store.is_stateless
             && reached.count() >= self.acks_needed()

@@ -49,6 +49,7 @@ const READ_EVERY: Millis = Millis(500);
 /// All instances of one service.
 #[derive(Clone)]
 struct RedisModel {
+    service: usize,
     /// Node 1 comes first.
     instances: Vec<Instance>,
 }
@@ -62,6 +63,8 @@ struct Instance {
     latest: Option<Reading>,
     /// The writes in the files of saved tails.
     saved: BTreeSet<u64>,
+    /// The run that the driver had reported when the replica last acknowledged a write.
+    acknowledged_as: Option<u64>,
     /// Whether the journal has an open act.
     has_open_intent: bool,
     /// Whether it had one when the instance was last attached.
@@ -174,20 +177,6 @@ impl ModelFacts {
     }
 }
 
-/// Lets the world go on under the run number that the driver reports. The world raises its number
-/// when a replica discards acknowledged writes, and the driver must have noticed that too.
-fn take_run_number(world: &mut World, at: At, reported: u64) {
-    let store = world.store_at(at);
-    let is_unnoticed = store.run != store.shown && reported == store.shown;
-    store.run = reported;
-    if is_unnoticed && store.is_receiving_all() {
-        let node = at.node;
-        world.broken(&format!(
-            "n{node} has discarded acknowledged writes, and reports the same run"
-        ));
-    }
-}
-
 fn index(at: At) -> usize {
     usize::try_from(at.node - 1).expect("in range")
 }
@@ -223,7 +212,7 @@ impl RedisModel {
         let was_probing = instance.tasks.is_probing;
         let seen = instance.update(|memory| memory.report(&facts, now));
         instance.tasks.saw(&seen);
-        take_run_number(world, at, seen.run);
+        instance.take_run_number(world, at, seen.run);
         let are_repairs_planned = instance.recent(world, at).is_some();
         let may_repeat = was_probing == instance.tasks.is_probing;
         if let Some(reading) = instance.latest.as_mut().filter(|_| are_repairs_planned) {
@@ -263,6 +252,7 @@ impl Instance {
             tasks: Tasks::default(),
             latest: None,
             saved: BTreeSet::new(),
+            acknowledged_as: None,
             has_open_intent: false,
             is_resync_journalled: false,
         }
@@ -307,6 +297,21 @@ impl Instance {
         self.latest = None;
         self.update(|memory| memory.interpret_silence(silence));
         seen
+    }
+
+    /// Lets the world go on under the run number that the driver reports. The world raises its
+    /// number when a replica discards its data, and the driver must have left the run in which
+    /// those have acknowledged writes.
+    fn take_run_number(&self, world: &mut World, at: At, reported: u64) {
+        let store = world.store_at(at);
+        let has_discarded = store.run != store.shown && store.is_receiving_all();
+        store.run = reported;
+        if has_discarded && self.acknowledged_as == Some(reported) {
+            let node = at.node;
+            world.broken(&format!(
+                "n{node} has discarded acknowledged writes, and reports the same run"
+            ));
+        }
     }
 
     /// Promise 11: a full resync replaces writes that the primary lacks only after they were saved
@@ -380,6 +385,7 @@ impl Model for RedisModel {
     fn new(world: &World, service: usize) -> Self {
         let instance = |node| Instance::new(At { node, service });
         Self {
+            service,
             instances: world.node_ids().map(instance).collect(),
         }
     }
@@ -441,6 +447,16 @@ impl Model for RedisModel {
             instance.latest = None;
         }
         self.take(world, at, step, facts.running())
+    }
+
+    fn tick(&mut self, world: &mut World) {
+        for (node, instance) in (1..).zip(&mut self.instances) {
+            if let Some(store) = world.store_of(node, self.service)
+                && store.linked
+            {
+                instance.acknowledged_as = Some(store.shown);
+            }
+        }
     }
 
     fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Position {
