@@ -259,7 +259,10 @@ fn observe(stores: &Stores, at: SocketAddr) -> Observation {
     Observation {
         presence: Presence::Running,
         run: store.run,
-        health: Health::Healthy,
+        health: match store.frozen_since {
+            Some(_) => Health::Failing,
+            None => Health::Healthy,
+        },
         role,
         position: position(store),
         stalled: Millis(stalled as u64),
