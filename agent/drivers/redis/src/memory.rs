@@ -40,12 +40,8 @@ pub(crate) struct Memory {
     has_observed: bool,
     /// Whether the latest step has run the start program.
     has_just_started: bool,
-    /// Whether the process was restarted, and is not fenced yet.
-    is_fence_due: bool,
     contact: Contact,
     received: Received,
-    /// The run whose data the present process has loaded, if that run synced each write.
-    continued: Option<u64>,
     /// As primary: the replicas that may be attached. None until the core names them.
     members: Option<Members>,
     /// When an observation last read the accounts of the attached replicas.
@@ -103,7 +99,7 @@ impl Memory {
     /// The memory of an agent that has just started, and has found these notes in its journal.
     pub(crate) fn new(settings: PlanSettings, notes: Notes) -> Self {
         let aim = notes.as_primary().map(|(_, acks)| Effect::AimProbe {
-            process: notes.run.as_deref().map_or(0, Process::number),
+            process: notes.runs.process().map_or(0, Process::number),
             acks,
         });
         Self {
@@ -111,10 +107,8 @@ impl Memory {
             is_managed: notes.role.is_some(),
             has_observed: false,
             has_just_started: false,
-            is_fence_due: false,
             contact: Contact::Lost,
             received: notes.received.clone(),
-            continued: None,
             members: None,
             replicas_read_at: None,
             paused: None,
@@ -144,7 +138,7 @@ impl Memory {
 
     /// The core's number for the data that were seen last; 0 if there were none.
     pub(crate) fn run_number(&self) -> u64 {
-        self.received.run_number(self.notes.run.as_deref())
+        self.notes.runs.number()
     }
 
     /// The run id that the primary at this endpoint had when the instance was attached to it.
@@ -187,11 +181,11 @@ impl Memory {
         };
         match (goal, aspect) {
             (Goal::Primary(goal), Aspect::Role) => {
-                self.is_fence_due = false;
+                self.notes.runs.settle_fence();
                 self.effects.push(Effect::TurnProbe(Some(goal.epoch)));
             }
             (Goal::Replica { epoch, primary, .. }, Aspect::Role) => {
-                self.is_fence_due = false;
+                self.notes.runs.settle_fence();
                 self.stop_serving();
                 facts.note_following(&mut self.notes, *epoch, primary);
             }
@@ -209,8 +203,14 @@ impl Memory {
 
     /// Hears that an operator has given up the data in favour of this epoch's primary.
     pub(crate) fn rebuild(&mut self, epoch: Epoch) {
-        self.received.give_up();
+        self.give_up_data();
         self.notes.rebuild = Some(Rebuild::Ordered(epoch));
+    }
+
+    /// Notes that a full resync is replacing the data.
+    fn give_up_data(&mut self) {
+        self.received.forget();
+        self.notes.runs.give_up();
     }
 
     /// Hears that the leader's fence is about to be sent.
@@ -225,7 +225,7 @@ impl Memory {
     /// Hears that Redis has confirmed a fence.
     pub(crate) fn finish_fence(&mut self, kind: FenceKind, now: Moment) {
         self.paused = (kind == FenceKind::Switchover).then_some((Pause::SwitchoverFence, now));
-        self.is_fence_due = false;
+        self.notes.runs.settle_fence();
         // Clients may have written since the tail was saved. The fence also cuts a running save
         // off.
         self.effects.push(Effect::ForgetTail);

@@ -40,7 +40,12 @@ fn observe(
     let rows = vec![vec![], vec![values], vec![], vec![epoch]];
     let server = ServerAnswers::Observed(Box::new(ObservedAnswers {
         own: Status::read(Dialect::MariaDb, &rows).unwrap(),
-        new_process: memory.notes.process.is_none().then(|| "first".to_owned()),
+        new_process: memory
+            .notes
+            .runs
+            .process()
+            .is_none()
+            .then(|| "first".to_owned()),
         is_log_closed: false,
         primary_gtids: None,
         copy_files: CopyFiles::default(),
@@ -61,7 +66,7 @@ fn gtids_that_shrink_begin_a_new_run_unless_the_agents_copy_has_dropped_them() {
     let (mut memory, before) = replica("0-1-9");
     let (after, _) = observe(&mut memory, "", LongStepState::Idle, Moment(1));
     assert_eq!(after.notes.suspicion, Some(Suspicion::Shrunk));
-    assert_ne!(after.notes.run, before.notes.run);
+    assert_ne!(after.notes.runs.number(), before.notes.runs.number());
 
     let (mut memory, facts) = replica("0-1-9");
     memory.prepare_copy(facts.copy_note(&facts.own, Aside::Old), None, None);

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tenure_agent::driver::rejoin::PendingRejoin;
 use tenure_agent::driver::release::{FoundSettings, OperatorSettings};
+use tenure_agent::driver::runs::RunRecord;
 use tenure_core::{Endpoint, Epoch};
 
 use super::account::PREFIX;
 use super::received::Received;
 use super::status::Status;
-use super::synced::SyncedRun;
+use super::synced::SyncedWrite;
 use super::{CLOSED, FENCED, Pause, acks};
 
 /// The parameters that the agent sets, with the defaults of Redis.
@@ -69,8 +70,9 @@ pub(crate) enum Rebuild {
 /// What a restarted agent must still know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Notes {
-    /// The run id of the process that was observed last.
-    pub(crate) run: Option<String>,
+    /// It names a process by Redis's run id.
+    #[serde(default)]
+    pub(crate) runs: RunRecord,
     pub(crate) role: Option<Role>,
     pub(crate) followed: Option<Followed>,
     /// The replication id at the latest link. An append-only file does not keep it.
@@ -89,8 +91,8 @@ pub(crate) struct Notes {
     /// The run of the latest report.
     #[serde(default)]
     pub(crate) reported_run: u64,
-    /// The latest process, if it was a primary that synced each write.
-    pub(crate) synced: Option<SyncedRun>,
+    /// Set if the latest process was a primary that synced each write.
+    pub(crate) synced: Option<SyncedWrite>,
     pub(crate) rebuild: Option<Rebuild>,
     /// Redis's count of rejected commands when the latest rebuild began. Those concern the data
     /// before.
@@ -121,8 +123,7 @@ impl Notes {
     }
 
     /// Notes that Redis has another process than the one that was observed last.
-    pub(crate) fn note_new_run(&mut self, run: &str) {
-        self.run = Some(run.to_owned());
+    pub(crate) fn note_new_process(&mut self) {
         self.fork = None;
         self.rejected_before = 0;
         // The new process numbers its connections from the start.
@@ -139,14 +140,12 @@ impl Notes {
         (self.rejected, self.is_count_lost) = (0, false);
     }
 
-    /// Notes a promotion. All that is known of the instance as a replica ends with it, except its
-    /// losses.
+    /// Notes a promotion. All that is known of the instance as a replica ends with it.
     pub(crate) fn note_promotion(&mut self, epoch: Epoch, acks: u32) {
-        self.received.forget();
+        self.runs.serve();
         *self = Self {
-            run: self.run.take(),
+            runs: std::mem::take(&mut self.runs),
             role: Some(Role::Primary { epoch, acks }),
-            received: self.received.clone(),
             former: self.former.clone(),
             adopted_up_to: self.adopted_up_to,
             reported_run: self.reported_run,

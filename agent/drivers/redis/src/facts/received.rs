@@ -9,8 +9,9 @@
 //! then replace the old identity of the data, which would otherwise count as missing in a failover.
 
 use serde::{Deserialize, Serialize};
+use tenure_agent::driver::runs::RunRecord;
 
-use super::info::{Process, Replication};
+use super::info::Replication;
 
 /// What a replica has received from its present primary.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -18,17 +19,12 @@ pub(crate) struct Received {
     /// The history and the offset at the previous reading. None until the link to this primary was
     /// up.
     at: Option<(String, u64)>,
-    /// How often the replica has lost writes.
-    pub(crate) losses: u64,
-    /// Whether the present data have had a link or taken writes, and so may have acknowledged any.
-    #[serde(default)]
-    pub(crate) have_served: bool,
 }
 
 impl Received {
-    /// Records a reading of an instance that the agent has attached. Counts a loss if earlier
-    /// writes are gone.
-    pub(crate) fn note(&mut self, own: &Replication) {
+    /// Records a reading of an instance that the agent has attached. Tells `runs` of a loss if
+    /// earlier writes are gone.
+    pub(crate) fn note(&mut self, own: &Replication, runs: &mut RunRecord) {
         let track = &own.track;
         let linked = own
             .upstream
@@ -43,7 +39,7 @@ impl Received {
         };
         let counts = match &self.at {
             Some(at) if !holds(at) => {
-                self.count_loss();
+                runs.lose();
                 false
             }
             Some(_) => true,
@@ -52,26 +48,13 @@ impl Received {
         self.at = counts.then(|| (track.history.clone(), track.offset));
     }
 
-    /// Counts a loss if somebody has pointed the replica elsewhere while no agent ran. A full
-    /// resync from a replica that lags keeps the history, and the journal has no offset that would
-    /// show the step back.
-    pub(crate) fn note_other_upstream(&mut self) {
+    /// Tells `runs` of a loss if somebody has pointed the replica elsewhere while no agent ran. A
+    /// full resync from a replica that lags keeps the history, and the journal has no offset that
+    /// would show the step back.
+    pub(crate) fn note_other_upstream(&mut self, runs: &mut RunRecord) {
         if self.at.take_if(|(_, offset)| *offset == 0).is_some() {
-            self.count_loss();
+            runs.lose();
         }
-    }
-
-    /// Counts a loss because a full resync is about to replace the data, unless those have
-    /// acknowledged nothing.
-    pub(crate) fn give_up(&mut self) {
-        if self.at.take().is_some() || self.have_served {
-            self.count_loss();
-        }
-    }
-
-    fn count_loss(&mut self) {
-        self.losses = self.losses.wrapping_add(1);
-        self.have_served = false;
     }
 
     /// Forgets the previous reading. The writes of an earlier primary or process prove nothing any
@@ -84,14 +67,7 @@ impl Received {
     /// write.
     pub(crate) fn without_offset(&self) -> Self {
         let at = self.at.as_ref().map(|(history, _)| (history.clone(), 0));
-        Self { at, ..*self }
-    }
-
-    /// A number that changes with the process, and with each loss of writes. 0 without a process.
-    pub(crate) fn run_number(&self, run: Option<&str>) -> u64 {
-        run.map_or(0, |run| {
-            Process::number(run).wrapping_add(self.losses).max(1)
-        })
+        Self { at }
     }
 }
 
@@ -139,42 +115,29 @@ mod tests {
             (replica("up", "b", 500, ""), 1),
         ];
         for (reading, losses) in table {
-            let mut received = Received::default();
-            received.note(&replica("up", "a", 100, ""));
-            received.note(&reading);
-            received.note(&reading);
-            assert_eq!(received.losses, losses, "{reading:?}");
+            let (mut received, mut runs) = (Received::default(), RunRecord::default());
+            received.note(&replica("up", "a", 100, ""), &mut runs);
+            received.note(&reading, &mut runs);
+            received.note(&reading, &mut runs);
+            assert_eq!(runs.number(), losses, "{reading:?}");
         }
     }
 
     #[test]
     fn a_restarted_agent_does_not_trust_a_replica_that_follows_somebody_else() {
-        let mut received = Received::default();
-        received.note(&replica("up", "a", 100, ""));
+        let (mut received, mut runs) = (Received::default(), RunRecord::default());
+        received.note(&replica("up", "a", 100, ""), &mut runs);
         let mut restarted = received.without_offset();
-        restarted.note_other_upstream();
-        assert_eq!(restarted.losses, 1);
-    }
-
-    #[test]
-    fn a_full_resync_counts_once_and_only_for_data_that_have_served() {
-        for have_served in [false, true] {
-            let mut received = Received {
-                have_served,
-                ..Received::default()
-            };
-            received.give_up();
-            received.give_up();
-            assert_eq!(received.losses, u64::from(have_served));
-        }
+        restarted.note_other_upstream(&mut runs);
+        assert_eq!(runs.number(), 1);
     }
 
     #[test]
     fn a_first_sync_loses_nothing() {
-        let mut received = Received::default();
-        received.note(&replica("down", "old", 100, ""));
-        received.note(&replica("down", "old", 1, ""));
-        received.note(&replica("up", "a", 50, ""));
-        assert_eq!(received.losses, 0);
+        let (mut received, mut runs) = (Received::default(), RunRecord::default());
+        received.note(&replica("down", "old", 100, ""), &mut runs);
+        received.note(&replica("down", "old", 1, ""), &mut runs);
+        received.note(&replica("up", "a", 50, ""), &mut runs);
+        assert_eq!(runs.number(), 0);
     }
 }

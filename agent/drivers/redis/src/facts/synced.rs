@@ -13,20 +13,15 @@ use super::status::Status;
 /// The journal gets a new test write this often, by the number of the write. Each one costs a sync.
 const JOURNAL_EVERY_MS: u64 = 2_000;
 
-/// A process of a primary that has every write in its append-only file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SyncedRun {
-    /// Redis's id of the process, and the core's number for it.
-    pub(crate) run_id: String,
-    pub(crate) run: u64,
-    /// A recent test write. An empty disk and a restored backup lack it.
-    test_write: TestWrite,
-}
+/// A recent test write of a primary that has every write in its append-only file. An empty disk and
+/// a restored backup lack it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SyncedWrite(TestWrite);
 
-impl SyncedRun {
+impl SyncedWrite {
     /// What the journal should have after this reading of a primary. `noted` is what it has of the
-    /// same process.
-    pub(crate) fn after(noted: Option<Self>, own: &Status, run: u64) -> Option<Self> {
+    /// same run.
+    pub(crate) fn after(noted: Option<Self>, own: &Status) -> Option<Self> {
         // After a full resync the file has the old data until a rewrite has replaced it. A later
         // rewrite does no harm.
         let is_file_complete = noted.is_some() || !own.persistence.is_rewriting;
@@ -34,21 +29,15 @@ impl SyncedRun {
             .test_write
             .filter(|_| own.syncs_each_write() && is_file_complete && !own.follows())?;
         let period = |write: TestWrite| (write.epoch, write.number / JOURNAL_EVERY_MS);
-        let is_recent =
-            |noted: &Self| noted.run == run && period(noted.test_write) == period(test_write);
-        noted.filter(is_recent).or_else(|| {
-            Some(Self {
-                run_id: own.process.run.clone(),
-                run,
-                test_write,
-            })
-        })
+        let recent = noted.filter(|Self(noted)| period(*noted) == period(test_write));
+        recent.or(Some(Self(test_write)))
     }
 
     /// Whether a later process has loaded this one's file. Without `appendonly` in its
     /// configuration, it has loaded an older snapshot instead.
-    pub(crate) fn is_loaded_by(&self, own: &Status) -> bool {
-        own.persistence.is_appending && own.test_write >= Some(self.test_write) && !own.follows()
+    pub(crate) fn is_loaded_by(self, own: &Status) -> bool {
+        let Self(noted) = self;
+        own.persistence.is_appending && own.test_write >= Some(noted) && !own.follows()
     }
 }
 
@@ -87,8 +76,8 @@ mod tests {
         }
     }
 
-    fn noted(own: &Status) -> Option<SyncedRun> {
-        SyncedRun::after(None, own, 1)
+    fn noted(own: &Status) -> Option<SyncedWrite> {
+        SyncedWrite::after(None, own)
     }
 
     #[test]
@@ -101,7 +90,7 @@ mod tests {
             let before = noted(&own);
             assert!(before.is_some());
             own.config.insert(name, value.to_owned());
-            assert_eq!(SyncedRun::after(before, &own, 1), None, "{name}");
+            assert_eq!(SyncedWrite::after(before, &own), None, "{name}");
         }
     }
 
@@ -110,7 +99,7 @@ mod tests {
         let (before, mut own) = (noted(&syncing(100)), syncing(100));
         own.persistence.is_rewriting = true;
         assert_eq!(noted(&own), None);
-        assert_eq!(SyncedRun::after(before.clone(), &own, 1), before);
+        assert_eq!(SyncedWrite::after(before, &own), before);
     }
 
     #[test]
@@ -123,7 +112,7 @@ mod tests {
 
     #[test]
     fn the_note_follows_the_test_writes_in_steps() {
-        let after = |number| SyncedRun::after(noted(&syncing(100)), &syncing(number), 1).unwrap();
+        let after = |number| SyncedWrite::after(noted(&syncing(100)), &syncing(number)).unwrap();
         assert!(after(200).is_loaded_by(&syncing(100)));
         assert!(!after(100 + JOURNAL_EVERY_MS).is_loaded_by(&syncing(100)));
     }

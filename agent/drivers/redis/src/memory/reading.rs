@@ -5,6 +5,7 @@ use std::time::Duration;
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::former_primary::OldClientsAction;
 use tenure_agent::driver::net::host_and_port;
+use tenure_agent::driver::runs::{LoadedData, ProcessChange, WriteKeeping};
 use tenure_client::store::{Purpose, StoreError};
 use tenure_core::store::{Aspect, Goal};
 use tenure_core::{Endpoint, Epoch, Millis, Moment};
@@ -17,7 +18,7 @@ use crate::facts::answers::{
 use crate::facts::info::Attached;
 use crate::facts::members::{Attachments, Members};
 use crate::facts::status::Status;
-use crate::facts::synced::SyncedRun;
+use crate::facts::synced::SyncedWrite;
 use crate::facts::{Chores, Facts, Found, Pause, Primary, Restart};
 
 /// How often the agent checks the account of each connection while all members are attached. Redis
@@ -178,15 +179,15 @@ impl Memory {
 
     /// Whether the notes name no process, or another one.
     fn is_new(&self, own: &Status) -> bool {
-        self.notes.run.as_ref() != Some(&own.process.run)
+        self.notes.runs.compare(&own.process.run) != ProcessChange::Same
     }
 
     fn is_restarted(&self, own: &Status) -> bool {
-        self.notes.run.is_some() && self.is_new(own)
+        self.notes.runs.compare(&own.process.run) == ProcessChange::Restarted
     }
 
     fn needs_fence(&self, own: &Status) -> bool {
-        self.is_fence_due
+        self.notes.runs.is_fence_due()
             || (self.is_restarted(own) && self.is_managed)
             || self.inherited_pause(own) == Some(Pause::SwitchoverFence)
     }
@@ -217,10 +218,10 @@ impl Memory {
             return Ok(self.interpret_observation(answers, now));
         };
         let run = &answers.own.process.run;
-        let seen = self.notes.run.get_or_insert_with(|| run.clone());
-        if seen != run {
+        if let Some(seen) = self.notes.runs.process().filter(|seen| seen != run) {
             return Err(another_run(seen, run));
         }
+        self.notes.runs.see_process(run, self.is_managed);
         if let (Goal::Replica { epoch, primary, .. }, Aspect::Role) = (goal, aspect) {
             return self.interpret_for_replica(*epoch, primary, answers, now);
         }
@@ -305,7 +306,8 @@ impl Memory {
         }
         self.note_received(own);
         if self.is_managed && !own.persistence.loading {
-            let serves = own.takes_writes() && !self.is_fence_due && !own.syncs_each_write();
+            let serves =
+                own.takes_writes() && !self.notes.runs.is_fence_due() && !own.syncs_each_write();
             self.contact = if serves {
                 Contact::Serving
             } else {
@@ -348,7 +350,7 @@ impl Memory {
             notes: self.notes.clone(),
             settings: self.settings.clone(),
             is_managed: self.is_managed,
-            is_fence_due: self.is_fence_due,
+            is_fence_due: self.notes.runs.is_fence_due(),
             paused: self.pause(now),
             chores: Chores::default(),
         }
@@ -359,7 +361,9 @@ impl Memory {
         if self.has_observed && !self.is_new(own) {
             return;
         }
-        self.is_fence_due = self.needs_fence(own);
+        if self.needs_fence(own) {
+            self.notes.runs.demand_fence();
+        }
         if let Some(pause @ (Pause::WaitingForReplicas | Pause::Adoption)) =
             self.inherited_pause(own)
         {
@@ -384,12 +388,11 @@ impl Memory {
         self.replicas_read_at = None;
         self.paused = None;
         self.received.forget();
-        self.received.have_served = false;
-        self.continued = None;
         if std::mem::replace(&mut self.contact, Contact::Lost) == Contact::Lost {
             self.notes.note_unwatched_restart();
         }
-        self.notes.note_new_run(run);
+        self.notes.runs.see_process(run, self.is_managed);
+        self.notes.note_new_process();
         self.effects.push(Effect::ForgetTail);
     }
 
@@ -402,14 +405,16 @@ impl Memory {
                 (upstream.host.clone(), upstream.port) != host_and_port(&followed.primary)
             });
             if elsewhere.is_some_and(|upstream| !upstream.is_nowhere()) {
-                self.received.note_other_upstream();
+                self.received.note_other_upstream(&mut self.notes.runs);
             }
-            self.received.note(&own.replication);
+            self.received.note(&own.replication, &mut self.notes.runs);
         }
         if upstream.is_some_and(|upstream| upstream.syncing) {
-            self.received.give_up();
+            self.give_up_data();
         }
-        self.received.have_served |= own.is_linked();
+        if own.is_linked() {
+            self.notes.runs.serve();
+        }
         self.notes.received = self.received.without_offset();
     }
 
@@ -426,16 +431,18 @@ impl Memory {
 
     /// Finds out whether this process continues the one before, and notes whether the next may.
     fn note_synced_run(&mut self, own: &Status) {
-        let mut noted = self.notes.synced.take();
-        if let Some(earlier) = noted.take_if(|noted| noted.run_id != own.process.run)
-            && earlier.is_loaded_by(own)
-        {
-            self.continued = Some(earlier.run);
-            self.received.have_served = true;
-        }
-        if self.notes.as_primary().is_some() {
-            self.notes.synced = SyncedRun::after(noted, own, self.run_number());
-        }
+        let is_primary = self.notes.as_primary().is_some();
+        let (runs, noted) = (&mut self.notes.runs, self.notes.synced);
+        runs.see_loaded(match noted.is_some_and(|noted| noted.is_loaded_by(own)) {
+            true => LoadedData::Latest,
+            false => LoadedData::Unproven,
+        });
+        let of_this_run = noted.filter(|_| runs.may_be_continued());
+        self.notes.synced = SyncedWrite::after(of_this_run, own).filter(|_| is_primary);
+        runs.see_keeping(WriteKeeping {
+            is_primary,
+            syncs_each_write: self.notes.synced.is_some(),
+        });
     }
 
     /// Puts the members beside the attached replicas. None while either is unknown.

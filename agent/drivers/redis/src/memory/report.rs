@@ -100,7 +100,7 @@ fn health(memory: &Memory, facts: &Facts, remarks: Vec<String>, now: Moment) -> 
     Observation {
         presence: Presence::Running,
         run: memory.run_number(),
-        continues: memory.continued,
+        continues: memory.notes.runs.continues(),
         health,
         role: facts.role(),
         position: facts.position(),

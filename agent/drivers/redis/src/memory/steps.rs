@@ -120,7 +120,7 @@ impl Memory {
     /// Notes that the start program runs. The new process must take no writes before a promotion.
     pub(crate) fn note_start(&mut self) {
         self.has_just_started = true;
-        self.is_fence_due = true;
+        self.notes.runs.demand_fence();
     }
 
     /// Notes that a former primary's clients were disconnected, and how many writes it had refused
@@ -146,7 +146,6 @@ impl Memory {
         self.paused = None;
         self.quiet_until = None;
         self.received.forget();
-        self.received.have_served = true;
         self.notes.note_promotion(epoch, acks);
         let process = Process::number(&facts.own.process.run);
         self.effects
@@ -202,9 +201,9 @@ impl Memory {
             return Change::default();
         };
         let is_given_up = facts.notes.is_given_up(epoch);
-        self.continued = None;
+        self.notes.runs.follow();
         if facts.needs_full_resync(theirs) {
-            self.received.give_up();
+            self.give_up_data();
         }
         self.resync.begin(now);
         self.save_avoided_since = None;

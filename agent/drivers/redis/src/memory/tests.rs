@@ -2,6 +2,7 @@
 
 use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::health::ProbeStatus;
+use tenure_agent::driver::runs::RunRecord;
 use tenure_agent::driver::settings::OnDiverged;
 use tenure_client::store::{Purpose, StoreError};
 use tenure_core::store::{Acks, PrimaryGoal};
@@ -76,8 +77,10 @@ fn following() -> (Memory, Facts) {
         on_diverged: OnDiverged::SaveAndResync,
         save_dir: String::new(),
     };
+    let mut runs = RunRecord::default();
+    runs.see_process("1", true);
     let notes = Notes {
-        run: Some("1".to_owned()),
+        runs,
         role: Some(Role::Replica),
         followed: Some(Followed {
             epoch: Epoch(1),
@@ -167,8 +170,7 @@ fn a_loss_counts_although_the_primary_does_not_answer() {
     };
     let facts = memory.interpret(Purpose::Goal(&goal, Aspect::Role), answers, START);
     assert!(facts.is_err());
-    assert_ne!(memory.run_number(), before);
-    assert_eq!(memory.notes().received.losses, 1);
+    assert_eq!(memory.notes().runs.number(), before.wrapping_add(1));
 }
 
 #[test]

@@ -507,7 +507,7 @@ impl Model for RedisModel {
         }
         // The world observes during a request too. An agent does not, so it never reports a new
         // process before the repairs have fenced that.
-        if instance.memory.notes().run.as_ref() != Some(&instance.server.run) {
+        if instance.memory.notes().runs.process() != Some(&instance.server.run) {
             return Observation {
                 presence: Presence::Running,
                 health: Health::Failing,

@@ -389,7 +389,7 @@ fn failed_resyncs_delay_no_attach_to_a_new_primary() {
 #[rustfmt::skip]
 fn a_replica_that_is_rebooted_in_maintenance_is_attached_again() {
     check_in(Maintenance::On, &replica(), &first(), &[
-        ("Attach", |facts| { facts.notes.note_new_run("first"); facts.notes.note_link(&facts.own); facts.notes.note_new_run("second"); follow(facts, "connect", CLOSED); }),
+        ("Attach", |facts| { facts.notes.note_link(&facts.own); facts.notes.note_new_process(); follow(facts, "connect", CLOSED); }),
     ]);
 }
 
