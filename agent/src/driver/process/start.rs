@@ -61,14 +61,14 @@ impl Starter {
         }
     }
 
-    /// Begins the start program, if that is due. Returns whether it has begun.
-    pub(super) fn start(&mut self, access: &WriteAccess) -> bool {
+    /// Begins the start program, if that is due.
+    pub(super) fn start(&mut self, access: &WriteAccess) {
         let Some(argv) = self.argv.clone() else {
-            return false;
+            return;
         };
         let within = self.within;
         self.has_answered = false;
-        self.step.begin((), access, |_, _| start(argv, within))
+        self.step.begin((), access, |_, _| start(argv, within));
     }
 
     /// Why the latest start failed.

@@ -71,8 +71,6 @@ pub struct Supervisor {
     pub readiness: Readiness,
     /// After a promotion: the fence of the primary before.
     pub deposer: Deposer,
-    /// The instance was restarted and is not fenced yet.
-    pub fence_due: bool,
     /// Until when the instance may hold writes back on purpose.
     pub quiesced_until: Option<Instant>,
     /// The instance's position at the latest observation that it answered.
@@ -114,7 +112,6 @@ impl Supervisor {
             managed: false,
             readiness: Readiness::default(),
             deposer: Deposer::default(),
-            fence_due: false,
             quiesced_until: None,
             position: Position::Unknown,
         }
@@ -212,9 +209,9 @@ impl Supervisor {
     }
 
     /// The step that begins the start program. The new process must take no writes before a
-    /// promotion.
+    /// promotion, so the driver also tells its [`RunRecord`](crate::driver::runs::RunRecord).
     pub fn start(&mut self, access: &WriteAccess) {
-        self.fence_due |= self.starter.start(access);
+        self.starter.start(access);
     }
 
     /// Lets the probe write in this epoch, or stops it. A quiesce does not count as a stall.

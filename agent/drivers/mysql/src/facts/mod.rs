@@ -109,7 +109,6 @@ pub(crate) struct RebuildOrder {
 /// What a restarted agent must still know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Notes {
-    #[serde(default)]
     pub(crate) runs: RunRecord,
     pub(crate) role: Option<Role>,
     pub(crate) suspicion: Option<Suspicion>,

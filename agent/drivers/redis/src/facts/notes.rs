@@ -71,7 +71,6 @@ pub(crate) enum Rebuild {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Notes {
     /// It names a process by Redis's run id.
-    #[serde(default)]
     pub(crate) runs: RunRecord,
     pub(crate) role: Option<Role>,
     pub(crate) followed: Option<Followed>,
