@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use mysql_async::Row;
 use tenure_client::ReseedOptions;
+use tenure_core::NodeRef;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
@@ -163,8 +164,8 @@ pub async fn a_replica_whose_logs_were_deleted_by_hand_says_so_and_can_be_reseed
     let said = deployment.until("the cause outlasts the lock", is_locked_out);
     println!("{}", said.await);
 
-    let only = ReseedOptions::default().with_only(Some(name(3).into()));
-    let (ops, from) = (deployment.client.ops(), name(1).into());
+    let only = ReseedOptions::default().with_only(Some(NodeRef::Name(name(3))));
+    let (ops, from) = (deployment.client.ops(), NodeRef::Name(name(1)));
     let ordered = ops.reseed(service().as_str(), &from, only).await;
     ordered.expect("ordered");
     deployment

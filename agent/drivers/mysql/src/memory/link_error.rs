@@ -6,7 +6,7 @@
 
 use crate::facts::gtid::Gtids;
 use crate::facts::status::{LinkFailure, Replication};
-use crate::plan::RESEED;
+use tenure_agent::driver::rejoin::RESEED;
 
 /// The latest error of a link that Tenure has not caused.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,8 @@
 //! Each test gives the memory the answers of a MariaDB, and checks what it concludes.
 
+use tenure_agent::driver::rejoin::{COPY, RejoinPermission};
 use tenure_agent::driver::{InstanceAt, LongStepState};
+use tenure_core::store::Intent;
 
 use super::*;
 use crate::answers::{Answers, CopyFiles, ObservedAnswers, Question, ServerAnswers};
@@ -69,7 +71,15 @@ fn gtids_that_shrink_begin_a_new_run_unless_the_agents_copy_has_dropped_them() {
     assert_ne!(after.notes.runs.number(), before.notes.runs.number());
 
     let (mut memory, facts) = replica("0-1-9");
-    memory.prepare_copy(facts.copy_note(&facts.own, Aside::Old), None, None);
+    let begun = Intent {
+        what: COPY.to_owned(),
+        why: String::new(),
+        detail: String::new(),
+    };
+    let permit = RejoinPermission::to_finish(&begun)
+        .plan(|permit| permit)
+        .step;
+    memory.prepare_copy(facts.copy_note(&facts.own, Aside::Old), &permit, None);
     memory.copy_began(&facts, &endpoint(), Moment(1));
     let failed = LongStepState::Failed {
         key: endpoint(),

@@ -152,7 +152,6 @@ impl Choice<'_> {
             ..
         } = *self;
         let own = &facts.own;
-        let here = &facts.settings.endpoint;
         if let Some(why) = self.clash() {
             return Next::Blocked(why);
         }

@@ -204,13 +204,14 @@ impl Instance {
             None => LongStepState::Idle,
         };
         let deposing = self.tasks.deposing.as_ref();
-        let due = deposing
+        let to_depose = deposing
             .map(|deposing| &deposing.deposal)
-            .filter(|deposal| deposal.is_retry_due(world.now));
+            .filter(|deposal| deposal.is_retry_due(world.now))
+            .map(|deposal| deposal.former().clone());
         Background {
             saving: self.saving(world.now),
             comparing,
-            to_depose: due.map(|deposal| deposal.former().clone()),
+            to_depose,
             may_relink: self.tasks.loans.is_empty(),
             probe: self.probe(store_of(world, at), world.now),
         }
