@@ -6,12 +6,13 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Instant;
 
 use tenure_client::FailoverOptions;
 use tenure_client::ops::{End, Scoped};
 use tenure_core::controller::BlockerKind;
-use tenure_core::{Completeness, Epoch, Mode, Note, Rejoin};
+use tenure_core::{Cause, Completeness, Epoch, Mode, Note, Rejoin};
 use testkit::redis::link::Info;
 use testkit::store::Store as _;
 use testkit::wait::Wait;
@@ -67,6 +68,29 @@ impl Deployment {
         let moved = self.client.admin().failover(&service, options).await;
         moved.expect_err("refused").to_string()
     }
+}
+
+/// An append-only file has no position, so only the agent's notes can show that these data are
+/// covered.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_planned_reboot_of_the_primary_saves_nothing_and_raises_no_alarm() {
+    let mut deployment = Deployment::of(Plan::with(DURABLE)).await;
+    let load = deployment.busy().await;
+    let (primary, epoch) = deployment.primary().await;
+    deployment.hand_over(primary).await;
+    deployment.store(primary).shut_down().await;
+    let receipt = deployment.moved(epoch, Cause::Drain).await;
+    load.acknowledged(50).await;
+    deployment.start_store(primary);
+    deployment.start_agent(primary).await;
+    let returned = deployment.rejoined(&receipt).await;
+    assert!(
+        matches!(returned.rejoin, Rejoin::Identical | Rejoin::Behind),
+        "{returned:?}"
+    );
+    assert_eq!(deployment.saved(primary), Vec::<PathBuf>::new());
+    deployment.finish(load).await;
 }
 
 /// Restarts all stores and agents under load, and checks the receipt against what has survived.

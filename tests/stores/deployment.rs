@@ -384,6 +384,13 @@ impl<S: Kind> Deployment<S> {
         agent.stop().await.expect("the agent stops");
     }
 
+    /// Stops an agent as a shutdown of its machine does. It hands its roles over first.
+    pub async fn hand_over(&mut self, node: u64) {
+        let agent = self.agents.get_mut(&node).expect("the agent runs");
+        assert!(agent.leave(Wait::DEFAULT.bound).await, "it hands over");
+        self.stop_agent(node).await;
+    }
+
     pub fn store(&mut self, node: u64) -> &mut S {
         self.stores.get_mut(&node).expect("a store")
     }

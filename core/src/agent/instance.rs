@@ -4,7 +4,7 @@ mod parts;
 mod request;
 
 use super::{PersistentService, pledges::Pledges};
-use crate::store::{Attachable, Goal, Proven, StoreReport};
+use crate::store::{Attachable, Goal, Observed, Proven, StoreReport};
 use crate::{
     CopyOrder, DesiredRole, Directive, Epoch, MembershipRecord, Moment, NodeId, Presence,
     PrimaryState, StorageNodeStatus,
@@ -170,6 +170,15 @@ impl Instance {
     pub(super) fn has_handed_over(&self) -> bool {
         let later = self.wrote_in.is_none_or(|wrote_in| wrote_in < self.epoch);
         self.writes_in.is_none() && (later || self.report.seen.presence == Presence::Exited)
+    }
+
+    /// Whether the instance is a running former primary with data that does not replicate.
+    pub(super) fn has_yet_to_follow(&self) -> bool {
+        let seen = &self.report.seen;
+        self.wrote_in.is_some()
+            && seen.presence == Presence::Running
+            && seen.position.history().is_some()
+            && seen.role != (Observed::Following { linked: true })
     }
 
     /// Notes that a heartbeat was sent. If it reported the instance as idle, earlier grants are

@@ -63,8 +63,14 @@ pub struct Agent {
 enum Leaving {
     No,
     Asked,
+    /// Others have had its roles since then.
+    HandedOver(Moment),
     Done,
 }
+
+/// How long a node that has handed over waits until its former primaries follow their successors. A
+/// store may forget its position in a restart, and its data would then have to be set aside.
+const FOLLOWS_WITHIN: Millis = Millis(1_000);
 
 impl Agent {
     /// Starts with the state that an earlier agent process saved.
@@ -174,7 +180,7 @@ impl Agent {
             // instances below.
             scopes = vec![None];
         }
-        self.leave(&mut done);
+        self.leave(now, &mut done);
         let mut keeps = false;
         for scope in scopes {
             keeps |= self.has_to_keep(scope.as_ref());
@@ -418,8 +424,16 @@ impl Agent {
         }
     }
 
-    fn leave(&mut self, done: &mut Vec<AgentOutput>) {
+    fn leave(&mut self, now: Moment, done: &mut Vec<AgentOutput>) {
         if self.leaving == Leaving::Asked && self.instances.values().all(Instance::has_handed_over)
+        {
+            self.leaving = Leaving::HandedOver(now);
+        }
+        let Leaving::HandedOver(since) = self.leaving else {
+            return;
+        };
+        if now.since(since) >= FOLLOWS_WITHIN
+            || !self.instances.values().any(Instance::has_yet_to_follow)
         {
             self.leaving = Leaving::Done;
             done.push(AgentOutput::Left);

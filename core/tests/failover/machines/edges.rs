@@ -143,7 +143,7 @@ fn a_primary_leaves_once_it_has_a_successor_or_has_exited() {
         let (fence, _) = one(&direct(&mut bench, standby(1)));
         bench.conclude(fence, Ok(proof()));
         assert!(!bench.out.contains(&AgentOutput::Left));
-        let out = if exits {
+        let mut out = if exits {
             bench.see(Observation {
                 presence: Presence::Exited,
                 ..Observation::nothing()
@@ -151,6 +151,11 @@ fn a_primary_leaves_once_it_has_a_successor_or_has_exited() {
         } else {
             direct(&mut bench, standby(2))
         };
+        if !exits {
+            // It waits for a while, but not for ever, until its store follows.
+            assert!(!out.contains(&AgentOutput::Left));
+            out = bench.pass(1_000);
+        }
         assert!(out.contains(&AgentOutput::Left));
         assert!(!bench.pass(1).contains(&AgentOutput::Left));
     }

@@ -80,6 +80,16 @@ fn a_node_that_leaves_hands_over_first() {
 }
 
 #[test]
+fn a_node_that_leaves_waits_until_its_former_primary_follows() {
+    let mut world = world(18);
+    world.tell_agent(1, AgentInput::Leave);
+    let left = |world: &World| world.notes.iter().any(|note| note.ends_with("n1 left"));
+    world.run_until(Millis(500), left);
+    assert!(world.store(1).linked);
+    done(world);
+}
+
+#[test]
 fn a_node_that_leaves_gets_no_role_from_another_that_leaves() {
     let mut world = while_n2_leaves();
     world.tell_agent(1, AgentInput::Leave);
