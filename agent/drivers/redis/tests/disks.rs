@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use tenure_client::store::{Reconciler, StoreError};
 
-use super::client::Reply;
-use super::rejoins::{quiet, saved};
+use super::client::{Client, Reply};
+use super::rejoins::{Pair, quiet, saved};
 use super::server::Server;
 use super::setup::{BOUND, Group, following, lead, resuming, see, strict_promotion};
 
@@ -137,6 +137,36 @@ async fn an_append_only_file_has_its_epoch_before_the_first_write_of_a_client() 
     client.send(&["SET", "early", "1"]);
     group.drivers[1].carry_out(resuming(), None).await.unwrap();
     assert!(client.answer().error().starts_with("NOREPLICAS"));
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_former_primary_whose_save_has_failed_is_attached_only_after_one_that_works() {
+    let mut pair = Pair::start(&quiet(""), &["--save", "3600 1000000"]).await;
+    pair.part().await;
+    pair.promote_by_hand().await;
+    let mut old = pair.old.client();
+    let await_save = |old: &mut Client, outcome: &str| {
+        let until = Instant::now() + BOUND;
+        let wanted = format!("rdb_last_bgsave_status:{outcome}");
+        while !old.ask(&["INFO", "persistence"]).text().contains(&wanted) {
+            assert!(Instant::now() < until, "no save has ended with {outcome}");
+        }
+    };
+    // A save cannot replace a directory.
+    let file = pair.old.path().join("dump.rdb");
+    let _may_be_missing = fs::remove_file(&file);
+    fs::create_dir(&file).unwrap();
+    old.ask(&["BGSAVE"]);
+    await_save(&mut old, "err");
+    let error = pair.follow().await.unwrap_err();
+    assert!(error.to_string().contains("run BGSAVE"), "{error}");
+
+    fs::remove_dir(&file).unwrap();
+    let mut old = pair.old.client();
+    old.ask(&["BGSAVE"]);
+    await_save(&mut old, "ok");
+    pair.follows().await;
 }
 
 /// The disk has lost a write that it had synced, so the primary's proof is wrong.

@@ -71,8 +71,8 @@ impl Process {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Persistence {
     pub(crate) loading: bool,
-    /// The latest save or append failed.
-    pub(crate) failing: bool,
+    /// The latest write to the append-only file failed.
+    pub(crate) has_append_failed: bool,
     /// The latest save of all data failed.
     pub(crate) has_save_failed: bool,
     /// Whether Redis keeps an append-only file.
@@ -86,13 +86,17 @@ impl Persistence {
         let fields = Fields::read(text);
         Self {
             loading: fields.is("loading", "1") || fields.is("async_loading", "1"),
-            failing: fields.is("rdb_last_bgsave_status", "err")
-                || fields.is("aof_last_write_status", "err"),
+            has_append_failed: fields.is("aof_last_write_status", "err"),
             has_save_failed: fields.is("rdb_last_bgsave_status", "err"),
             is_appending: fields.is("aof_enabled", "1"),
             is_rewriting: fields.is("aof_rewrite_in_progress", "1")
                 || fields.is("aof_rewrite_scheduled", "1"),
         }
+    }
+
+    /// Whether the latest save or append failed.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.has_save_failed || self.has_append_failed
     }
 }
 

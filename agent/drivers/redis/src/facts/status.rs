@@ -67,6 +67,16 @@ impl Status {
         }
     }
 
+    /// Whether Redis would end itself at the first write of a primary, because it cannot write to
+    /// its disk. Versions before 7.0 go on, and lack the parameter.
+    pub(crate) fn would_crash_as_replica(&self) -> bool {
+        let stops_for_save = self.persistence.has_save_failed
+            && self.get("stop-writes-on-bgsave-error") == "yes"
+            && !self.get("save").is_empty();
+        (stops_for_save || self.persistence.has_append_failed)
+            && self.get("replica-ignore-disk-write-errors") == "no"
+    }
+
     pub(crate) fn takes_writes(&self) -> bool {
         self.replication.upstream.is_none() && !self.is_fenced() && !self.persistence.loading
     }

@@ -69,7 +69,7 @@ fn health(memory: &Memory, facts: &Facts, remarks: Vec<String>, now: Moment) -> 
     let errors = [
         probe_status.why,
         own.persistence
-            .failing
+            .is_failing()
             .then(|| "the latest save to disk failed".to_owned()),
         own.memory.is_full().then(|| MEMORY_FULL.to_owned()),
         memory.resync.remark(now),
@@ -146,7 +146,7 @@ fn add_bars(facts: &Facts, reported: &mut InstanceFacts, remarks: &mut Vec<Strin
 fn instance_facts(facts: &Facts) -> InstanceFacts {
     let own = &facts.own;
     let is_at_limit = own.memory.is_at_limit() && own.is_linked();
-    let would_refuse_writes = own.persistence.failing || own.memory.is_full();
+    let would_refuse_writes = own.persistence.is_failing() || own.memory.is_full();
     InstanceFacts {
         version: Some(Note::truncated(&own.process.version)),
         // Among equally complete and preferred replicas, the leader chooses the lowest load.

@@ -111,6 +111,13 @@ fn before_attach(
             "waiting to replicate from {primary} until Redis has loaded its data"
         ));
     }
+    if facts.own.would_crash_as_replica() {
+        return Next::Blocked(format!(
+            "the latest write of {} to its disk failed, so Redis would crash as a replica. Fix the cause that its log \
+             names, then run BGSAVE there",
+            facts.settings.endpoint
+        ));
+    }
     if theirs.user.is_none() {
         if attempt.waited < facts.settings.link_within {
             return Next::Wait((attempt.waited / 4).max(READ_EVERY));

@@ -23,7 +23,7 @@ const SECTIONS: [&str; 6] = [
     "stats",
 ];
 /// The parameters of a whole reading. Every version knows the first six.
-const PARAMETERS: [&str; 15] = [
+const PARAMETERS: [&str; 17] = [
     "min-replicas-to-write",
     "min-replicas-max-lag",
     "replica-read-only",
@@ -39,6 +39,8 @@ const PARAMETERS: [&str; 15] = [
     "no-appendfsync-on-rewrite",
     "repl-backlog-size",
     "repl-diskless-sync-delay",
+    "stop-writes-on-bgsave-error",
+    "replica-ignore-disk-write-errors",
 ];
 
 fn sections_and_parameters(scope: Scope) -> (&'static [&'static str], &'static [&'static str]) {
