@@ -1,7 +1,9 @@
 //! Data that MySQL's replication or its clone plug-in would leave out, although the GTIDs say that
 //! a replica is complete.
 
+use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
+use testkit::mariadb::link;
 
 use super::deployment::Deployment;
 
@@ -27,6 +29,32 @@ async fn a_table_that_a_clone_would_leave_empty_blocks_the_copy() {
         .shows(3, "SELECT COUNT(*) FROM app.old", "2")
         .await;
     deployment.whole().await;
+    deployment.stop().await;
+}
+
+/// The unlogged change stands for the rows that a statement had changed when the server died.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_primary_that_dies_with_a_table_that_cannot_roll_back_is_rebuilt() {
+    let mut deployment = Deployment::of_store(Dialect::MariaDb).await;
+    let table = [
+        "CREATE TABLE app.old (n INT) ENGINE = MyISAM",
+        "INSERT INTO app.old VALUES (0), (0)",
+        "SET SESSION sql_log_bin = 0",
+        "UPDATE app.old SET n = 1 LIMIT 1",
+    ];
+    deployment.tell(1, &table).await;
+    let (_, epoch) = deployment.primary().await;
+    deployment.kill(1);
+    deployment.serves_after(epoch).await;
+    deployment.start_store(1);
+    deployment.whole().await;
+    let sum = link::ask::<String>(
+        deployment.address(1),
+        OPERATOR,
+        "SELECT SUM(n) FROM app.old",
+    );
+    assert_eq!(sum.await.expect("answers"), ["0"]);
     deployment.stop().await;
 }
 

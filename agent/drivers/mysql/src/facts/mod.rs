@@ -80,6 +80,9 @@ pub(crate) enum Suspicion {
     /// transaction came before the new table. The replica can then never apply the statement that
     /// creates it.
     NoPositionTable,
+    /// It has stopped as primary, and these tables cannot roll back. They may have half a
+    /// statement, which is in no log.
+    HalfStatement(String),
 }
 
 /// What the agent notes when it begins a copy of all data.
@@ -135,6 +138,8 @@ pub(crate) struct Notes {
     /// Whether the server has restarted since it was last attached or promoted. It may have come
     /// back with other tables.
     pub(crate) has_restarted: bool,
+    /// Whether the server has stopped as primary, and its tables have not been looked at since.
+    pub(crate) has_stopped_as_primary: bool,
     /// Whether the agent has asked the leader for a copy of all data. It lasts until the instance
     /// reaches a role.
     pub(crate) needs_copy: Option<CopyNeed>,
@@ -192,6 +197,7 @@ impl Notes {
     pub(crate) fn become_primary(&mut self, primary_role: PrimaryRole) {
         self.role = Some(Role::Primary(primary_role));
         self.has_restarted = false;
+        self.has_stopped_as_primary = false;
         self.rejoin = PendingRejoin::default();
         // Its data are the reference from now on.
         self.tables = TableCheck::Passed;
@@ -273,6 +279,7 @@ impl Notes {
         }
         self.is_replacing = false;
         self.suspicion = None;
+        self.has_stopped_as_primary = false;
         self.tables = TableCheck::Pending;
         self.lacks_for_good = None;
         self.had = String::new();
@@ -857,9 +864,12 @@ impl Facts {
     /// if no number does.
     fn countable(&self, gtids: &Gtids) -> Option<Gtids> {
         let is_suspected = match self.notes.suspicion {
-            Some(Suspicion::Filtered(_) | Suspicion::BadCopy(_) | Suspicion::NoPositionTable) => {
-                !self.was_primary()
-            }
+            Some(
+                Suspicion::Filtered(_)
+                | Suspicion::BadCopy(_)
+                | Suspicion::NoPositionTable
+                | Suspicion::HalfStatement(_),
+            ) => !self.was_primary(),
             Some(Suspicion::Shrunk | Suspicion::LogClosed) => true,
             None => {
                 self.has_hole()

@@ -63,7 +63,8 @@ const OTHERS: [(&str, Treatment, &str); 14] = [
     ("binlog_transaction_compression", Honoured, "The agent reads compressed transactions."),
     ("replica_preserve_commit_order", Honoured, "A replica with a gap in its GTID set reports no position."),
     ("relay_log_recovery", Honoured, "The data of a restarted replica get a new identity, so it counts only after it has caught up."),
-    ("server_id", Named, "A replica with the id of its primary or of another replica stays detached."),
+    ("server_id", Named, "A replica with the id of its primary or of another replica stays detached. So does one with \
+         another instance's `server_uuid`, until you stop it and delete `auto.cnf` in its data directory."),
     ("replicate_do_db", Named, "A replica with any filter is never promoted. Once the filter is removed, the agent rebuilds the replica from the primary."),
     ("binlog_do_db", Named, "An instance that filters its binary log is never promoted. The same applies to `binlog_ignore_db`."),
 ];

@@ -534,6 +534,14 @@ impl Round<'_> {
             Listing::Running => return,
             Listing::Idle => {}
             Listing::Ended(listed) => {
+                if let Ok(listed) = &listed
+                    && std::mem::take(&mut memory.notes.has_stopped_as_primary)
+                {
+                    let doubt = listed.without_rollback.clone();
+                    let suspicion = &mut memory.notes.suspicion;
+                    *suspicion = suspicion.take().or(doubt.map(Suspicion::HalfStatement));
+                    facts.notes.suspicion.clone_from(suspicion);
+                }
                 if let Some(result) = comparison.add(listed) {
                     facts.notes.tables = result.clone();
                     memory.notes.tables = result;

@@ -210,6 +210,7 @@ impl Memory {
         let is_first = notes.runs.see_process(process, self.is_managed) == ProcessChange::First;
         notes.runs.see_loaded(loaded);
         notes.has_restarted = !is_first;
+        notes.has_stopped_as_primary |= !is_first && notes.primary_role().is_some();
         notes.had = String::new();
         self.effects.push(Effect::UseNewProcess);
         self.members = None;

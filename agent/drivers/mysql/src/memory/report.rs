@@ -238,6 +238,12 @@ fn difference(facts: &Facts, before: Option<Gtids>) -> Option<String> {
                  loaded. The agent rebuilds it, or reports why it cannot".to_owned(),
             );
         }
+        Some(Suspicion::HalfStatement(tables)) => {
+            return Some(format!(
+                "this instance has stopped as primary, and {tables} cannot roll back half a statement. The agent \
+                 rebuilds it, or reports why it cannot. To avoid that, convert such tables to InnoDB"
+            ));
+        }
         Some(Suspicion::BadCopy(why)) => return Some(why.clone()),
         Some(Suspicion::Filtered(_)) | None => {}
     }
@@ -278,7 +284,12 @@ fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
     let is_unusable = facts.notes.unverified_copy.is_some()
         || matches!(
             facts.notes.suspicion,
-            Some(Suspicion::BadCopy(_) | Suspicion::LogClosed | Suspicion::NoPositionTable)
+            Some(
+                Suspicion::BadCopy(_)
+                    | Suspicion::LogClosed
+                    | Suspicion::NoPositionTable
+                    | Suspicion::HalfStatement(_)
+            )
         );
     let delay = replica.map(|replica| Millis(replica.delay_s.saturating_mul(1_000)));
     let delay = delay.filter(|delay| *delay > Millis(0));

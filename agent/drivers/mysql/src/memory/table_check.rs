@@ -46,7 +46,7 @@ impl TableComparison {
     /// Takes in a listing that has ended. Returns the result of the comparison, if that gives one.
     pub(super) fn add(&mut self, listed: Result<MissingTables, StoreError>) -> Option<TableCheck> {
         self.failure = listed.as_ref().err().cloned();
-        let Ok(MissingTables { names, after }) = listed else {
+        let Ok(MissingTables { names, after, .. }) = listed else {
             self.pause = RETRY_AFTER;
             return None;
         };
@@ -92,6 +92,7 @@ mod tests {
     fn lacking(names: &[&str]) -> Result<MissingTables, StoreError> {
         Ok(MissingTables {
             names: names.iter().copied().map(str::to_owned).collect(),
+            without_rollback: None,
             after: at(9),
         })
     }

@@ -296,6 +296,7 @@ impl Sql {
             self.reach(world, node, &primary)
                 .map(|other| MissingTables {
                     names: BTreeSet::new(),
+                    without_rollback: None,
                     after: self.server(other).executed.shown(self.dialect()),
                 }),
         )

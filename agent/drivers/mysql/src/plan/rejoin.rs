@@ -269,6 +269,7 @@ impl Choice<'_> {
             Suspicion::LogClosed => "it had turned its binary log off".to_owned(),
             Suspicion::NoPositionTable => "it has lost the table mysql.gtid_slave_pos".to_owned(),
             Suspicion::BadCopy(why) => why.clone(),
+            Suspicion::HalfStatement(tables) => format!("{tables} may have half a statement"),
         };
         let remedy = Remedy::copy(&why);
         let unlogged = self.in_old_data(None, "it may have commits that are in no binary log");
@@ -285,7 +286,10 @@ impl Choice<'_> {
             }
             // It has served as primary all the same, and its log shows what it wrote then.
             (
-                Suspicion::Filtered(_) | Suspicion::NoPositionTable | Suspicion::BadCopy(_),
+                Suspicion::Filtered(_)
+                | Suspicion::NoPositionTable
+                | Suspicion::BadCopy(_)
+                | Suspicion::HalfStatement(_),
                 Some(_),
             ) => match self.compared() {
                 Some(found) if found.own.is_empty() => Diagnosis::shared(&found, remedy),

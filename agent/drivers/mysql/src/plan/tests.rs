@@ -316,7 +316,7 @@ fn towards_a_replica() {
         ("it takes writes", |facts| facts.own.read_only = false, "Step(Fence"),
         ("a plug-in is missing", |facts| facts.own.semi.plugins.replica = None, "InstallSemiSyncPlugin"),
         ("a filter", |facts| link(facts).filter = Some("x".to_owned()), "Blocked … filter"),
-        ("the primary's server id", |facts| facts.own.values = theirs(facts).status.values.clone(), "Blocked … server-id 1"),
+        ("the primary's identity", |facts| facts.own.values = theirs(facts).status.values.clone(), "Blocked … its primary"),
         ("a twin's server id", |facts| theirs(facts).twin = Some(SharedIdentity::ServerId), "Blocked … another replica"),
         ("a twin's uuid", |facts| theirs(facts).twin = Some(SharedIdentity::Uuid), "Blocked … auto.cnf"),
         ("a channel with a name", |facts| facts.own.replication.channel = Some(("op".to_owned(), link(facts).clone())), "Destroy … RemoveChannel"),

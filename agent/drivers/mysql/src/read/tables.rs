@@ -140,6 +140,16 @@ impl Tables {
         ))
     }
 
+    /// Names the tables in which a crash leaves what a statement has changed so far.
+    fn without_rollback(&self) -> Option<String> {
+        let is_listed = |engine: &str| {
+            let mut listed = DATA_FILES.iter().map(|(_, engine)| engine);
+            listed.any(|listed| listed.eq_ignore_ascii_case(engine))
+        };
+        let found = self.engines.iter().filter(|(_, engine)| is_listed(engine));
+        list(found.map(|(name, engine)| format!("{name} ({engine})")))
+    }
+
     /// Names the tables that `copy` lacks, of those that the primary had both `before` the copy and
     /// now.
     pub(crate) fn missing_in(&self, copy: &Self, before: &Self) -> Option<String> {
@@ -193,6 +203,7 @@ impl Lister {
             let theirs = Tables::of(&primary).await?;
             Ok(MissingTables {
                 names: theirs.beyond(&own),
+                without_rollback: own.without_rollback(),
                 after: theirs.done,
             })
         })))
