@@ -372,7 +372,10 @@ impl<M: Model> AnyDriver for Driver<M> {
             round.finish(&mut seen);
         }
         let core = &mut self.instance(at).core;
+        // A scenario may stand in for a destructive act that its model cannot take.
+        let staged = seen.facts.destroyed.take();
         core.observed(&mut seen, world.loop_time(Millis(0)));
+        seen.facts.destroyed = seen.facts.destroyed.take().or(staged);
         // Nobody reads the log of a simulated agent.
         core.take_news();
         seen
