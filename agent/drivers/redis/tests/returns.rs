@@ -165,7 +165,7 @@ async fn under_the_hold_setting_a_diverged_instance_stays_fenced_and_says_what_t
         assert!(!held.retry_helps());
         let said = held.to_string();
         assert!(said.contains("has 1 change ("), "{said}");
-        assert!(said.contains("`tenure service reseed --only`"), "{said}");
+        assert!(said.contains("--only REPLICA"), "{said}");
         assert_eq!(pair.driver.observe().await.role, Observed::Fenced);
     }
     assert!(pair.old.client().ask(&["GET", "only"]).is("here"));

@@ -136,6 +136,21 @@ fn the_start_and_the_end_of_a_stall_are_reported_at_once() {
 }
 
 #[test]
+fn a_former_primary_with_data_that_never_follows_delays_the_stop_for_one_second() {
+    let mut bench = serving();
+    bench.tell(AgentInput::Leave);
+    let (fence, _) = one(&direct(&mut bench, standby(1)));
+    bench.conclude(fence, Ok(proof()));
+    bench.see(Observation {
+        position: super::controller::position(100),
+        ..running(1, Observed::Fenced)
+    });
+    assert!(!direct(&mut bench, standby(2)).contains(&AgentOutput::Left));
+    assert!(!bench.pass(900).contains(&AgentOutput::Left));
+    assert!(bench.pass(300).contains(&AgentOutput::Left));
+}
+
+#[test]
 fn a_primary_leaves_once_it_has_a_successor_or_has_exited() {
     for exits in [false, true] {
         let mut bench = serving();
@@ -143,7 +158,7 @@ fn a_primary_leaves_once_it_has_a_successor_or_has_exited() {
         let (fence, _) = one(&direct(&mut bench, standby(1)));
         bench.conclude(fence, Ok(proof()));
         assert!(!bench.out.contains(&AgentOutput::Left));
-        let mut out = if exits {
+        let out = if exits {
             bench.see(Observation {
                 presence: Presence::Exited,
                 ..Observation::nothing()
@@ -151,11 +166,6 @@ fn a_primary_leaves_once_it_has_a_successor_or_has_exited() {
         } else {
             direct(&mut bench, standby(2))
         };
-        if !exits {
-            // It waits for a while, but not for ever, until its store follows.
-            assert!(!out.contains(&AgentOutput::Left));
-            out = bench.pass(1_000);
-        }
         assert!(out.contains(&AgentOutput::Left));
         assert!(!bench.pass(1).contains(&AgentOutput::Left));
     }
