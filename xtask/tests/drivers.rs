@@ -25,8 +25,12 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
 ];
 
 fn names() -> Vec<String> {
-    let drivers = root().join("agent/drivers").read_dir().unwrap();
-    let crates = drivers.map(|entry| format!("tenure_{}", entry.unwrap().file_name().display()));
+    let drivers = root()
+        .join("agent/drivers")
+        .read_dir()
+        .expect("the drivers");
+    let crates =
+        drivers.map(|entry| format!("tenure_{}", entry.expect("an entry").file_name().display()));
     let stores = STORES.iter().map(|store| (*store).to_owned());
     crates.chain(stores).collect()
 }

@@ -34,7 +34,9 @@ struct Unrepaired {
 
 impl Remarks {
     pub(super) fn notice(&mut self, sentence: String, now: Duration) {
-        let earlier = self.notices.insert(sentence.clone(), now + NOTICE_FOR);
+        let earlier = self
+            .notices
+            .insert(sentence.clone(), now.saturating_add(NOTICE_FOR));
         if earlier.is_none() {
             self.news.push(sentence);
         }
@@ -53,7 +55,7 @@ impl Remarks {
         if !self.problems.contains_key(&problem) {
             self.news.push(sentence.clone());
         }
-        let until = now + PROBLEM_FOR;
+        let until = now.saturating_add(PROBLEM_FOR);
         self.problems
             .insert(problem, Unrepaired { sentence, until });
     }
