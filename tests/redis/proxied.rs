@@ -271,6 +271,7 @@ async fn a_stall_of_the_replicas_loses_no_job_whether_its_worker_waits_or_gives_
     gone.write_all(b"SET given-up 1\r\n").await.expect("sent");
     let early = tokio::time::timeout(stall / 4, gone.read_u8()).await;
     assert!(early.is_err(), "neither a reply nor a reset: {early:?}");
+    gone.write_all(b"QUIT\r\n").await.expect("sent");
     drop(gone);
     let early = tokio::time::timeout(stall, patient.read_buf(&mut reply)).await;
     assert!(early.is_err(), "neither a reply nor a reset: {early:?}");

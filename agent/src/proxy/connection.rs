@@ -25,7 +25,7 @@ use super::relay::{Downstream, Stop, Upstream};
 use super::report::Counters;
 use super::routes::Routes;
 use crate::config::ProxyConfig;
-use crate::driver::{Barriers, Caching, Forward, Interruption};
+use crate::driver::{Barriers, Caching, Forward, Interruption, SessionActivity};
 
 /// The pause after a failure. New routes end it early.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -354,12 +354,14 @@ impl Proxy {
     }
 }
 
-/// Whether a client may take the silence of its connection for news that nothing has changed. An
-/// unknown client that waits for a reply is spared, because that reply may be a job.
+/// Whether a client may take the silence of its connection for news that nothing has changed. A
+/// client whose reply waits in the proxy is spared, because that reply may be a job.
 fn may_serve_stale_values(client: &Downstream, upstream: &Upstream) -> bool {
     match client.session.caching() {
         Caching::No => false,
         Caching::Unknown => client.is_answered(upstream),
-        Caching::Yes => true,
+        Caching::Yes => {
+            client.session.activity() == SessionActivity::Idle || upstream.undelivered().is_empty()
+        }
     }
 }

@@ -57,6 +57,7 @@ pub(super) struct Downstream {
     held: Vec<u8>,
     /// Replies that may go, but that the client has not taken yet.
     unsent: Vec<u8>,
+    /// When the oldest held request arrived, or else the latest request.
     asked_at: Instant,
     /// Once the client has closed its side: the time from which it counts as gone.
     closed: Option<Pin<Box<Sleep>>>,
@@ -179,7 +180,13 @@ impl Downstream {
         if let Poll::Ready(stop) = self.poll_requests(context, upstream, how) {
             return Poll::Ready(stop);
         }
+        let was_blocked = self.session.activity() == SessionActivity::Blocked;
         let stop = self.poll_replies(context, upstream, delay);
+        // Requests may have waited behind the one that was just answered.
+        if was_blocked && self.has_requests() && self.session.activity() != SessionActivity::Blocked
+        {
+            context.waker().wake_by_ref();
+        }
         if let Some(participant) = &mut upstream.participant {
             participant.set_busy(self.session.activity() == SessionActivity::Busy);
         }
@@ -269,12 +276,16 @@ impl Downstream {
         if self.closed.is_some() || self.held.len() >= BUFFER_BYTES {
             return Poll::Pending;
         }
+        let was_waiting = self.has_requests();
         let count = ready!(read(context, &mut *self.socket, |_, bytes| {
             self.held.extend_from_slice(bytes);
             bytes.len()
         }));
         if let Ok(1..) = count {
-            self.asked_at = Instant::now();
+            // A `QUIT` after a timeout must not make the requests before it look fresh.
+            if !was_waiting {
+                self.asked_at = Instant::now();
+            }
             return Poll::Ready(());
         }
         let grace = if self.asked_at.elapsed() < PROMPTLY {

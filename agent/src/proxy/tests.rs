@@ -521,6 +521,21 @@ async fn a_proxy_that_is_cut_off_resets_the_idle_clients_that_may_cache() {
     }
 }
 
+#[tokio::test]
+async fn a_caching_worker_gets_its_job_after_a_long_stall() {
+    let mut rig = Rig::with_sessions(BOUND, &[&instance(1).await], || worker(Caching::Yes));
+    rig.make_durable();
+    let mut client = rig.greeted_client().await;
+    client.write_u8(7).await.unwrap();
+    for _ in 0..2 {
+        let unanswered = rig.barrier().await;
+        skip(BOUND).await;
+        let silent = Unconfirmed::Silent(String::new());
+        unanswered.send(Err(silent)).unwrap();
+    }
+    assert_eq!(rig.confirming(next(&mut client)).await, Ok(7));
+}
+
 #[test]
 fn a_primary_that_keeps_refusing_is_held_once() {
     let (blocker, start) = (refusal::RefusalDelay::default(), Instant::now());

@@ -74,9 +74,19 @@ impl Cursors {
 
     /// Whether only other primaries have issued the cursor. One that is unknown may have come
     /// through another proxy, so it must pass.
-    fn is_stale(&self, cursor: CursorId, primary: PrimaryId) -> bool {
+    ///
+    /// A yes ends one such scan. Cursors are small numbers, so an abandoned scan would otherwise
+    /// fail every later one whose steps the proxy does not all see.
+    fn take_stale(&mut self, cursor: CursorId, primary: PrimaryId) -> bool {
         let next = self.open.range((cursor, PrimaryId::default())..).next();
-        next.is_some_and(|((issued, _), _)| *issued == cursor) && !self.is_open(cursor, primary)
+        let Some((&(issued, by), _)) = next else {
+            return false;
+        };
+        let is_stale = issued == cursor && !self.is_open(cursor, primary);
+        if is_stale {
+            self.close(cursor, by);
+        }
+        is_stale
     }
 }
 
@@ -137,7 +147,7 @@ impl ConnectionCursors {
         let Some(Scan { key, cursor }) = Scan::of(request) else {
             return;
         };
-        let is_stale = |cursor| self.all.lock().is_stale(cursor, self.primary);
+        let is_stale = |cursor| self.all.lock().take_stale(cursor, self.primary);
         let last_digit = cursor
             .last()
             .and_then(|digit| request.element_offset(digit));

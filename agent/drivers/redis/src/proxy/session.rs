@@ -312,6 +312,11 @@ impl Conversation {
     }
 
     fn forward(&mut self, requests: &mut [u8], how: Forward) -> Option<usize> {
+        // Redis would not read on before it has answered. A `QUIT` that was forwarded now would
+        // hide the job that its worker leaves behind.
+        if self.activity() == SessionActivity::Blocked {
+            return Some(0);
+        }
         let (length, mut rest) = (requests.len(), requests);
         while !rest.is_empty() && (how == Forward::All || self.is_unfinished()) {
             let end = self.requests.advance(rest).ok()?;

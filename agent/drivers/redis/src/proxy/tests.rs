@@ -138,15 +138,15 @@ fn a_cursor_of_a_former_primary_is_spoiled_on_every_connection() {
             (1, "scan 0; scan 0", "scan 0; scan 0", "*2/$2/17/*0/*2/$2/17/*0/"),
             (1, "scan 17; hscan a 0", "scan 17; hscan a 0", "*2/$2/25/*0/*2/$1/3/*0/"),
             (1, "scan 25", "scan 25", "*2/$2/31/*0/"),
-            // The second scan is still at 17. A repetition fares no better.
+            // The second scan is still at 17. Its error ends it.
             (2, "get a; scan 17 count 5", "get a; scan 1x count 5", "_/-ERR invalid cursor/"),
-            (2, "scan 17; scan 31", "scan 1x; scan 3x", "-ERR invalid cursor/-ERR invalid cursor/"),
+            (2, "scan 17", "scan 17", ""),
             (2, "HSCAN a 3; hscan b 3", "HSCAN a x; hscan b 3", ""),
             // The first is no longer open, and the second may be from another proxy.
             (2, "scan 25; scan 99", "scan 25; scan 99", ""),
-            (2, "scan 0", "scan 0", "*2/$2/17/*0/"),
-            (2, "scan 17", "scan 17", "*2/$1/0/*0/"),
-            (2, "scan 17", "scan 1x", ""),
+            (2, "scan 0", "scan 0", "*2/$2/31/*0/"),
+            (2, "scan 31", "scan 31", "*2/$1/0/*0/"),
+            (2, "scan 31", "scan 3x", ""),
         ];
         for (primary, sent, forwarded, delivered) in steps {
             let found = exchange(primary, sent, delivered);
@@ -191,6 +191,16 @@ fn no_job_that_a_worker_leaves_behind_is_overlooked() {
         let found = after(sent, delivered, 1_000).leftover(&replies(undelivered));
         assert_eq!(found, leftover, "{sent}, {undelivered}");
     }
+}
+
+#[test]
+fn a_request_behind_a_blocked_pop_waits_and_hides_no_job() {
+    let (mut session, job) = (after("brpop q 0", "", 1_000), replies("*2/$1/q/$3/job/"));
+    let mut quit = requests("quit");
+    assert_eq!(session.forward(&mut quit, Forward::All), 0);
+    assert_eq!(session.leftover(&job), Leftover::Job);
+    session.deliver(&job);
+    assert_eq!(session.forward(&mut quit, Forward::All), quit.len());
 }
 
 #[test]
