@@ -1,8 +1,8 @@
 //! All that the driver remembers of its instance, and every change to that.
 //!
 //! Nothing here reads a clock, a socket or a file, so the simulation runs this very code.
-//! `reading.rs` says what to ask, and turns the answers into facts. `steps.rs` gives the commands of
-//! each step, and `report.rs` the observation. After each call, the caller saves the
+//! `reading.rs` says what to ask, and turns the answers into facts. `steps.rs` gives the commands
+//! of each step, and `report.rs` the observation. After each call, the caller saves the
 //! [notes](Memory::notes) and carries out the [effects](Memory::take_effects).
 
 mod reading;

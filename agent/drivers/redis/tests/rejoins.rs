@@ -194,6 +194,32 @@ async fn ahead_and_diverged_are_saved_and_can_be_replayed() {
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
+async fn a_deletion_shows_a_lost_write_only_if_no_key_has_expired() {
+    for (ending, expected) in [("PEXPIRE", false), ("DEL", true)] {
+        let mut pair =
+            Pair::start(&quiet(""), &["--save", "", "--enable-debug-command", "yes"]).await;
+        let mut client = pair.old.client();
+        assert!(client.ask(&["DEBUG", "SET-ACTIVE-EXPIRE", "0"]).is("OK"));
+        set(&pair.old, "session", "1");
+        if ending == "PEXPIRE" {
+            client.ask(&["PEXPIRE", "session", "1"]);
+        }
+        assert_eq!(client.ask(&["WAIT", "1", "0"]).number(), 1);
+        pair.part().await;
+        let read_or_delete = if ending == "DEL" { "DEL" } else { "EXISTS" };
+        let until = Instant::now() + BOUND;
+        while client.ask(&[read_or_delete, "session"]).number() == 1 {
+            assert!(Instant::now() < until, "the key stays");
+        }
+        pair.promote_by_hand().await;
+        let (rejoin, note) = pair.follows().await;
+        assert_eq!(rejoin.shows_lost_writes(), expected, "{note}");
+        assert_eq!(saved(&pair.old).len(), 1, "{note}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
 async fn pings_and_probes_are_not_saved() {
     let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
     pair.part().await;

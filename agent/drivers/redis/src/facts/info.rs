@@ -342,6 +342,13 @@ pub(crate) fn rejected(stats: &str) -> u64 {
         .unwrap_or(0)
 }
 
+/// How many keys Redis has expired or evicted, by `INFO stats`.
+pub(crate) fn dropped_keys(stats: &str) -> u64 {
+    let fields = Fields::read(stats);
+    let count = |name| fields.number(name).unwrap_or(0);
+    count("expired_keys").saturating_add(count("evicted_keys"))
+}
+
 /// How many writes Redis has answered with `READONLY`, by `INFO errorstats`.
 pub(crate) fn refused_writes(errorstats: &str) -> u64 {
     let mut lines = errorstats.lines();

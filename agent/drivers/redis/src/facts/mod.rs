@@ -1,5 +1,5 @@
-//! What the agent knows when it chooses a step: what it has just read, and its notes. `memory` makes
-//! these values, and `plan` sees nothing else. Nothing here reads a clock or a socket.
+//! What the agent knows when it chooses a step: what it has just read, and its notes. `memory`
+//! makes these values, and `plan` sees nothing else. Nothing here reads a clock or a socket.
 
 pub(crate) mod account;
 pub(crate) mod acks;

@@ -25,6 +25,8 @@ pub(crate) struct Status {
     /// How many commands of a primary it has answered with an error. It has acknowledged them all
     /// the same.
     pub(crate) rejected: u64,
+    /// How many keys it has deleted by itself, because they had expired or memory was full.
+    pub(crate) dropped_keys: u64,
     /// Whether somebody has begun a `FAILOVER`. Until it ends, Redis holds writes back and refuses
     /// `REPLICAOF`.
     pub(crate) is_failing_over: bool,

@@ -64,6 +64,7 @@ mod tests {
             memory: Default::default(),
             keys: 5,
             rejected: 0,
+            dropped_keys: 0,
             is_failing_over: false,
             is_probed: true,
             test_write: Some(TestWrite {

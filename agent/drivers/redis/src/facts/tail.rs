@@ -9,6 +9,8 @@ use super::notes::Fork;
 pub(crate) struct Counted {
     /// Commands that may change data.
     pub(crate) changes: u64,
+    /// Those of them that delete one key, as Redis also does when that expires.
+    pub(crate) deletions: u64,
     /// Commands that change no data of clients: pings, probes, barriers, and `SELECT`, `MULTI` and
     /// the like.
     pub(crate) others: u64,

@@ -18,8 +18,8 @@ use crate::plan::Step;
 const SYNC_DELAY: &str = "repl-diskless-sync-delay";
 
 impl Memory {
-    /// Notes a step, and returns its commands for the instance. There are none for a step that works
-    /// elsewhere, or in a task of its own.
+    /// Notes a step, and returns its commands for the instance. There are none for a step that
+    /// works elsewhere, or in a task of its own.
     ///
     /// The notes come before the commands, because those may take effect without an answer.
     pub(crate) fn begin_step(&mut self, step: &Step, facts: &Facts, now: Moment) -> Change {

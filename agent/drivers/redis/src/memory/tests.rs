@@ -49,6 +49,7 @@ fn answers(run: &str, replication: &str) -> Answers {
         memory: Default::default(),
         keys: 5,
         rejected: 0,
+        dropped_keys: 0,
         is_failing_over: false,
         is_probed: false,
         test_write: None,

@@ -169,6 +169,7 @@ impl Server {
             memory: MemoryUse::default(),
             keys: keys(store, world.now),
             rejected: 0,
+            dropped_keys: 0,
             is_failing_over: false,
             link_silent_s: 0,
             is_probed: false,

@@ -263,7 +263,10 @@ impl Instance {
         save.tail = Tail {
             path: Some(PathBuf::from("tail")),
             bytes: changes * store.bytes_per_write,
-            counted: after.map(|_| Counted { changes, others: 0 }),
+            counted: after.map(|_| Counted {
+                changes,
+                ..Counted::default()
+            }),
         };
         if after.is_none() {
             if store.copy_time > SAVE_TIMEOUT {

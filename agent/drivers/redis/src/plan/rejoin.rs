@@ -201,11 +201,26 @@ impl Rejoining<'_> {
                 let lacks_writes = found.rejoin == Rejoin::Behind;
                 OwnData::Covered(Coverage::Position { lacks_writes })
             }
+            Some(_) | None if self.has_only_expiries() => {
+                let why = "its only extra writes are deletions, which may be those of expired keys";
+                OwnData::NotCompared {
+                    why: why.to_owned(),
+                }
+            }
             Some(_) | None => OwnData::Extra {
                 writes: extra_writes(self.tail()),
                 lacks_writes: self.theirs.replication.track.offset > fork,
             },
         }
+    }
+
+    /// Whether Redis itself may have made all changes in the tail. They then show no lost write.
+    fn has_only_expiries(&self) -> bool {
+        let counted = self.tail().and_then(|tail| tail.counted);
+        counted.is_some_and(|counted| {
+            counted.deletions == counted.changes
+                && (1..=self.facts.own.dropped_keys).contains(&counted.deletions)
+        })
     }
 
     /// What is known of data that have no history in common with the primary's.
@@ -323,6 +338,9 @@ impl Rejoining<'_> {
 fn set_aside(tail: &Tail) -> SetAside {
     let what = match tail.counted {
         Some(counted) if counted.changes == 0 => return SetAside::Harmless,
+        Some(counted) if counted.deletions == counted.changes => {
+            wording::counted(counted.changes, "deletion").to_string()
+        }
         Some(counted) => wording::counted(counted.changes, "change").to_string(),
         None => "all its data".to_owned(),
     };

@@ -58,6 +58,7 @@ fn facts() -> Facts {
             memory: MemoryUse::default(),
             keys: 5,
             rejected: 0,
+            dropped_keys: 0,
             is_failing_over: false,
             link_silent_s: 0,
             is_probed: true,
@@ -130,7 +131,11 @@ fn saved(facts: &mut Facts, changes: u64) {
         history: "a".to_owned(),
         offset: Some(100),
     };
-    let counted = Some(Counted { changes, others: 1 });
+    let counted = Some(Counted {
+        changes,
+        deletions: 0,
+        others: 1,
+    });
     let tail = Tail {
         path: (changes > 0).then(|| "tail.resp".into()),
         bytes: 10,

@@ -9,7 +9,7 @@ use crate::commands::{self, Query};
 use crate::connection::answer::{AnswerError, Replies, text};
 use crate::facts::answers::{BRIEF_PARAMETERS, Scope};
 use crate::facts::info::{
-    MemoryUse, Persistence, Process, is_failing_over, keys, link_silent_s, rejected,
+    MemoryUse, Persistence, Process, dropped_keys, is_failing_over, keys, link_silent_s, rejected,
 };
 use crate::facts::status::{SECOND_CHANNEL, Status};
 
@@ -97,6 +97,7 @@ pub(super) fn parse_in(scope: Scope, answers: &Replies) -> Result<Status, Answer
         config,
         memory: MemoryUse::default(),
         rejected: 0,
+        dropped_keys: 0,
         is_failing_over: false,
         is_probed: false,
         test_write: None,
@@ -114,6 +115,7 @@ pub(super) fn parse_in(scope: Scope, answers: &Replies) -> Result<Status, Answer
     Ok(Status {
         memory: MemoryUse::read(&answers.text(4)?),
         rejected: rejected(&answers.text(5)?),
+        dropped_keys: dropped_keys(&answers.text(5)?),
         is_failing_over: is_failing_over(&answers.text(1)?),
         is_probed: answers
             .get(role + 1)

@@ -125,6 +125,8 @@ impl<'a> Counter<'a> {
             self.counted.others += 1;
         } else {
             self.counted.changes += 1;
+            let is_deletion = ["DEL", "UNLINK"].contains(&word.as_str()) && self.arguments == 2;
+            self.counted.deletions += u64::from(is_deletion);
         }
     }
 }
@@ -190,6 +192,7 @@ mod tests {
         .concat();
         let expected = Counted {
             changes: 2,
+            deletions: 1,
             others: 6,
         };
         for size in [1, 2, 3, 7, 64, stream.len()] {
