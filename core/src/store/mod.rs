@@ -13,6 +13,7 @@
 //! All of this is pure, so the simulation runs the same code as the agent.
 
 mod goal;
+mod halt;
 mod intents;
 mod observation;
 mod plan;
@@ -23,6 +24,7 @@ mod remarks;
 mod report;
 
 pub use goal::{Acks, Aspect, FenceKind, Goal, PrimaryGoal, ReplicaKind, StoreRequest};
+pub use halt::Halt;
 pub use intents::{Admitted, Intent, Intents, LOST_JOURNAL, Withheld};
 pub use observation::{Observation, Observed, Shape};
 pub use plan::{
@@ -31,8 +33,7 @@ pub use plan::{
 pub use precondition::{Precondition, StoreVersion};
 pub use proven::{Attachable, Promotion, Proven, ProvenPrimary, WritePause};
 pub use reconciliation::{
-    AdmittedRepair, AdmittedStep, Halt, LoopTime, Pursuit, Reconciliation, RepairRound,
-    StepOutcome, Turn,
+    AdmittedRepair, AdmittedStep, LoopTime, Pursuit, Reconciliation, RepairRound, StepOutcome, Turn,
 };
 pub use remarks::warn;
 pub use report::{Conclusion, Reporter, RequestError, StoreReport};

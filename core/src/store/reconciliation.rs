@@ -16,7 +16,7 @@
 
 use super::remarks::{Remarks, warn};
 use super::{
-    Admitted, Aspect, Attempt, Goal, Intents, LOST_JOURNAL, Maintenance, Next, Observation,
+    Admitted, Aspect, Attempt, Goal, Halt, Intents, LOST_JOURNAL, Maintenance, Next, Observation,
     Observed, Planned, Proof, Repair, Repairs, RequestError, StepKind, StoreRequest, Upkeep,
     Withheld,
 };
@@ -31,26 +31,6 @@ pub struct LoopTime {
     pub elapsed: Duration,
     /// The wall clock, for the journal.
     pub wall: Timestamp,
-}
-
-/// Why the facts do not prove a request, although they could be read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Halt {
-    /// The data have another run number than the one that was reported last.
-    Unreported,
-    /// As [`Next::NotYet`].
-    NotYet(String),
-    /// As [`Next::Blocked`].
-    Blocked(String),
-    /// The next step may not be taken now.
-    Withheld(Withheld),
-    /// The attempt has taken [`Attempt::STEPS_MAX`] steps.
-    NoEffect {
-        /// The activity of the step that the plan wants next.
-        step: String,
-    },
-    /// The plan has answered [`Next::CloseIntent`] without an open act, and would do so for ever.
-    NoOpenAct,
 }
 
 impl From<&Halt> for RequestError {
@@ -165,8 +145,8 @@ impl Reconciliation {
         match (seen.presence, seen.role) {
             (Presence::Exited, _)
             | (_, Observed::Fenced | Observed::Following { .. } | Observed::Peer) => {
-                // Promise 3: the leader does not know of a restart yet, and would take this position
-                // for that of intact data.
+                // Promise 3: the leader does not know of a restart yet, and would take this
+                // position for that of intact data.
                 Ok(if self.is_unreported(seen.run) {
                     Position::Unknown
                 } else {

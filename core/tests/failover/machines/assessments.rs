@@ -132,7 +132,11 @@ fn unanswered(stalled: u64, sees_primary: [Option<bool>; 2]) -> (Scene, Directiv
     let mut scene = Scene::steady(&strict());
     scene.run(2_000);
     for (node, sees_primary) in (2..).zip(sees_primary) {
-        scene.statuses.get_mut(&node).unwrap().sees_primary = sees_primary;
+        scene
+            .statuses
+            .get_mut(&node)
+            .expect("a replica")
+            .sees_primary = sees_primary;
     }
     scene.run(100);
     let status = InstanceStatus {
