@@ -122,9 +122,9 @@ async fn thaw(release: &Path) -> Deployment {
 #[tokio::test]
 #[ignore = "needs redis-server, git, curl"]
 async fn a_server_an_agent_and_its_storage_nodes_go_on_with_released_files() {
-    // Without a server, only the saved routes lead the proxy to Redis. It starts as a replica, so it
-    // confirms no barrier, and the proxy names it in its log. The agent would fence it only within
-    // the boot in which the files were frozen, because after any other it must first join.
+    // Without a server, only the saved routes lead the proxy to Redis. It starts as a replica, so
+    // it confirms no barrier, and the proxy names it in its log. The agent would fence it only
+    // within the boot in which the files were frozen, because after any other it must first join.
     let agent_alone = r#"redis-server --bind 10.0.0.1 --replicaof 10.0.0.1 1 > redis.log &
         tenure agent --config "$FROZEN/agent.toml" --check
         tenure agent > agent.log 2>&1 &

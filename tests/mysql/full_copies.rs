@@ -1,9 +1,7 @@
 //! Data that MySQL's replication or its clone plug-in would leave out, although the GTIDs say that
 //! a replica is complete.
 
-use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
-use testkit::mariadb::link;
 
 use super::deployment::Deployment;
 
@@ -35,7 +33,7 @@ async fn a_table_that_a_clone_would_leave_empty_blocks_the_copy() {
 /// The unlogged change stands for the rows that a statement had changed when the server died.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
-async fn a_primary_that_dies_with_a_table_that_cannot_roll_back_is_rebuilt() {
+async fn a_primary_that_dies_with_a_table_that_cannot_roll_back_says_so() {
     let mut deployment = Deployment::of_store(Dialect::MariaDb).await;
     let table = [
         "CREATE TABLE app.old (n INT) ENGINE = MyISAM",
@@ -48,13 +46,9 @@ async fn a_primary_that_dies_with_a_table_that_cannot_roll_back_is_rebuilt() {
     deployment.kill(1);
     deployment.serves_after(epoch).await;
     deployment.start_store(1);
-    deployment.whole().await;
-    let sum = link::ask::<String>(
-        deployment.address(1),
-        OPERATOR,
-        "SELECT SUM(n) FROM app.old",
-    );
-    assert_eq!(sum.await.expect("answers"), ["0"]);
+    deployment
+        .names(1, "app.old (MyISAM) may have half a statement")
+        .await;
     deployment.stop().await;
 }
 

@@ -133,6 +133,33 @@ pub async fn a_copy_keeps_its_rate_limit_and_shows_its_progress(dialect: Dialect
     deployment.stop().await;
 }
 
+/// At its limit, the copy would outlast the test's patience.
+pub async fn a_copy_loses_its_rate_limit_once_commits_wait_for_it(dialect: Dialect) {
+    let agent = "copy_mib_per_second = 1".to_owned();
+    let mut deployment = Deployment::of(Plan {
+        agent,
+        ..Plan::on(dialect)
+    })
+    .await;
+    deployment.kill(3);
+    let table = "CREATE TABLE app.late (id INT PRIMARY KEY AUTO_INCREMENT, text LONGTEXT)";
+    let row = "INSERT INTO app.late (text) VALUES (REPEAT('x', 8000000))";
+    deployment.tell(1, &[table]).await;
+    deployment.tell(1, &[row; 16]).await;
+    deployment.purge(1).await;
+    deployment.start_store(3);
+    let is_copying = || async {
+        let said = deployment.remark(3).await;
+        said.contains("is copying all data from").then_some(())
+    };
+    deployment.until("the copy", is_copying).await;
+    deployment.kill(2);
+    deployment
+        .shows(3, "SELECT COUNT(*) FROM app.late", "16")
+        .await;
+    deployment.stop().await;
+}
+
 pub async fn a_replica_whose_logs_were_deleted_by_hand_says_so_and_can_be_reseeded(
     dialect: Dialect,
 ) {

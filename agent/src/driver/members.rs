@@ -2,8 +2,8 @@
 //!
 //! A replica reconnects within a millisecond after its connection is closed, so closing it is not
 //! enough. Each member logs in with an account of its own, and the agent closes the account of a
-//! replica that may no longer acknowledge. Accounts can vanish and replicas can be attached by hand,
-//! so a driver asks these functions in each observation too.
+//! replica that may no longer acknowledge. Accounts can vanish and replicas can be attached by
+//! hand, so a driver asks these functions in each observation too.
 //!
 //! # Invariants
 //!
@@ -71,8 +71,8 @@ pub fn account_orders(
 pub enum LinkClaim {
     /// For no reason.
     None,
-    /// Its account is meant for replicas that do not acknowledge. It stays while no more connections
-    /// acknowledge than members are attached.
+    /// Its account is meant for replicas that do not acknowledge. It stays while no more
+    /// connections acknowledge than members are attached.
     Reader,
     /// An operator has attached it before the adoption. It stays while each connection announces
     /// the address of a different member.

@@ -1,9 +1,9 @@
 //! The driver's half of the identity of an instance's data.
 //!
 //! A *run* is a span in which the data have kept every write that they acknowledged. The driver
-//! reports its number, and the agent gives the data a new identity whenever that changes, unless the
-//! new run *continues* the one before (`core/src/agent/identity.rs`). The driver only has to say
-//! what it sees: which process answers, that writes are gone, and whether the store syncs them.
+//! reports its number, and the agent gives the data a new identity whenever that changes, unless
+//! the new run *continues* the one before (`core/src/agent/identity.rs`). The driver only has to
+//! say what it sees: which process answers, that writes are gone, and whether the store syncs them.
 //!
 //! # Invariants
 //!

@@ -244,6 +244,11 @@ fn record(
     })
 }
 
+fn is_fit(store: &Store) -> bool {
+    let mut lacks = store.found.lacks.iter();
+    lacks.all(|lack| lack.severity < Severity::Critical)
+}
+
 /// None if the store lacks something.
 async fn one(
     mut store: Store,
@@ -270,13 +275,6 @@ async fn one(
             .changed(format!("Saved the password in {}.", saved.display()));
     }
     machine::create_account(&mut store, setup).await;
-    let is_fit = |store: &Store| {
-        store
-            .found
-            .lacks
-            .iter()
-            .all(|lack| lack.severity < Severity::Critical)
-    };
     if is_fit(&store) {
         if !is_listed {
             file.add_service(

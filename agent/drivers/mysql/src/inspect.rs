@@ -292,6 +292,21 @@ async fn of_tables(
     }))
 }
 
+/// What keeps a replica from being adopted beside its primary.
+async fn of_primary(
+    connections: &mut Connections,
+    own: &Status,
+    primary: &tenure_core::Endpoint,
+) -> Option<InspectionFinding> {
+    let why = match status(connections, On::Other(primary), own.dialect).await {
+        Ok(theirs) => errant::before_adoption(own, &theirs)?,
+        Err(why) => format!(
+            "the agent cannot inspect the primary {primary} ({why}). Prepare the primary first, with the same password"
+        ),
+    };
+    Some(InspectionFinding::critical(why))
+}
+
 async fn read(
     connections: &mut Connections,
     settings: &Settings,
@@ -321,11 +336,8 @@ async fn read(
         .query(On::Watching, &sql::registered_replicas(dialect))
         .await?
         .concat();
-    found.replicas = Vec::from_iter(
-        attached
-            .iter()
-            .map(|row| format!("server_id {}", row.text("server_id"))),
-    );
+    let ids = attached.iter().map(|row| row.text("server_id"));
+    found.replicas = Vec::from_iter(ids.map(|id| format!("server_id {id}")));
     let has_leftover = has_leftover_channel(&own, attached.len());
     found.follows = own
         .upstream()
@@ -344,13 +356,9 @@ async fn read(
         .as_ref()
         .filter(|_| own.upstream().is_some_and(|replica| replica.receives()))
     {
-        found.lacks.extend(match status(connections, On::Other(primary), dialect).await {
-            Ok(theirs) => errant::before_adoption(&own, &theirs).map(InspectionFinding::critical),
-            Err(why) => Some(InspectionFinding::critical(format!(
-                "the agent cannot inspect the primary {primary} ({why}). Prepare the primary first, with the same \
-                 password"
-            ))),
-        });
+        found
+            .lacks
+            .extend(of_primary(connections, &own, primary).await);
     }
     found
         .lacks

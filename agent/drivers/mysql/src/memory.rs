@@ -79,6 +79,8 @@ pub(crate) struct Memory {
     limit: LimitWatch,
     checks: Checks,
     earlier: Earlier,
+    /// Names the tables that may have half a statement, because the server has stopped as primary.
+    half_written: Option<String>,
     copying: Option<Copying>,
     /// As [`crate::facts::CopyFacts::has_ended`].
     has_copy_ended: bool,
@@ -220,6 +222,7 @@ impl Memory {
             limit: LimitWatch::default(),
             checks: Checks::default(),
             earlier: Earlier::default(),
+            half_written: None,
             copying: None,
             has_copy_ended: false,
             effects: Vec::new(),
@@ -347,20 +350,15 @@ impl Memory {
 
     /// Notes a step before its statements are sent, because those may take effect without an
     /// answer.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "most steps change only the server"
-    )]
     pub(crate) fn before_step(&mut self, step: &Step, facts: Option<&Facts>, now: Moment) {
         match (step, facts) {
             // A fence would make an instance count as managed, and so hide it from an adoption.
             (Step::Start, _) if self.is_managed => self.notes.runs.demand_fence(),
             (Step::KillLingering, _) => self.waits.note_kill(),
             (Step::RaiseConnectionLimit(_), _) => self.limit.raise = None,
-            (Step::ConfirmReset, _) => {
-                if self.earlier.maybe_restored.take().is_some() {
-                    self.notes.runs.demand_fence();
-                }
+            (Step::ConfirmReset, _) if self.earlier.maybe_restored.is_some() => {
+                self.earlier.maybe_restored = None;
+                self.notes.runs.demand_fence();
             }
             (Step::AcceptRestore, _) => {
                 if let Some(restored) = self.earlier.maybe_restored.take() {

@@ -1437,6 +1437,13 @@ pub(crate) fn install_clone_plugin() -> Change {
     change("INSTALL PLUGIN clone SONAME 'mysql_clone.so'")
 }
 
+/// Lets a running clone go as fast as it can.
+///
+/// Needs `SYSTEM_VARIABLES_ADMIN`.
+pub(crate) fn unlimit_clone() -> Change {
+    change("SET GLOBAL clone_max_data_bandwidth = 0")
+}
+
 /// **Destructive.** Replaces all data of MySQL with those of the primary.
 ///
 /// Needs `CLONE_ADMIN` here, and `BACKUP_ADMIN` at the primary.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tenure_client::store::StoreError;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::driver::StepProgress;
@@ -14,8 +15,8 @@ const CHUNK: usize = 256 * 1024;
 /// power waits for hours, but a working backup may also wait for a lock.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 
-/// For how long a stream that was too slow may then be too fast. Without this, each late timer would
-/// lower the rate. With much more, a stream that has stalled would catch up at full speed.
+/// For how long a stream that was too slow may then be too fast. Without this, each late timer
+/// would lower the rate. With much more, a stream that has stalled would catch up at full speed.
 const CATCH_UP_MAX: Duration = Duration::from_millis(100);
 
 /// How fast a copy may be, so that it leaves some of the primary's disk and network to the
@@ -24,8 +25,8 @@ const CATCH_UP_MAX: Duration = Duration::from_millis(100);
 pub struct RateLimit {
     /// The highest average rate.
     pub bytes_per_second: NonZeroU64,
-    /// After this many bytes the limit ends. That is for a backup which blocks the primary's commits
-    /// while it sends its last files. None limits the whole stream.
+    /// After this many bytes the limit ends. That is for a backup which blocks the primary's
+    /// commits while it sends its last files. None limits the whole stream.
     pub up_to: Option<NonZeroU64>,
 }
 
@@ -76,18 +77,19 @@ pub enum StreamEnd {
     Refused,
 }
 
-/// Passes a stream on no faster than `limit`, counts its bytes, and closes both ends.
+/// Passes a stream on no faster than `limit`, counts its bytes, and closes both ends. The limit may
+/// be lifted meanwhile.
 ///
 /// # Errors
 /// The source has failed, or has fallen silent. The receiver then has only a part.
 pub async fn pour(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    limit: Option<RateLimit>,
+    limit: watch::Receiver<Option<RateLimit>>,
     progress: &StepProgress,
 ) -> Result<StreamEnd, StoreError> {
     let mut chunk = vec![0; CHUNK];
-    let (mut pace, began) = (limit.map(Pace::new), Instant::now());
+    let (mut pace, began) = (limit.borrow().map(Pace::new), Instant::now());
     // An operator's program may make the whole backup before it prints the first byte.
     let mut count = from.read(&mut chunk).await?;
     while count > 0 {
@@ -96,6 +98,7 @@ pub async fn pour(
         }
         let bytes = u64::try_from(count).unwrap_or(0);
         progress.add(bytes);
+        pace.take_if(|_| limit.borrow().is_none());
         let pause = pace
             .as_mut()
             .map(|pace| pace.pause_after(bytes, began.elapsed()));
@@ -128,7 +131,7 @@ mod tests {
         for (limit, seconds) in [(None, 0), (Some(limit(0)), 8), (Some(limit(3 * MIB)), 3)] {
             let (progress, began) = (StepProgress::default(), Instant::now());
             let from = tokio::io::repeat(0).take(8 * MIB);
-            let end = pour(from, tokio::io::sink(), limit, &progress).await;
+            let end = pour(from, tokio::io::sink(), watch::channel(limit).1, &progress).await;
             assert_eq!(end.unwrap(), StreamEnd::Complete);
             assert_eq!(progress.bytes(), 8 * MIB);
             assert_eq!(began.elapsed().as_secs(), seconds, "{limit:?}");
@@ -147,7 +150,8 @@ mod tests {
     async fn a_stream_may_begin_late_but_not_fall_silent() {
         let (mut backup, from) = tokio::io::duplex(CHUNK);
         let progress = StepProgress::default();
-        let mut pouring = std::pin::pin!(pour(from, tokio::io::sink(), None, &progress));
+        let (_, unlimited) = watch::channel(None);
+        let mut pouring = std::pin::pin!(pour(from, tokio::io::sink(), unlimited, &progress));
         assert!(timeout(SILENCE_MAX * 2, &mut pouring).await.is_err());
         backup.write_all(b"begun").await.unwrap();
         let ended = timeout(SILENCE_MAX * 2, pouring).await;

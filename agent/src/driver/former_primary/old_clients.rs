@@ -9,8 +9,8 @@
 //! 1. Clients are disconnected only at a former primary whose successor is known, and never after
 //!    the instance was promoted again.
 //! 2. They are disconnected at once, and again when cached addresses have expired.
-//! 3. If the store counts the writes that it refuses, they are also disconnected whenever that count
-//!    has changed, for one minute. The count is read at most once a second.
+//! 3. If the store counts the writes that it refuses, they are also disconnected whenever that
+//!    count has changed, for one minute. The count is read at most once a second.
 //! 4. A disconnection stays due until it has succeeded.
 
 use tenure_core::{Epoch, Millis, Moment};

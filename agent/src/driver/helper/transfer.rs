@@ -12,6 +12,7 @@ use tenure_client::store::StoreError;
 use tenure_core::Endpoint;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::sync::oneshot;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::client::{ANSWER_WITHIN, Helper};
@@ -146,7 +147,7 @@ impl Helper {
         login: &CopyLogin,
         primary: &Endpoint,
         aside: Aside,
-        limit: Option<RateLimit>,
+        limit: watch::Receiver<Option<RateLimit>>,
         progress: &StepProgress,
     ) -> Result<(), StoreError> {
         let unset = || StoreError::Blocked("the setting helper.copy_port is missing".to_owned());

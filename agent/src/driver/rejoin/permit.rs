@@ -94,6 +94,14 @@ impl RejoinPermit {
         self.result.as_ref().map(|result| result.remark.as_str())
     }
 
+    /// Says where the instance's extra writes were saved, which is true even before the step. None
+    /// if it has none.
+    #[must_use]
+    pub fn saved(&self) -> Option<&str> {
+        let result = self.result.as_ref()?;
+        result.rejoin.shows_lost_writes().then_some(&result.remark)
+    }
+
     /// Adds what only the step itself knows, such as where it has kept the logs.
     #[must_use]
     pub fn adding(&self, clause: &str) -> Self {

@@ -80,9 +80,6 @@ pub(crate) enum Suspicion {
     /// transaction came before the new table. The replica can then never apply the statement that
     /// creates it.
     NoPositionTable,
-    /// It has stopped as primary, and these tables cannot roll back. They may have half a
-    /// statement, which is in no log.
-    HalfStatement(String),
 }
 
 /// What the agent notes when it begins a copy of all data.
@@ -197,7 +194,6 @@ impl Notes {
     pub(crate) fn become_primary(&mut self, primary_role: PrimaryRole) {
         self.role = Some(Role::Primary(primary_role));
         self.has_restarted = false;
-        self.has_stopped_as_primary = false;
         self.rejoin = PendingRejoin::default();
         // Its data are the reference from now on.
         self.tables = TableCheck::Passed;
@@ -864,12 +860,9 @@ impl Facts {
     /// if no number does.
     fn countable(&self, gtids: &Gtids) -> Option<Gtids> {
         let is_suspected = match self.notes.suspicion {
-            Some(
-                Suspicion::Filtered(_)
-                | Suspicion::BadCopy(_)
-                | Suspicion::NoPositionTable
-                | Suspicion::HalfStatement(_),
-            ) => !self.was_primary(),
+            Some(Suspicion::Filtered(_) | Suspicion::BadCopy(_) | Suspicion::NoPositionTable) => {
+                !self.was_primary()
+            }
             Some(Suspicion::Shrunk | Suspicion::LogClosed) => true,
             None => {
                 self.has_hole()

@@ -537,10 +537,7 @@ impl Round<'_> {
                 if let Ok(listed) = &listed
                     && std::mem::take(&mut memory.notes.has_stopped_as_primary)
                 {
-                    let doubt = listed.without_rollback.clone();
-                    let suspicion = &mut memory.notes.suspicion;
-                    *suspicion = suspicion.take().or(doubt.map(Suspicion::HalfStatement));
-                    facts.notes.suspicion.clone_from(suspicion);
+                    memory.half_written.clone_from(&listed.without_rollback);
                 }
                 if let Some(result) = comparison.add(listed) {
                     facts.notes.tables = result.clone();

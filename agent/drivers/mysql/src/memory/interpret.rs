@@ -423,6 +423,7 @@ impl Memory {
     fn note_new_data(&mut self) {
         self.forget_readings();
         self.has_copy_ended = true;
+        self.half_written = None;
         self.notes.new_data();
     }
 

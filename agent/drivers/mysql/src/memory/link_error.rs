@@ -37,8 +37,8 @@ impl LinkError {
 
     /// The end of a sentence that says that the link is down.
     ///
-    /// Only purged logs start a copy by themselves. Any other such error may come from the primary's
-    /// disk and hit all replicas, which must not all drop their data then.
+    /// Only purged logs start a copy by themselves. Any other such error may come from the
+    /// primary's disk and hit all replicas, which must not all drop their data then.
     pub(super) fn describe(&self) -> String {
         let text = &self.text;
         if !self.lacks_logs {

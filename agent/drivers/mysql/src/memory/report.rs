@@ -66,7 +66,7 @@ impl Memory {
         }
         warn(&mut seen, self.limit.limit.said());
         if let Some(found) = &facts.upkeep.before_adoption {
-            seen.facts.unmanaged = Some(found.unmanaged.clone());
+            seen.facts.unmanaged = Some(found.unmanaged);
             if let Some(why) = &found.obstacle {
                 seen.health = Health::Failing;
                 seen.note = Note::truncated(why);
@@ -115,6 +115,12 @@ impl Memory {
             format!(
                 "the replication channel '{name}' would not move to the next primary in a failover. Set it up there by \
                  hand after each one"
+            )
+        }));
+        advice.extend(self.half_written.as_ref().map(|tables| {
+            format!(
+                "this instance has stopped as primary, so {tables} may have half a statement. If CHECKSUM TABLE differs \
+                 from the primary's, run {RESEED}. Otherwise restart the agent"
             )
         }));
         advice.extend(checks.remarks.clone());
@@ -238,12 +244,6 @@ fn difference(facts: &Facts, before: Option<Gtids>) -> Option<String> {
                  loaded. The agent rebuilds it, or reports why it cannot".to_owned(),
             );
         }
-        Some(Suspicion::HalfStatement(tables)) => {
-            return Some(format!(
-                "this instance has stopped as primary, and {tables} cannot roll back half a statement. The agent \
-                 rebuilds it, or reports why it cannot. To avoid that, convert such tables to InnoDB"
-            ));
-        }
         Some(Suspicion::BadCopy(why)) => return Some(why.clone()),
         Some(Suspicion::Filtered(_)) | None => {}
     }
@@ -284,12 +284,7 @@ fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
     let is_unusable = facts.notes.unverified_copy.is_some()
         || matches!(
             facts.notes.suspicion,
-            Some(
-                Suspicion::BadCopy(_)
-                    | Suspicion::LogClosed
-                    | Suspicion::NoPositionTable
-                    | Suspicion::HalfStatement(_)
-            )
+            Some(Suspicion::BadCopy(_) | Suspicion::LogClosed | Suspicion::NoPositionTable)
         );
     let delay = replica.map(|replica| Millis(replica.delay_s.saturating_mul(1_000)));
     let delay = delay.filter(|delay| *delay > Millis(0));

@@ -5,17 +5,17 @@
 //! replica. The instance cannot follow while it has them. It stays read-only, and `replica.rs` lets
 //! it stand still and compares the histories. This is what is particular to MySQL and MariaDB:
 //!
-//! - **Setting aside** ([`Step::SaveTail`]) copies the transactions from the binary logs into a file
-//!   in `save_dir`. Nothing ever replays that file. If the logs no longer have them all, only a copy
-//!   that keeps the old data directory can keep them.
+//! - **Setting aside** ([`Step::SaveTail`]) copies the transactions from the binary logs into a
+//!   file in `save_dir`. Nothing ever replays that file. If the logs no longer have them all, only
+//!   a copy that keeps the old data directory can keep them.
 //! - **If they changed no data**, like the agent's own test writes or a `FLUSH`, the data stay. In
 //!   MySQL the primary commits their GTIDs as empty transactions ([`Step::CommitEmpty`]). Otherwise
 //!   the agent keeps the binary logs, and resets them to the fork ([`Step::Rewind`]).
 //! - **A copy** ([`Step::Copy`]) is also needed by an instance whose GTIDs do not describe its data
 //!   ([`Suspicion`]), that is empty, or that needs logs which the primary has purged. The instance
 //!   has no position until the agent has verified that copy.
-//! - **A member asks the leader first** ([`Step::AskForCopy`]), and goes on acknowledging if it can,
-//!   until the leader has made it a reader.
+//! - **A member asks the leader first** ([`Step::AskForCopy`]), and goes on acknowledging if it
+//!   can, until the leader has made it a reader.
 
 use tenure_agent::driver::rejoin::{
     self, Acknowledging, Coverage, GoalAge, OwnData, RESEED, RejoinDecision, RejoinEvidence,
@@ -269,7 +269,6 @@ impl Choice<'_> {
             Suspicion::LogClosed => "it had turned its binary log off".to_owned(),
             Suspicion::NoPositionTable => "it has lost the table mysql.gtid_slave_pos".to_owned(),
             Suspicion::BadCopy(why) => why.clone(),
-            Suspicion::HalfStatement(tables) => format!("{tables} may have half a statement"),
         };
         let remedy = Remedy::copy(&why);
         let unlogged = self.in_old_data(None, "it may have commits that are in no binary log");
@@ -286,10 +285,7 @@ impl Choice<'_> {
             }
             // It has served as primary all the same, and its log shows what it wrote then.
             (
-                Suspicion::Filtered(_)
-                | Suspicion::NoPositionTable
-                | Suspicion::BadCopy(_)
-                | Suspicion::HalfStatement(_),
+                Suspicion::Filtered(_) | Suspicion::NoPositionTable | Suspicion::BadCopy(_),
                 Some(_),
             ) => match self.compared() {
                 Some(found) if found.own.is_empty() => Diagnosis::shared(&found, remedy),

@@ -39,6 +39,9 @@ const WITHOUT_ROWS: [&str; 7] = [
     "S3",
 ];
 const OF_BACKUP: [&str; 6] = ["InnoDB", "Aria", "MyISAM", "CSV", "ARCHIVE", "ROCKSDB"];
+/// Engines that may keep half a statement. Some of Aria's tables do not, but only opening each of
+/// them would show which.
+const WITHOUT_ROLLBACK: [&str; 4] = ["MyISAM", "Aria", "CSV", "ARCHIVE"];
 /// The endings of the files in which MySQL's other engines keep their rows.
 const DATA_FILES: [(&str, &str); 3] = [("MYD", "MyISAM"), ("CSV", "CSV"), ("ARZ", "ARCHIVE")];
 
@@ -143,8 +146,9 @@ impl Tables {
     /// Names the tables in which a crash leaves what a statement has changed so far.
     fn without_rollback(&self) -> Option<String> {
         let is_listed = |engine: &str| {
-            let mut listed = DATA_FILES.iter().map(|(_, engine)| engine);
-            listed.any(|listed| listed.eq_ignore_ascii_case(engine))
+            WITHOUT_ROLLBACK
+                .iter()
+                .any(|listed| listed.eq_ignore_ascii_case(engine))
         };
         let found = self.engines.iter().filter(|(_, engine)| is_listed(engine));
         list(found.map(|(name, engine)| format!("{name} ({engine})")))

@@ -23,6 +23,7 @@ use tenure_agent::driver::process::{Owner, RunningProgram, failed};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::process::ChildStdin;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::swap::Options;
@@ -30,6 +31,7 @@ use crate::connection::Connector;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
 use crate::facts::semisync::SemiSync;
+use crate::facts::status::Status;
 use crate::layout::Layout;
 use crate::settings::Settings;
 use crate::sql;
@@ -66,7 +68,8 @@ pub(crate) struct Job {
     /// The answer to [`sql::file_places`].
     pub(crate) places: Row,
     pub(crate) service: String,
-    pub(crate) limit: Option<RateLimit>,
+    /// It ends as soon as commits wait for the copy.
+    pub(crate) limit: watch::Sender<Option<RateLimit>>,
 }
 
 /// The rate limit of a copy from a primary whose InnoDB files have `about` bytes, or 0 if that is
@@ -80,11 +83,14 @@ pub(crate) fn rate_limit(
     primary: &SemiSync,
     about: u64,
 ) -> Option<RateLimit> {
-    let lacks_replicas = primary.enabled && primary.clients < primary.count.max(1);
     Some(RateLimit {
-        bytes_per_second: bytes_per_second.filter(|_| !lacks_replicas)?,
+        bytes_per_second: bytes_per_second.filter(|_| !lacks_replicas(primary))?,
         up_to: NonZeroU64::new(about),
     })
+}
+
+fn lacks_replicas(primary: &SemiSync) -> bool {
+    primary.enabled && primary.clients < primary.count.max(1)
 }
 
 impl Job {
@@ -92,6 +98,7 @@ impl Job {
     fn within(&self) -> Duration {
         let limited = self
             .limit
+            .borrow()
             .and_then(|limit| Some(limit.time_for(limit.up_to?.get())));
         self.settings.reclone_within + limited.unwrap_or_default()
     }
@@ -132,13 +139,50 @@ impl Job {
         if let Some(reclone) = &self.settings.reclone {
             return self.by_program(reclone, access).await;
         }
-        match self.dialect {
-            Dialect::MySql => tokio::select! {
-                cloned = self.by_plugin(access) => cloned,
-                never = self.count_clone(&progress) => match never {},
-            },
-            Dialect::MariaDb => self.by_backup(&progress, access).await,
+        let copying = async {
+            match self.dialect {
+                Dialect::MySql => tokio::select! {
+                    cloned = self.by_plugin(access) => cloned,
+                    never = self.count_clone(&progress) => match never {},
+                },
+                Dialect::MariaDb => self.by_backup(&progress, access).await,
+            }
+        };
+        tokio::select! {
+            copied = copying => copied,
+            never = self.watch_primary(access) => match never {},
         }
+    }
+
+    /// Ends the limit once the primary lacks replicas. Its commits then wait for this very copy.
+    async fn watch_primary(&self, access: &WriteAccess) -> Infallible {
+        while self.limit.borrow().is_some() {
+            sleep(COUNT_EVERY).await;
+            if self.primary_lacks_replicas().await == Some(true) {
+                // A failure is tried again in the next round.
+                if self.dialect == Dialect::MariaDb || self.unlimit_clone(access).await.is_ok() {
+                    self.limit.send_replace(None);
+                }
+            }
+        }
+        std::future::pending().await
+    }
+
+    async fn primary_lacks_replicas(&self) -> Option<bool> {
+        let mut conn = self.connector.to(&self.primary).open().await.ok()?;
+        let query = sql::status(self.dialect);
+        let answers = conn.query(&query, COUNT_EVERY).await.ok()?;
+        conn.close().await;
+        let status = Status::read(self.dialect, &answers).ok()?;
+        Some(lacks_replicas(&status.semi))
+    }
+
+    async fn unlimit_clone(&self, access: &WriteAccess) -> Result<(), ConnectionError> {
+        let mut conn = self.connector.open().await?;
+        conn.execute(&sql::unlimit_clone(), COUNT_EVERY, access)
+            .await?;
+        conn.close().await;
+        Ok(())
     }
 
     async fn by_program(&self, argv: &[String], _: &WriteAccess) -> Result<(), StoreError> {
@@ -172,7 +216,7 @@ impl Job {
             &self.primary,
             &self.settings.login,
             self.settings.tls.as_ref(),
-            self.limit.map(|limit| limit.bytes_per_second),
+            self.limit.borrow().map(|limit| limit.bytes_per_second),
         );
         let about =
             |error: ConnectionError| error.about(&self.connector.endpoint, "CLONE INSTANCE");
@@ -213,8 +257,9 @@ impl Job {
         }
     }
 
-    /// Counts what the server receives from now on, which is little besides the clone. The plug-in's
-    /// own table would need a right that cannot be granted before the plug-in is installed.
+    /// Counts what the server receives from now on, which is little besides the clone. The
+    /// plug-in's own table would need a right that cannot be granted before the plug-in is
+    /// installed.
     async fn count_clone(&self, progress: &StepProgress) -> Infallible {
         let mut first = None;
         loop {
@@ -285,7 +330,13 @@ impl Job {
                 Some(helper) => {
                     let login = self.settings.copy_login();
                     helper
-                        .fetch(&login, &self.primary, self.aside, self.limit, progress)
+                        .fetch(
+                            &login,
+                            &self.primary,
+                            self.aside,
+                            self.limit.subscribe(),
+                            progress,
+                        )
                         .await
                 }
                 None => {
@@ -337,7 +388,7 @@ impl Job {
             ("TENURE_PRIMARY", self.primary.as_str()),
         ];
         let mut source = RunningProgram::spawn(&backup, Stdio::null(), &environment, None)?;
-        let end = pour(source.output()?, to, self.limit, progress).await?;
+        let end = pour(source.output()?, to, self.limit.subscribe(), progress).await?;
         if end == StreamEnd::Complete {
             source.finish().await?;
         }

@@ -177,7 +177,7 @@ impl Mysql {
         let method = facts.settings.copy_method;
         let left_behind = || original.left_behind_by(method, &job.datadir);
         if let Some(why) = job.impossible().or_else(left_behind) {
-            let saved = permit.remark().map(|remark| format!("{remark}; "));
+            let saved = permit.saved().map(|saved| format!("{saved}; "));
             let saved = saved.unwrap_or_default();
             return Err(StoreError::Blocked(format!("{saved}{why}")));
         }
@@ -197,7 +197,8 @@ impl Mysql {
             job.aside = Aside::Kept;
         }
         let rate = self.settings.copy_bytes_per_second;
-        job.limit = rate_limit(rate, &theirs.status.semi, facts.room.copy_bytes);
+        let limit = rate_limit(rate, &theirs.status.semi, facts.room.copy_bytes);
+        job.limit.send_replace(limit);
         let copy = facts.copy_note(&theirs.status, job.aside);
         self.remember(|memory, _| memory.prepare_copy(copy, permit, kept_tables));
         self.journal.flush().await?;
@@ -272,7 +273,7 @@ impl Mysql {
         };
         Ok(Job {
             aside,
-            limit: None,
+            limit: tokio::sync::watch::Sender::new(None),
             places: rows(&places, 0).first().cloned().unwrap_or_default(),
             settings: Arc::clone(&self.settings),
             dialect: own.dialect,
