@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tenure_core::agent::{AgentInput, WriteRight};
 use tenure_core::store::{
-    Aspect, Conclusion, Maintenance, Observation, Observed, Proof, Reporter, RequestError,
+    Aspect, Conclusion, Goal, Maintenance, Observation, Observed, Proof, Reporter, RequestError,
     StoreRequest,
 };
 use tenure_core::{Ballot, Epoch, Health, Millis, Note, Position, Presence, ServiceName, Writes};
@@ -21,6 +21,9 @@ use crate::store::{PresenceWatch, Reconciler, StoreError, Validity, describe};
 
 /// The pause before the task tries again to stop an instance for good.
 const STOP_AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// How long the observation after a step of a failover waits for the next order. It would otherwise
+/// delay that order, and take the processor from the database while writers wait.
+const NEXT_ORDER_WITHIN: Duration = Duration::from_millis(20);
 
 /// One instance with its reconciler.
 pub(super) struct Instance {
@@ -142,12 +145,15 @@ impl Instance {
                 () = sleep_until(look_at) => self.look().instrument(span.clone()).await,
                 () = self.reconciler.changed() => self.look().instrument(span.clone()).await,
             };
-            look_at = Instant::now() + self.context.pace();
+            if order.is_none() {
+                look_at = Instant::now() + self.context.pace();
+            }
             while let Some(next) = order {
                 span = self.span(Some(next.epoch));
                 let is_fence = next.request.is_fence();
+                let pause = pause_after(&next.request);
                 order = self.carry_out(next).instrument(span.clone()).await;
-                look_at = Instant::now();
+                look_at = look_at.min(Instant::now() + pause);
                 // A fence may end the instance's run. The state machine must know that before it
                 // promotes the instance again in the same epoch.
                 if is_fence {
@@ -273,6 +279,22 @@ impl Instance {
         seen.position = Position::Unknown;
         seen.facts.ended = true;
         self.context.observed(seen).await;
+    }
+}
+
+/// How long the observation after this request may wait. A replica is at the end of its orders, and
+/// the leader waits to hear of its link.
+fn pause_after(request: &StoreRequest) -> Duration {
+    match request {
+        StoreRequest::Reach {
+            goal: Goal::Primary(_) | Goal::Idle,
+            ..
+        } => NEXT_ORDER_WITHIN,
+        StoreRequest::Reach { aspect, .. } if *aspect == Aspect::Position => NEXT_ORDER_WITHIN,
+        StoreRequest::Reach { .. }
+        | StoreRequest::Fence(_)
+        | StoreRequest::Probe(_)
+        | StoreRequest::Rebuild(_) => Duration::ZERO,
     }
 }
 
