@@ -134,7 +134,9 @@ async fn without_a_best_survivor_a_restored_backup_counts_only_once_an_operator_
         .policy(|policy| policy.best_survivor = false)
         .await;
     deployment.tell(1, &["SET", "key", "of the backup"]).await;
-    deployment.tell(1, &["SAVE"]).await;
+    // Redis refuses this until it has reaped the process that sent its data to the replicas.
+    let save = async || ask(deployment.port(1), &["SAVE"]).await.ok();
+    deployment.until("a snapshot", save).await;
     let backup = std::fs::read(deployment.snapshot(1)).expect("a snapshot");
     deployment.tell(1, &["SET", "key", "a mistake"]).await;
     deployment.settled().await;
