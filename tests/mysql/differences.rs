@@ -311,7 +311,7 @@ async fn tagged_and_compressed_transactions_that_change_nothing_cost_no_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mysqld"]
 async fn of_two_replicas_with_one_uuid_one_stays_out_and_names_the_remedy() {
-    let mut deployment = Deployment::of_store(Dialect::MySql).await;
+    let mut deployment = Deployment::of(Plan::on(Dialect::MySql).production_timing()).await;
     let file = |node: u64| deployment.stores[&node].files.data().join("auto.cnf");
     let (original, copy) = (file(2), file(3));
     deployment.kill(3);

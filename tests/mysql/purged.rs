@@ -92,12 +92,12 @@ async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
     deployment.finish(load).await;
 }
 
-/// A slow machine only lowers the bytes at each moment, so it cannot fail this.
-pub async fn a_copy_keeps_its_rate_limit_and_shows_its_progress(dialect: Dialect) {
-    let mib = match dialect {
-        Dialect::MariaDb => 1,
-        Dialect::MySql => 4,
-    };
+/// A slow machine only lowers the bytes at each moment, so it cannot fail this. MySQL's plug-in
+/// keeps its own limit, and only on average.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_copy_keeps_its_rate_limit_and_shows_its_progress() {
+    let (dialect, mib) = (Dialect::MariaDb, 1);
     let agent = format!("copy_mib_per_second = {mib}");
     let mut deployment = Deployment::of(Plan {
         agent,
@@ -145,7 +145,7 @@ pub async fn a_copy_loses_its_rate_limit_once_commits_wait_for_it(dialect: Diale
     let table = "CREATE TABLE app.late (id INT PRIMARY KEY AUTO_INCREMENT, text LONGTEXT)";
     let row = "INSERT INTO app.late (text) VALUES (REPEAT('x', 8000000))";
     deployment.tell(1, &[table]).await;
-    deployment.tell(1, &[row; 16]).await;
+    deployment.tell(1, &[row; 40]).await;
     deployment.purge(1).await;
     deployment.start_store(3);
     let is_copying = || async {
@@ -155,7 +155,7 @@ pub async fn a_copy_loses_its_rate_limit_once_commits_wait_for_it(dialect: Diale
     deployment.until("the copy", is_copying).await;
     deployment.kill(2);
     deployment
-        .shows(3, "SELECT COUNT(*) FROM app.late", "16")
+        .shows(3, "SELECT COUNT(*) FROM app.late", "40")
         .await;
     deployment.stop().await;
 }
@@ -163,10 +163,11 @@ pub async fn a_copy_loses_its_rate_limit_once_commits_wait_for_it(dialect: Diale
 pub async fn a_replica_whose_logs_were_deleted_by_hand_says_so_and_can_be_reseeded(
     dialect: Dialect,
 ) {
-    let mut deployment = Deployment::of_store(dialect).await;
+    let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
     deployment.kill(3);
     let late = [
         "CREATE TABLE app.late (id INT PRIMARY KEY)",
+        "FLUSH BINARY LOGS",
         "FLUSH BINARY LOGS",
     ];
     deployment.tell(1, &late).await;

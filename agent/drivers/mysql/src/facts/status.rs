@@ -64,8 +64,14 @@ pub(crate) enum LinkFailure {
 
 impl LinkFailure {
     /// Where there are two numbers, the first is MariaDB's and the second is MySQL's.
-    fn of(errno: Option<u64>) -> Self {
-        match errno {
+    fn of(row: &Row) -> Self {
+        // If a log's file is missing, MariaDB shows no error. Its receiver only fails before the
+        // first event, again and again.
+        let state = row.text("slave_io_state");
+        let gets_no_event = state.contains("after a failed master event read")
+            && row.text("master_log_file").is_empty();
+        match row.number("last_io_errno") {
+            Some(0) if gets_no_event => Self::NoLogs,
             Some(1045) => Self::Denied,
             Some(4151 | 3118) => Self::Locked,
             Some(1236 | 13114) => Self::NoLogs,
@@ -131,7 +137,7 @@ impl Replica {
                 .all(|name| {
                     either(row, &format!("master_{name}"), &format!("source_{name}")) == "Yes"
                 }),
-            failure: LinkFailure::of(row.number("last_io_errno")),
+            failure: LinkFailure::of(row),
             filter: filter(row),
             is_encrypted: either(row, "master_ssl_allowed", "source_ssl_allowed") == "Yes",
             has_certificates: [

@@ -24,15 +24,24 @@ impl LinkError {
     pub(super) fn after(kept: Option<Self>, now: &Replication) -> Option<Self> {
         let replica = now.replica.as_ref()?;
         let primary = || (replica.host.clone(), replica.port);
-        if replica.receive_error.is_empty() || replica.failure == LinkFailure::Locked {
-            return kept.filter(|kept| kept.primary == primary() && kept.had == now.all());
-        }
+        let text = match (replica.failure, replica.receive_error.as_str()) {
+            (LinkFailure::NoLogs, "") => "the error is in this replica's log",
+            (LinkFailure::Locked, _) | (_, "") => {
+                return kept.filter(|kept| kept.primary == primary() && kept.had == now.all());
+            }
+            (_, text) => text,
+        };
         Some(Self {
-            text: replica.receive_error.clone(),
+            text: text.to_owned(),
             lacks_logs: replica.failure == LinkFailure::NoLogs && !replica.was_displaced(),
             primary: primary(),
             had: now.all(),
         })
+    }
+
+    /// The error in parentheses, without advice.
+    pub(super) fn quoted(&self) -> String {
+        format!(" ({})", self.text)
     }
 
     /// The end of a sentence that says that the link is down.
@@ -42,7 +51,7 @@ impl LinkError {
     pub(super) fn describe(&self) -> String {
         let text = &self.text;
         if !self.lacks_logs {
-            return format!(" ({text})");
+            return self.quoted();
         }
         // A long note is cut off, so the remedy comes first.
         format!(

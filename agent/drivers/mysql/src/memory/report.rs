@@ -155,10 +155,13 @@ impl Memory {
             .as_ref()
             .filter(|_| failing.is_none())
             .map(|failure| failure.0.to_string());
+        // The faults that have led to a copy would crowd its progress out of the note.
+        let is_copying = facts.copy.progress.is_some();
+        let link = replica.filter(|_| !is_copying);
         let errors = [
             probe_status.why,
-            difference.clone(),
-            replica.and_then(|replica| unlinked(replica, self.earlier.link_error.as_ref())),
+            difference.clone().filter(|_| !is_copying),
+            link.and_then(|replica| unlinked(facts, replica, self.earlier.link_error.as_ref())),
             failed,
         ];
         let errors: Vec<String> = errors
@@ -317,7 +320,7 @@ fn attributes(facts: &Facts) -> Attributes {
     Attributes::new(all.collect()).unwrap_or_default()
 }
 
-fn unlinked(replica: &Replica, error: Option<&LinkError>) -> Option<String> {
+fn unlinked(facts: &Facts, replica: &Replica, error: Option<&LinkError>) -> Option<String> {
     if replica.may_repeat_at_start() {
         return Some("the agent keeps the relay log, but does not start the SQL thread, which could repeat transactions of \
              several GTID domains. See docs/guides/mysql.md".to_owned());
@@ -336,6 +339,8 @@ fn unlinked(replica: &Replica, error: Option<&LinkError>) -> Option<String> {
         return None;
     }
     let why = match error {
+        // A copy that is made during an import would lack the rest of it.
+        Some(error) if facts.notes.lacks_for_good.is_some() => error.quoted(),
         Some(error) => error.describe(),
         None if replica.failure == LinkFailure::Locked => {
             ", because Tenure has locked this replica's account until it makes it a member again"
