@@ -160,10 +160,17 @@ pub async fn a_copy_loses_its_rate_limit_once_commits_wait_for_it(dialect: Diale
     deployment.stop().await;
 }
 
-pub async fn a_replica_whose_logs_were_deleted_by_hand_says_so_and_can_be_reseeded(
-    dialect: Dialect,
-) {
-    let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
+/// MySQL counts such logs as purged, so its replica is copied without an operator.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_replica_whose_logs_were_deleted_by_hand_says_so_and_can_be_reseeded() {
+    let mut deployment = Deployment::with_production_timing().await;
+    // An empty replica would be copied anyway.
+    let early = "CREATE TABLE app.early (id INT PRIMARY KEY)";
+    deployment.tell(1, &[early]).await;
+    deployment
+        .shows(3, "SELECT COUNT(*) FROM app.early", "0")
+        .await;
     deployment.kill(3);
     let late = [
         "CREATE TABLE app.late (id INT PRIMARY KEY)",

@@ -38,7 +38,6 @@ macro_rules! table {
                 missing_tables::a_replica_that_lacks_a_table_is_not_in_sync_until_it_has_it,
                 interrupted::a_log_that_was_cut_halfway_gets_its_position_back,
                 purged::a_copy_loses_its_rate_limit_once_commits_wait_for_it,
-                purged::a_replica_whose_logs_were_deleted_by_hand_says_so_and_can_be_reseeded,
                 releases::a_released_replica_survives_the_loss_of_its_connection,
                 releases::a_replica_whose_release_was_interrupted_can_leave_after_the_other,
                 releases::released_replicas_acknowledge_if_their_primary_waits,
