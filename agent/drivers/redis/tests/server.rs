@@ -186,8 +186,11 @@ impl Server {
         unread.sum()
     }
 
+    /// The log, with Redis's word for a primary where Valkey has its own.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
+        let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
+        log.replace("PRIMARY", "MASTER")
+            .replace("primary", "master")
     }
 
     pub fn client(&self) -> Client {
