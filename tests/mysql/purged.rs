@@ -133,7 +133,7 @@ async fn a_copy_keeps_its_rate_limit_and_shows_its_progress() {
     deployment.stop().await;
 }
 
-/// At its limit, the copy would outlast the test's patience.
+/// At its limit, the copy would outlast the test's timeout.
 pub async fn a_copy_loses_its_rate_limit_once_commits_wait_for_it(dialect: Dialect) {
     let agent = "copy_mib_per_second = 1".to_owned();
     let mut deployment = Deployment::of(Plan {
