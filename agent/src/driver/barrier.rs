@@ -48,7 +48,7 @@ pub trait Barrier: Send {
     /// Shows the primary's agent, from the next barrier on, which connections are the proxy's.
     fn show_ports(&mut self, _ports: PortSet) {}
 
-    /// The function that makes a [`Session`] for each client.
+    /// The function that makes a [`Session`](super::Session) for each client.
     fn sessions(&self) -> Sessions {
         Box::new(|| Box::new(Opaque::default()))
     }
