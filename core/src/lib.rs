@@ -71,6 +71,7 @@ pub mod stopping;
 pub mod store;
 mod stored;
 mod subject;
+pub mod summary;
 mod text;
 mod time;
 mod view;

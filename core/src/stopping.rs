@@ -4,8 +4,8 @@
 use crate::controller::Forecast;
 use crate::decision::NodeProblem;
 use crate::{
-    Finding, Instance, InstanceRole, Lifecycle, NodeId, NodeRef, Policy, Problem, ServerId,
-    Service, ServiceName, Severity, State, Subject, status::count,
+    Finding, Health, Instance, InstanceRole, Lifecycle, NodeId, NodeRef, Policy, Problem, ServerId,
+    Service, ServiceName, Severity, State, Subject, status::count, summary::Quorum,
 };
 
 /// Why a machine must not stop.
@@ -24,8 +24,13 @@ pub enum StopObstacle {
     NoWrites { service: ServiceName, node: NodeRef },
     /// The node of a service's primary is out of service, so a switchover may begin at any moment.
     SwitchoverPending { service: ServiceName, from: NodeRef },
-    /// The node has the only copy of some items.
-    OnlyCopy { service: ServiceName, node: NodeRef },
+    /// Without the node, this many items could not be read, and this many could not be written.
+    ItemsUnavailable {
+        service: ServiceName,
+        node: NodeRef,
+        unreadable: u64,
+        unwritable: u64,
+    },
     /// Too few instances of a service would be left.
     TooFewInstances {
         service: ServiceName,
@@ -87,6 +92,22 @@ pub fn of_server(
         .find(|finding| misses_another(finding) || parts_others(finding))
         .cloned()
         .map(StopObstacle::Finding)
+}
+
+/// Whether the quorum would outlast the loss of any one of the voters.
+#[must_use]
+pub fn quorum(findings: &[Finding], voters: &[ServerId]) -> Quorum {
+    let is_needed = |server: &ServerId| {
+        let obstacle = of_server(findings, voters, *server, "");
+        obstacle.is_some_and(|obstacle| {
+            // An agent that misses a server does not endanger the quorum.
+            !matches!(&obstacle, StopObstacle::Finding(found) if matches!(found.what, Problem::NoSession { .. }))
+        })
+    };
+    match voters.iter().any(is_needed) {
+        true => Quorum::Bare,
+        false => Quorum::WithSpare,
+    }
 }
 
 fn are_linked(findings: &[Finding], one: ServerId, other: ServerId) -> bool {
@@ -162,8 +183,17 @@ fn of_service(
                     | Problem::ProxyMissesReplica { .. }
                     | Problem::InstanceUnreachable { .. }
             );
-        finding.subject == subject
-            && (finding.severity > Severity::Warning || is_recovering || hinders_successor)
+        // A storage node is degraded if it cannot reach another, whose copies then get no writes.
+        let is_split = matches!(service.policy, Policy::Copies(_))
+            && matches!(
+                finding.what,
+                Problem::InstanceUnhealthy {
+                    health: Health::Degraded,
+                    ..
+                }
+            );
+        let is_obstacle = is_recovering || hinders_successor || is_split;
+        finding.subject == subject && (finding.severity > Severity::Warning || is_obstacle)
     };
     if let Some(finding) = findings.iter().find(forbids) {
         return Some(StopObstacle::Finding(finding.clone()));
@@ -191,9 +221,7 @@ fn of_service(
         }
         Policy::Primary(policy) => policy.wanted_acks().saturating_add(1),
         Policy::Peers(policy) => policy.healthy_min,
-        Policy::Copies(policy) if policy.copies < 2 => {
-            return Some(StopObstacle::OnlyCopy { service, node });
-        }
+        // This is for new items. The caller asks the catalog about those that exist.
         Policy::Copies(policy) => policy.write_min,
     };
     (left < need).then_some(StopObstacle::TooFewInstances {

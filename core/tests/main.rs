@@ -40,6 +40,7 @@ mod services;
 mod settings;
 mod status;
 mod steps;
+mod summaries;
 mod topology;
 mod walk;
 mod words;

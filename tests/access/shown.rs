@@ -8,7 +8,7 @@
 //! with a line `...` is an excerpt. Run the test with `TENURE_WRITE_GOLDEN=1` to fill in all other
 //! blocks that differ.
 
-mod blocks;
+pub(super) mod blocks;
 
 use std::collections::BTreeMap;
 
@@ -220,7 +220,7 @@ impl Cluster {
 }
 
 #[tokio::test]
-#[ignore = "needs redis-server, dig, curl, jq"]
+#[ignore = "needs redis-server, mariadbd, git, dig, curl, jq"]
 async fn the_pages_show_what_the_commands_print() {
     let network = own_loopback();
     let mut cluster = Cluster {
@@ -252,9 +252,9 @@ async fn the_pages_show_what_the_commands_print() {
     cluster.until("tenure status | grep no-quorum").await;
     cluster.look("no-quorum").await;
 
-    let demo = "mkdir ~/demo; TENURE_DIR=~/demo tenure dev --free-ports > ~/demo.log 2>&1 &";
+    let demo = "mkdir ~/demo; TENURE_DIR=~/demo tenure dev > ~/demo.log 2>&1 &";
     cluster.machines.paste([1], demo).await;
-    cluster.until("grep Ctrl-C ~/demo.log").await;
+    cluster.until("grep 'web UI' ~/demo.log").await;
     cluster
         .machines
         .paste([1], "kill -INT %?'tenure dev'; wait %?'tenure dev' || true")
@@ -264,5 +264,7 @@ async fn the_pages_show_what_the_commands_print() {
             .book
             .settle(&shown, &[cluster.machines.read(1, "demo.log")]);
     }
+    // The test that follows that tutorial compares this.
+    cluster.book.of("whole-cluster");
     cluster.book.finish();
 }

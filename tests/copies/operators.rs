@@ -168,3 +168,51 @@ async fn a_corrupt_copy_is_found_and_replaced() {
     super::oracle::all_is_there(&deployment, &acknowledged).await;
     deployment.stop().await;
 }
+
+#[tokio::test]
+#[ignore = "starts processes"]
+async fn may_stop_and_the_status_count_the_copies_of_each_item() {
+    let deployment = super::start(Wanted::FIVE).await;
+    let store = "tenure service set files copies=2; echo data > data; tenure copies put item data";
+    deployment.succeeds_soon(store).await;
+    let holders = Vec::from_iter(deployment.stores.iter().map(|store| {
+        (
+            store.name.clone(),
+            store.directory_of(FILES, "item").is_some(),
+        )
+    }));
+    assert_eq!(holders.iter().filter(|(_, has_copy)| *has_copy).count(), 2);
+    for (node, has_copy) in holders {
+        let args = ["cluster", "may-stop", "--node", &node];
+        let said = deployment.says(&args, i32::from(has_copy)).await;
+        assert_eq!(
+            said.contains("1 item of files could not be written"),
+            has_copy,
+            "{said}"
+        );
+    }
+    deployment
+        .succeeds_soon("(tenure status || true) | grep '2 of 2 copies  *no$'")
+        .await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "starts processes"]
+async fn may_stop_refuses_a_second_node_as_soon_as_the_first_has_stopped() {
+    let mut deployment = super::start(Wanted::FIVE).await;
+    deployment
+        .succeeds_soon("echo data | tenure copies put item -")
+        .await;
+    deployment.whole(FILES).await;
+    let stores = deployment.stores.iter_mut();
+    let mut holders = stores.filter(|store| store.directory_of(FILES, "item").is_some());
+    let (first, second) = holders.next().zip(holders.next()).expect("two copies");
+    let second = second.name.clone();
+    testkit::process::stop_all([&mut first.process])
+        .await
+        .expect("it stops");
+    deployment
+        .says(&["cluster", "may-stop", "--node", &second], 1)
+        .await;
+}

@@ -7,10 +7,14 @@ use crate::{
 };
 use clap::Args;
 use tenure_client::ops::{FindingView, StatusView};
-use tenure_core::{Severity, wording::counted};
+use tenure_core::summary::{Duty, ServiceSummary, ServingState, Survival};
+use tenure_core::wording::{counted, join};
+use tenure_core::{Severity, Subject};
 
 /// A larger deployment would push its problems off the screen.
-const PRIMARIES_SHOWN: usize = 20;
+const SERVICES_SHOWN: usize = 20;
+/// A cell names this many nodes, and counts the rest.
+const NODES_SHOWN: usize = 3;
 
 /// Tells the reader what the codes are for. The packages install the documentation below
 /// `/usr/share/doc/tenure`.
@@ -19,7 +23,8 @@ pub(super) const RUNBOOK: &str = "Each [code] has a page in the runbook: docs/ru
 /// The options of `status`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Tenure tests each primary with real writes, and asks itself whether a failover would work now. Each problem has a
+Each service has one row, which says who serves, where clients connect, how much redundancy is left, and whether the
+service would survive the loss of any one node now. Tenure tests each primary with real writes. Each problem has a
 code in brackets, which is the name of its page in the runbook.
 
 The exit code is 0 for OK, 1 for WARNING and 2 for CRITICAL. It is 3 if the health is unknown, or no server answers.
@@ -44,22 +49,45 @@ pub(super) async fn run(args: StatusArgs, context: &Context) -> Result<Exit, Com
 }
 
 fn text(out: Out, status: &StatusView) -> String {
-    let leader = match status.leader {
-        Some(id) => format!("Server {id} is the leader."),
-        None => "Its servers have no leader.".to_owned(),
-    };
     let heading = escape(&format!(
-        "{}: cluster {} has {} on {}. {leader}",
+        "{}: cluster {} has {} on {}.",
         status.status,
         status.cluster,
         counted(status.services, "service"),
         counted(status.nodes, "node"),
     ));
+    let mut parts = vec![
+        heading,
+        services(out, status),
+        servers(out, status),
+        findings(out, &status.findings),
+    ];
+    parts.retain(|part| !part.is_empty());
+    parts.join("\n\n")
+}
+
+/// One line about Tenure's own servers, and a table of them if one has a problem.
+fn servers(out: Out, status: &StatusView) -> String {
+    let up = status.servers.iter().filter(|server| server.reachable);
+    let leader = match status.leader {
+        Some(id) => format!("server {id} is the leader"),
+        None => "there is no leader".to_owned(),
+    };
+    let line = format!(
+        "Tenure's servers: {} of {} up, and {leader}.",
+        up.count(),
+        status.servers.len()
+    );
+    let is_of_a_server =
+        |finding: &FindingView| matches!(finding.subject.reason, Subject::Server(_));
+    if status.leader.is_some() && !status.findings.iter().any(is_of_a_server) {
+        return line;
+    }
     let header = ["server", "api", "role", "term", "applied", "behind", "pid"];
-    let servers = out.table(header, &status.servers, |server| {
+    let table = out.table(header, &status.servers, |server| {
         let vote = if server.voter { "" } else { " (no vote)" };
         [
-            format!("{}{}", server.id, if server.leader { " *" } else { "" }),
+            server.id.to_string(),
             server.api.clone(),
             server
                 .role
@@ -71,55 +99,88 @@ fn text(out: Out, status: &StatusView) -> String {
             dash(server.pid),
         ]
     });
-    let mut parts = vec![
-        heading,
-        primaries(out, status),
-        servers,
-        findings(out, &status.findings),
-    ];
-    parts.retain(|part| !part.is_empty());
-    parts.join("\n\n")
+    format!("{line}\n\n{table}")
 }
 
-/// The primaries, those with a problem first.
-fn primaries(out: Out, status: &StatusView) -> String {
-    let mut all = Vec::from_iter(&status.primaries);
-    all.sort_by_key(|primary| primary.writes == "confirmed");
+/// One row for each service, those with a problem first.
+fn services(out: Out, status: &StatusView) -> String {
+    let mut all = Vec::from_iter(&status.summaries);
+    all.sort_by_key(|summary| {
+        (
+            summary.state == ServingState::Ok,
+            summary.survival == Survival::Yes,
+        )
+    });
     let header = [
         "service",
-        "primary",
-        "endpoint",
-        "epoch",
-        "writes",
-        "replicas in sync",
-        "mode",
+        "state",
+        "served by",
+        "clients connect to",
+        "redundancy",
+        "survives a failure",
     ];
-    let table = out.table(header, all.iter().take(PRIMARIES_SHOWN), |primary| {
+    let table = out.table(header, all.iter().take(SERVICES_SHOWN), |summary| {
         [
-            primary.service.clone(),
-            dash(primary.node.as_ref()),
-            dash(primary.endpoint.as_ref()),
-            primary.epoch.to_string(),
-            match primary.writes.as_str() {
-                "confirmed" => "ok".to_owned(),
-                other => other.to_owned(),
-            },
-            // This is the recorded number. Without a working primary, it says nothing about the
-            // present.
-            dash((primary.writes == "confirmed").then_some(primary.replicas_in_sync)),
-            dash(primary.mode.map(|mode| match primary.acks == mode.acks() {
-                true => mode.to_string(),
-                false => format!("{mode} (waits for {})", primary.acks),
-            })),
+            summary.service.to_string(),
+            summary.state.to_string(),
+            served_by(summary),
+            addresses(summary),
+            redundancy(summary, status),
+            survival(summary),
         ]
     });
     match all.len() {
         0 => String::new(),
-        1..=PRIMARIES_SHOWN => table,
+        1..=SERVICES_SHOWN => table,
         n => format!(
             "{table}\nand {} more; `tenure service list` shows them all",
-            n - PRIMARIES_SHOWN
+            n - SERVICES_SHOWN
         ),
+    }
+}
+
+fn served_by(summary: &ServiceSummary) -> String {
+    let instances = summary.instances.iter();
+    let serving =
+        instances.filter(|instance| matches!(instance.duty, Duty::Primary | Duty::Serving));
+    let nodes = Vec::from_iter(serving.map(|instance| &instance.node));
+    match nodes.len() {
+        0 => "-".to_owned(),
+        1..=NODES_SHOWN => join(&nodes, ", "),
+        _ => counted(summary.serving, "node"),
+    }
+}
+
+fn addresses(summary: &ServiceSummary) -> String {
+    match summary.addresses.as_slice() {
+        [] => "-".to_owned(),
+        [only] => only.clone(),
+        [first, ..] => format!("{first}, ..."),
+    }
+}
+
+/// With the mode of a database, because that says what its replicas are worth.
+fn redundancy(summary: &ServiceSummary, status: &StatusView) -> String {
+    let mut primaries = status.primaries.iter();
+    let primary = primaries.find(|primary| primary.service == summary.service.as_str());
+    let redundancy = summary.redundancy;
+    match primary.and_then(|primary| Some((primary.mode?, primary.acks))) {
+        Some((mode, acks)) if redundancy.have.is_some() && acks != mode.acks() => {
+            format!("{redundancy}, {mode} (waits for {acks})")
+        }
+        Some((mode, _)) if redundancy.have.is_some() => format!("{redundancy}, {mode}"),
+        Some(_) | None => redundancy.to_string(),
+    }
+}
+
+fn survival(summary: &ServiceSummary) -> String {
+    match (summary.survival, &summary.successor) {
+        (Survival::Yes, Some(successor)) => format!("yes, {successor} takes over"),
+        (Survival::Yes, None) => "yes".to_owned(),
+        (Survival::NeedsAllServers, _) => "only if no server fails".to_owned(),
+        (Survival::No, _) if summary.state == ServingState::Failing => "-".to_owned(),
+        (Survival::No, _) => "no".to_owned(),
+        (Survival::Unknown, _) => "unknown".to_owned(),
     }
 }
 

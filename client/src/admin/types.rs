@@ -2,7 +2,7 @@
 
 use crate::{Error, Header, discovery::all_parsed};
 use serde::Serialize;
-use tenure_core::{Finding, LogIndex, Revision, ServerId, Timestamp};
+use tenure_core::{Finding, LogIndex, Revision, ServerId, Timestamp, summary::ServiceSummary};
 use tenure_proto::v1;
 
 /// The server that a query is sent to.
@@ -44,6 +44,8 @@ pub struct ClusterStatus {
     pub logs: Vec<RaftStatus>,
     /// One for each service of the kind primary.
     pub primaries: Vec<PrimaryStatus>,
+    /// One for each service of any kind.
+    pub summaries: Vec<ServiceSummary>,
     /// The problems, the worst first.
     pub findings: Vec<Finding>,
     /// Number of nodes.
@@ -220,6 +222,7 @@ pub(super) fn cluster_status(wire: v1::StatusResponse) -> Result<ClusterStatus, 
         servers: wire.servers.into_iter().map(server_state).collect(),
         logs: wire.logs.into_iter().map(raft_status).collect(),
         primaries: wire.primaries.into_iter().map(primary_status).collect(),
+        summaries: all_parsed("summaries", wire.summaries)?,
         findings: all_parsed("findings", wire.findings)?,
         nodes: wire.nodes,
         services: wire.services,

@@ -132,13 +132,14 @@ pub(super) async fn spreads(
     let findings = ops.status().await?.plain_findings();
     let mut found = Vec::new();
     for service in services {
-        let mut serving = Vec::new();
-        for node in serving_nodes(&findings, &state, &service.name) {
-            if Some(node) != lost {
-                serving.push(node_name(&state, node));
-            }
-        }
+        let mut left = serving_nodes(&findings, &state, &service.name);
+        left.retain(|node| Some(*node) != lost);
+        let mut serving = Vec::from_iter(left.iter().map(|node| node_name(&state, *node)));
         serving.sort();
+        // The catalog goes on counting a node for a moment after it has failed. A drained node
+        // takes no new items, but its copies still serve.
+        let is_gone =
+            |node| Some(node) == lost || (state.takes_load(node) && !left.contains(&node));
         let spread = match service.policy {
             Policy::Primary(_) => continue,
             Policy::Peers(policy) => SpreadView {
@@ -146,15 +147,17 @@ pub(super) async fn spreads(
                 needed: policy.healthy_min,
                 items: None,
             },
-            Policy::Copies(policy) => match items_at_risk(ops, &service.name, policy, lost).await {
-                // A catalog that was restored lists nothing. A finding says so.
-                Err(Error::Rejected(_)) => continue,
-                items => SpreadView {
-                    serving,
-                    needed: policy.write_min,
-                    items: Some(items?),
-                },
-            },
+            Policy::Copies(policy) => {
+                match items_at_risk(ops, &service.name, policy, is_gone).await {
+                    // A catalog that was restored lists nothing. A finding says so.
+                    Err(Error::Rejected(_)) => continue,
+                    items => SpreadView {
+                        serving,
+                        needed: policy.write_min,
+                        items: Some(items?),
+                    },
+                }
+            }
         };
         found.push(ServiceSpread {
             service: service.name.clone(),
@@ -168,7 +171,7 @@ async fn items_at_risk(
     ops: &Ops,
     service: &ServiceName,
     policy: CopiesPolicy,
-    lost: Option<NodeId>,
+    is_gone: impl Fn(NodeId) -> bool,
 ) -> Result<ItemsAtRisk, Error> {
     let copies = ops.client.copies(service)?;
     let mut totals = ItemsAtRisk {
@@ -183,7 +186,7 @@ async fn items_at_risk(
             .list(after.as_ref(), limit, Consistency::Linearizable)
             .await?;
         for item in page.items.iter().filter(|item| item.checksum.is_some()) {
-            totals.add(item, policy.write_min, lost);
+            totals.add(item, policy.write_min, &is_gone);
         }
         after = page.items.last().map(|item| item.name.clone());
         if !page.more {
@@ -193,12 +196,12 @@ async fn items_at_risk(
 }
 
 impl ItemsAtRisk {
-    /// Counts an item that has data. Its copy on `lost` does not count.
-    fn add(&mut self, item: &ItemCopies, write_min: u32, lost: Option<NodeId>) {
+    /// Counts an item that has data. Its copies on nodes that are gone do not count.
+    fn add(&mut self, item: &ItemCopies, write_min: u32, is_gone: impl Fn(NodeId) -> bool) {
         let mut fresh = 0;
         let mut writable = 0;
         for copy in &item.copies {
-            if copy.lost || Some(copy.node) == lost {
+            if copy.lost || is_gone(copy.node) {
                 continue;
             }
             fresh += u32::from(matches!(copy.state, CopyState::InSync | CopyState::Leaving));

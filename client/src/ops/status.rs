@@ -6,6 +6,7 @@
 
 use crate::{ClusterStatus, Error, PrimaryStatus, RaftStatus, ServerDigest, ServerState};
 use serde::Serialize;
+use tenure_core::summary::ServiceSummary;
 use tenure_core::{Finding, Millis, Problem, RunbookCode, Severity, Subject, wording::Worded};
 
 /// The health of the cluster, as the leader sees it.
@@ -23,6 +24,8 @@ pub struct StatusView {
     pub term: u64,
     pub servers: Vec<ServerView>,
     pub primaries: Vec<PrimaryStatus>,
+    /// One for each service of any kind.
+    pub summaries: Vec<ServiceSummary>,
     /// The problems, the worst first.
     pub findings: Vec<FindingView>,
     pub nodes: u64,
@@ -116,6 +119,7 @@ impl From<ClusterStatus> for StatusView {
             term: status.term,
             servers: status.servers.into_iter().map(server).collect(),
             primaries: status.primaries,
+            summaries: status.summaries,
             findings,
             nodes: status.nodes,
             services: status.services,
@@ -146,6 +150,7 @@ impl StatusView {
             )
         });
         self.primaries.clear();
+        self.summaries.clear();
         self.status = worst(&self.findings);
         self
     }

@@ -1,9 +1,10 @@
 //! Whether a server or a node may stop now. When in doubt, the answer is no.
 
-use super::{OF_SERVICES, Ops, find_node, not_found};
+use super::{OF_SERVICES, Ops, find_node, not_found, spread::spreads};
 use crate::Error;
 use serde::Serialize;
-use tenure_core::{NodeRef, ServerId, stopping};
+use tenure_core::stopping::{self, StopObstacle};
+use tenure_core::{NodeRef, ServerId};
 
 /// Whether a server and a node may stop now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -48,6 +49,21 @@ impl Ops {
             let node = find_node(&state, node)?.id;
             let (_, forecasts) = self.client.admin().what_if_lost(&node.into()).await?;
             obstacles.extend(stopping::of_node(&findings, &forecasts, &state, node));
+            // This reads the whole catalog, so it comes last.
+            if obstacles.is_empty() {
+                let spreads = spreads(self, None, Some(node)).await?.into_iter();
+                obstacles.extend(spreads.filter_map(|found| {
+                    let items = found.spread.items?;
+                    (items.unreadable + items.unwritable > 0).then(|| {
+                        StopObstacle::ItemsUnavailable {
+                            service: found.service,
+                            node: state.named(node),
+                            unreadable: items.unreadable,
+                            unwritable: items.unwritable,
+                        }
+                    })
+                }));
+            }
         }
         Ok(StopView {
             may_stop: obstacles.is_empty(),

@@ -9,9 +9,10 @@
 use super::{Context, cluster::Cluster};
 use crate::{
     FaultKind, Finding, Health, InstanceRole, InstanceStatus, NodeId, PeersPolicy, Policy, Problem,
-    ProxyStatus, Service, ServiceName,
+    ProxyStatus, Service, ServiceKind, ServiceName,
     Severity::{Critical, Unknown, Warning},
     Subject,
+    copies::Catalog,
     decision::Fact,
     status::count,
 };
@@ -23,7 +24,8 @@ const NAMED_MAX: usize = 10;
 pub(super) struct Heard<'a> {
     ctx: Context<'a>,
     service: &'a Service,
-    /// The status of each instance. None if no agent has reported it lately.
+    /// The status of each instance, in the order of the nodes' ids. None if no agent has reported
+    /// it lately.
     statuses: Vec<(NodeId, Option<&'a InstanceStatus>)>,
 }
 
@@ -40,9 +42,11 @@ impl<'a> Heard<'a> {
             } else {
                 heartbeat.0.saturating_mul(3)
             };
+            // A storage node is a part of its agent, and ends with it.
+            let has_ended = service.kind() == ServiceKind::Copies && known.has_hung_up();
             known
                 .status(name)
-                .filter(|_| known.silent(ctx.now).0 < fresh)
+                .filter(|_| known.silent(ctx.now).0 < fresh && !has_ended)
         };
         let nodes = ctx
             .state
@@ -80,14 +84,19 @@ impl<'a> Heard<'a> {
             .filter_map(|(node, status)| Some((*node, (*status)?)))
     }
 
+    /// The health of the instance on a node.
+    pub fn health(&self, node: NodeId) -> Health {
+        let at = self.statuses.binary_search_by_key(&node, |(node, _)| *node);
+        match at.ok().and_then(|at| self.statuses.get(at)?.1) {
+            Some(status) => status.report.health,
+            None => self.ctx.state.unheard_health(&self.service.name, node),
+        }
+    }
+
     /// How many instances on the chosen nodes serve, and how many more may serve.
     fn serving(&self, is_chosen: impl Fn(NodeId) -> bool) -> (u32, u32) {
         let chosen = self.statuses.iter().filter(|(node, _)| is_chosen(*node));
-        let health = |(node, status): &(NodeId, Option<&InstanceStatus>)| match status {
-            Some(status) => status.report.health,
-            None => self.ctx.state.unheard_health(&self.service.name, *node),
-        };
-        let healths = chosen.map(health);
+        let healths = chosen.map(|(node, _)| self.health(*node));
         let unknown = count(healths.clone().filter(|health| *health == Health::Unknown));
         (count(healths.filter(|health| health.serves())), unknown)
     }
@@ -146,20 +155,46 @@ impl<'a> Heard<'a> {
         first.chain(disks).collect()
     }
 
+    /// For each storage node that the catalog still counts although it fails or has just fallen
+    /// silent, the number of its up-to-date copies.
+    fn counted_in_vain(&self, catalog: &Catalog) -> Vec<u64> {
+        let down = catalog.storage_nodes().filter(|storage_node| {
+            !storage_node.is_lost() && !self.health(storage_node.node()).serves()
+        });
+        let copies = down.map(|storage_node| storage_node.fresh().0);
+        copies.filter(|copies| *copies > 0).collect()
+    }
+
+    /// How many up-to-date copies each item has at least, and a new item would get.
+    pub fn fewest_copies(&self, policy: crate::CopiesPolicy) -> u32 {
+        let (with_room, _) = self.serving(|node| self.ctx.state.takes_load(node));
+        let of_new_item = with_room.min(policy.copies);
+        let catalog = self.ctx.state.catalog(&self.service.name);
+        let of_items = catalog.and_then(|catalog| {
+            let (danger, _) = catalog.census().next()?;
+            let down = count(self.counted_in_vain(catalog).iter());
+            let by_census = u32::from(danger.usable).saturating_sub(down);
+            Some(by_census.max(self.nodes_with_all_items(catalog)))
+        });
+        of_items.map_or(of_new_item, |fewest| of_new_item.min(fewest))
+    }
+
+    /// How many storage nodes serve, and have an up-to-date copy of every item.
+    fn nodes_with_all_items(&self, catalog: &Catalog) -> u32 {
+        let written: u64 = catalog.census().map(|(_, items)| items).sum();
+        count(catalog.storage_nodes().filter(|storage_node| {
+            !storage_node.is_lost()
+                && storage_node.fresh().0 >= written
+                && self.health(storage_node.node()).serves()
+        }))
+    }
+
     fn of_items(&self) -> Option<Finding> {
         let catalog = self.ctx.state.catalog(&self.service.name)?;
-        let items = catalog.summary();
-        // The catalog still counts the copies of a storage node that fails, or has only just fallen
-        // silent.
-        let counts = |node| {
-            catalog
-                .storage_node(node)
-                .is_some_and(|storage_node| !storage_node.is_lost() && storage_node.fresh().0 > 0)
-        };
-        let is_down = |(node, status): &&(NodeId, Option<&InstanceStatus>)| {
-            counts(*node) && status.is_none_or(|status| !status.report.health.serves())
-        };
-        let down = u8::try_from(self.statuses.iter().filter(is_down).count()).unwrap_or(u8::MAX);
+        let (items, in_vain) = (catalog.summary(), self.counted_in_vain(catalog));
+        let down = u8::try_from(in_vain.len()).unwrap_or(u8::MAX);
+        // Without this, `may-stop` would let a second node go before the first counts as lost.
+        let lacking = in_vain.into_iter().fold(items.under_replicated, u64::max);
         let at_most = |copies| {
             items
                 .by_usable
@@ -167,7 +202,7 @@ impl<'a> Heard<'a> {
                 .map(|(_, count)| count)
                 .sum()
         };
-        let (what, severity) = match (at_most(0), at_most(down), items.under_replicated) {
+        let (what, severity) = match (at_most(0), at_most(down), lacking) {
             (unreadable @ 1.., _, _) => (Problem::ItemsUnreadable(unreadable), Critical),
             (0, suspect @ 1.., _) => (Problem::ItemsSuspect(suspect), Unknown),
             (0, 0, lacking @ 1..) => (Problem::ItemsLackCopies(lacking), Warning),

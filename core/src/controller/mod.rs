@@ -14,6 +14,7 @@
 //! | `copies` | one service's repairs, moves and verification | `cluster` |
 //! | `reports` | which reports of instances are on their way into the log | `cluster` |
 //! | `findings` | nothing; it gives the health of a service | `cluster` |
+//! | `summary` | nothing; it gives a service's row in the status | `findings` |
 //! | `effects` | all outputs, and the proposals without an outcome | |
 
 mod cluster;
@@ -25,6 +26,7 @@ mod io;
 mod leader;
 mod reports;
 mod service;
+mod summary;
 
 pub(crate) use service::leases;
 
@@ -39,6 +41,7 @@ pub use io::{
 
 use crate::copies::ItemName;
 use crate::recovery::LeaderKey;
+use crate::summary::ServiceSummary;
 use crate::{Command, Millis, Moment, NodeId, Reject, ServerId, ServiceName, State, Timestamp};
 use context::Context;
 use leader::LeaderState;
@@ -226,6 +229,22 @@ impl Controller {
             .findings
             .extend(findings::Heard::of(ctx, &leader.cluster, service)?.findings());
         Some(health)
+    }
+
+    /// The [health](Self::health) of a service and its summary, both from the same evidence.
+    #[must_use]
+    pub fn summarized_health(
+        &self,
+        now: Moment,
+        wall: Timestamp,
+        state: &State,
+        service: &ServiceName,
+    ) -> Option<(ServiceHealth, ServiceSummary)> {
+        let (ctx, leader) = (self.context(now, wall, state), self.leader.as_ref()?);
+        let health = self.health(now, wall, state, service)?;
+        let succession = read(leader, ctx, service, ServiceState::succession);
+        let summary = summary::of(ctx, &leader.cluster, service, &health, succession)?;
+        Some((health, summary))
     }
 
     /// What is wrong with the nodes and their agents. `answering` has the API addresses of the

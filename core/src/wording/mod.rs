@@ -38,6 +38,7 @@ mod reject;
 mod stopping;
 mod store;
 mod subject;
+mod summary;
 
 pub use grammar::{agreeing, counted, join, listed, size};
 pub use store::role_not_shown;

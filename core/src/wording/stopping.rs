@@ -24,9 +24,16 @@ impl Display for StopObstacle {
                 "The primary of {service} has yet to move away from {from}, which is out of service. Wait for that \
                  switchover, or cancel it with `tenure node activate {from}`."
             ),
-            Self::OnlyCopy { service, node } => write!(
+            Self::ItemsUnavailable {
+                service,
+                node,
+                unreadable,
+                unwritable,
+            } => write!(
                 f,
-                "{service} keeps only one copy of each item, so the items on {node} would be unreadable until it is back."
+                "Without {node}, {} of {service} could not be written, and {unreadable} could not be read. Move its \
+                 copies to other nodes first, with `tenure node drain {node}`.",
+                counted(unwritable, "item")
             ),
             Self::TooFewInstances {
                 service,

@@ -23,6 +23,7 @@ mod record;
 mod self_tests;
 mod service;
 mod status;
+mod summary;
 mod topology;
 
 #[cfg(test)]

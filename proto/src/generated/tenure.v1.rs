@@ -3034,6 +3034,241 @@ pub struct StatusResponse {
     /// One for each service of the kind primary.
     #[prost(message, repeated, tag = "12")]
     pub primaries: ::prost::alloc::vec::Vec<PrimaryStatus>,
+    /// One for each service of any kind. Empty if the request names a service.
+    #[prost(message, repeated, tag = "13")]
+    pub summaries: ::prost::alloc::vec::Vec<ServiceSummary>,
+}
+/// The state of one service, in brief.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServiceSummary {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// Whether the service serves now.
+    #[prost(enumeration = "service_summary::State", tag = "2")]
+    pub state: i32,
+    /// The first 16 instances. Those that serve come first.
+    #[prost(message, repeated, tag = "3")]
+    pub instances: ::prost::alloc::vec::Vec<service_summary::InstanceDuty>,
+    /// How many instances take requests.
+    #[prost(uint32, tag = "4")]
+    pub serving: u32,
+    /// The first 16 addresses for clients: those of Tenure's proxies, or else those of the instances that serve.
+    #[prost(string, repeated, tag = "5")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The redundancy: what is counted, how many there are (absent if that is unknown), and how many there should be.
+    #[prost(enumeration = "service_summary::Unit", tag = "6")]
+    pub unit: i32,
+    #[prost(uint32, optional, tag = "7")]
+    pub have: ::core::option::Option<u32>,
+    #[prost(uint32, tag = "8")]
+    pub want: u32,
+    /// Whether the service would go on by itself if any one of its nodes were lost now.
+    #[prost(enumeration = "service_summary::Survival", tag = "9")]
+    pub survival: i32,
+    /// The name of the node that would take over from the primary. Empty if there is none.
+    #[prost(string, tag = "10")]
+    pub successor: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `ServiceSummary`.
+pub mod service_summary {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct InstanceDuty {
+        /// The name of the instance's node.
+        #[prost(string, tag = "1")]
+        pub node: ::prost::alloc::string::String,
+        #[prost(enumeration = "Duty", tag = "2")]
+        pub duty: i32,
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        /// The evidence is old or missing.
+        Unspecified = 0,
+        Ok = 1,
+        /// The primary is being moved as planned.
+        Moving = 2,
+        Failing = 3,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Ok => "STATE_OK",
+                Self::Moving => "STATE_MOVING",
+                Self::Failing => "STATE_FAILING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_OK" => Some(Self::Ok),
+                "STATE_MOVING" => Some(Self::Moving),
+                "STATE_FAILING" => Some(Self::Failing),
+                _ => None,
+            }
+        }
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Duty {
+        /// The leader does not hear the instance's agent.
+        Unspecified = 0,
+        Primary = 1,
+        /// A peer or a storage node that takes requests.
+        Serving = 2,
+        /// A replica in sync, or a standby that is ready.
+        Ready = 3,
+        /// The instance is starting, stopping or catching up, or is only for reads.
+        NotReady = 4,
+        /// A peer or a storage node whose node is out of service.
+        Drained = 5,
+        Failing = 6,
+    }
+    impl Duty {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "DUTY_UNSPECIFIED",
+                Self::Primary => "DUTY_PRIMARY",
+                Self::Serving => "DUTY_SERVING",
+                Self::Ready => "DUTY_READY",
+                Self::NotReady => "DUTY_NOT_READY",
+                Self::Drained => "DUTY_DRAINED",
+                Self::Failing => "DUTY_FAILING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "DUTY_UNSPECIFIED" => Some(Self::Unspecified),
+                "DUTY_PRIMARY" => Some(Self::Primary),
+                "DUTY_SERVING" => Some(Self::Serving),
+                "DUTY_READY" => Some(Self::Ready),
+                "DUTY_NOT_READY" => Some(Self::NotReady),
+                "DUTY_DRAINED" => Some(Self::Drained),
+                "DUTY_FAILING" => Some(Self::Failing),
+                _ => None,
+            }
+        }
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Unit {
+        Unspecified = 0,
+        Replicas = 1,
+        Standbys = 2,
+        Peers = 3,
+        /// Up-to-date copies of the item that has the fewest.
+        Copies = 4,
+    }
+    impl Unit {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "UNIT_UNSPECIFIED",
+                Self::Replicas => "UNIT_REPLICAS",
+                Self::Standbys => "UNIT_STANDBYS",
+                Self::Peers => "UNIT_PEERS",
+                Self::Copies => "UNIT_COPIES",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNIT_UNSPECIFIED" => Some(Self::Unspecified),
+                "UNIT_REPLICAS" => Some(Self::Replicas),
+                "UNIT_STANDBYS" => Some(Self::Standbys),
+                "UNIT_PEERS" => Some(Self::Peers),
+                "UNIT_COPIES" => Some(Self::Copies),
+                _ => None,
+            }
+        }
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Survival {
+        /// The evidence is old or missing.
+        Unspecified = 0,
+        Yes = 1,
+        /// Only if none of Tenure's servers is lost too.
+        NeedsAllServers = 2,
+        No = 3,
+    }
+    impl Survival {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "SURVIVAL_UNSPECIFIED",
+                Self::Yes => "SURVIVAL_YES",
+                Self::NeedsAllServers => "SURVIVAL_NEEDS_ALL_SERVERS",
+                Self::No => "SURVIVAL_NO",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SURVIVAL_UNSPECIFIED" => Some(Self::Unspecified),
+                "SURVIVAL_YES" => Some(Self::Yes),
+                "SURVIVAL_NEEDS_ALL_SERVERS" => Some(Self::NeedsAllServers),
+                "SURVIVAL_NO" => Some(Self::No),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrimaryStatus {
@@ -8033,6 +8268,13 @@ pub struct StandingResponse {
     /// Wait at least this long before the next routine call.
     #[prost(uint64, tag = "6")]
     pub ask_again_ms: u64,
+    /// Whether the caller should wait with Confirm, because running programs may still have its old key.
+    #[prost(bool, tag = "7")]
+    pub keeps_old_key: bool,
+    /// The host names and addresses that the caller's next certificate would have. A storage node calls Renew with its
+    /// present key if its certificate lacks one of them, and gets only a new certificate.
+    #[prost(string, repeated, tag = "8")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewRequest {

@@ -135,9 +135,13 @@ pub struct Book {
 
 impl Book {
     pub fn read() -> Self {
+        Self::of_pages(&["README.md", "client/README.md", "docs"])
+    }
+
+    /// The blocks of these pages, and of those in these directories.
+    pub fn of_pages(paths: &[&str]) -> Self {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let mut paths =
-            Vec::from(["README.md", "client/README.md", "docs"].map(|path| root.join(path)));
+        let mut paths = Vec::from_iter(paths.iter().map(|path| root.join(path)));
         let mut open = Vec::new();
         while let Some(page) = paths.pop() {
             if page.is_dir() {

@@ -307,6 +307,11 @@ impl MemberState {
         !statuses.is_empty() && statuses.iter().all(|status| status.report.facts.ended)
     }
 
+    /// Whether the session's connection has ended since its last heartbeat.
+    pub fn has_hung_up(&self) -> bool {
+        self.ended
+    }
+
     /// The member's instances that had a role in an earlier era, in a service that the log lacks.
     pub fn of_lost_services(
         &self,

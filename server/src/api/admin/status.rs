@@ -9,11 +9,12 @@ use crate::{caller::Author, clock};
 use futures::future::join_all;
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use tenure_core::{
-    Ask, Assignment, DiskUsage, Finding, LogIndex, LogState, Millis, Note, Problem, ServerId,
-    ServiceName, Severity, State, Subject,
+    Ask, DiskUsage, Finding, LogIndex, LogState, Millis, Note, Problem, ServerId, ServiceName,
+    Severity, State, Subject,
     access::AccessProblem,
-    controller::{Blocker, Controller, ServiceHealth},
-    decision::ReplicaState,
+    controller::{Blocker, Controller},
+    stopping,
+    summary::{Quorum, ServiceSummary, ServingState},
 };
 use tenure_proto::v1;
 use tokio::{
@@ -43,8 +44,8 @@ pub(in crate::api) struct HealthRounds {
     latest: Mutex<Latest>,
 }
 
-/// How many replicas of each service are in sync now.
-type InSync = BTreeMap<ServiceName, u32>;
+/// The leader's summary of each service, not yet judged.
+type Summaries = BTreeMap<ServiceName, ServiceSummary>;
 
 /// The latest round.
 #[derive(Default)]
@@ -123,19 +124,28 @@ impl HealthRounds {
     async fn of_service(&self, name: ServiceName) -> Result<HealthReport, Status> {
         let found = self
             .control
-            .query_each(std::slice::from_ref(&name), Controller::health)
+            .query_each(std::slice::from_ref(&name), Controller::summarized_health)
             .await;
         let found = found
             .map_err(|why| refusal::control(&self.consensus, why))?
             .pop()
             .flatten();
-        let health =
+        let (health, summary) =
             found.ok_or_else(|| refusal::not_found(format!("there is no service {name}")))?;
-        let in_sync = InSync::from([(name.clone(), count_in_sync(&health))]);
         let mut findings = health.findings;
         findings.sort_by_key(|finding| Reverse(finding.severity));
         let (header, primaries) = self.reads.now(self.reads.age(), |state| {
-            primaries(state, [&name].into_iter(), Some(&findings), &in_sync)
+            let own = findings
+                .iter()
+                .filter(|finding| finding.subject == Subject::from(&name));
+            let state_now = ServingState::by(own);
+            Vec::from_iter(primary(
+                state,
+                &ServiceSummary {
+                    state: state_now,
+                    ..summary
+                },
+            ))
         });
         let rest = v1::StatusResponse {
             header: Some(header),
@@ -174,9 +184,9 @@ impl HealthRounds {
         findings.extend(logs.iter().flat_map(settings_findings));
         findings.extend(link_findings(&logs));
         let incomplete = Problem::Incomplete.of(Subject::Servers, Severity::Unknown);
-        let mut in_sync = InSync::new();
+        let mut summaries = Summaries::new();
         match view {
-            View::Leader => match self.of_leader(&logs, &mut in_sync).await {
+            View::Leader => match self.of_leader(&logs, &mut summaries).await {
                 Ok(found) => findings.extend(found),
                 Err(ControlError::Overloaded | ControlError::TimedOut(_)) => {
                     findings.push(incomplete)
@@ -192,7 +202,7 @@ impl HealthRounds {
             ),
         }
         let (header, mut rest) = self.reads.now(self.reads.age(), |state| {
-            self.of_state(state, &mut findings, &in_sync)
+            self.of_state(state, &mut findings, summaries)
         });
         (rest.header, rest.logs) = (Some(header), logs);
         if view == View::NoQuorum {
@@ -266,17 +276,19 @@ impl HealthRounds {
     async fn of_leader(
         &self,
         logs: &[v1::RaftStatusResponse],
-        in_sync: &mut InSync,
+        summaries: &mut Summaries,
     ) -> Result<Vec<Finding>, ControlError> {
         let names = self
             .consensus
             .reader()
             .read(|state| Vec::from_iter(state.services().keys().cloned()));
-        let found = self.control.query_each(&names, Controller::health).await?;
+        let found = self
+            .control
+            .query_each(&names, Controller::summarized_health)
+            .await?;
         let mut findings = Vec::new();
-        for (name, health) in names.into_iter().zip(found) {
-            let health = health.unwrap_or_default();
-            in_sync.insert(name, count_in_sync(&health));
+        for (health, summary) in found.into_iter().flatten() {
+            summaries.insert(summary.service.clone(), summary);
             findings.extend(health.findings);
         }
         // A pause has its own finding. A pause of the cluster would otherwise be repeated for each
@@ -310,7 +322,7 @@ impl HealthRounds {
         &self,
         state: &State,
         findings: &mut Vec<Finding>,
-        in_sync: &InSync,
+        summaries: Summaries,
     ) -> v1::StatusResponse {
         findings.extend(state.findings());
         // A schedule has its own finding, and its own idea of how old a backup may be.
@@ -333,16 +345,25 @@ impl HealthRounds {
         );
         findings.extend(state.server_findings(&members));
         findings.sort_by_key(|finding| Reverse(finding.severity));
-        let is_blind =
-            |finding: &Finding| matches!(finding.what, Problem::Incomplete | Problem::NoQuorum);
-        let seen = (!findings.iter().any(is_blind)).then_some(findings.as_slice());
+        let voters = group.servers.iter().filter(|server| server.voter);
+        let voters = Vec::from_iter(voters.map(|server| server.peer.id));
+        let summaries = judged(
+            state,
+            summaries,
+            findings,
+            stopping::quorum(findings, &voters),
+        );
         v1::StatusResponse {
             cluster: self.consensus.cluster().to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             leader: group.leader.map_or(0, |id| id.0),
             term: group.term,
             servers: group.servers.into_iter().map(server_state).collect(),
-            primaries: primaries(state, state.services().keys(), seen, in_sync),
+            primaries: summaries
+                .iter()
+                .filter_map(|summary| primary(state, summary))
+                .collect(),
+            summaries: summaries.into_iter().map(Into::into).collect(),
             nodes: state
                 .nodes()
                 .values()
@@ -355,31 +376,34 @@ impl HealthRounds {
     }
 }
 
-/// The primaries of these services. `findings` has the worst first, and is None without the
-/// leader's evidence.
-fn primaries<'a>(
+/// The summaries of all services. Without the leader's evidence, they have only what the log says.
+fn judged(
     state: &State,
-    names: impl Iterator<Item = &'a ServiceName>,
-    findings: Option<&[Finding]>,
-    in_sync: &InSync,
-) -> Vec<v1::PrimaryStatus> {
-    let mut problems = BTreeMap::new();
-    for finding in findings.unwrap_or_default() {
-        let writes = match (finding.severity, &finding.what) {
-            (Severity::Critical, _) => "failing",
-            (Severity::Unknown, _) => "unknown",
-            (_, Problem::Moving(_)) => "moving",
-            (Severity::Ok | Severity::Warning, _) => continue,
-        };
-        problems.entry(&finding.subject).or_insert(writes);
+    mut of_leader: Summaries,
+    findings: &[Finding],
+    quorum: Quorum,
+) -> Vec<ServiceSummary> {
+    let mut by_subject = BTreeMap::<&Subject, Vec<&Finding>>::new();
+    for finding in findings {
+        by_subject
+            .entry(&finding.subject)
+            .or_default()
+            .push(finding);
+        if matches!(finding.what, Problem::Incomplete | Problem::NoQuorum) {
+            of_leader.clear();
+        }
     }
-    let otherwise = findings.map_or("unknown", |_| "confirmed");
-    let one = |name: &ServiceName| {
-        let writes = problems.get(&Subject::from(name)).unwrap_or(&otherwise);
-        let replicas = in_sync.get(name).copied().unwrap_or(0);
-        Some(primary(state, state.assignment(name)?, writes, replicas))
-    };
-    names.filter_map(one).collect()
+    let mut summaries = Vec::new();
+    for (name, service) in state.services() {
+        let Some(mut summary) = of_leader.remove(name) else {
+            summaries.push(ServiceSummary::recorded(state, service));
+            continue;
+        };
+        let own = by_subject.get(&Subject::from(name));
+        summary.judge(own.into_iter().flatten().copied(), quorum);
+        summaries.push(summary);
+    }
+    summaries
 }
 
 fn disk_findings(log: &v1::RaftStatusResponse) -> Vec<Finding> {
@@ -424,18 +448,9 @@ fn settings_findings(log: &v1::RaftStatusResponse) -> impl Iterator<Item = Findi
     })
 }
 
-fn count_in_sync(health: &ServiceHealth) -> u32 {
-    let all = health.replicas.iter();
-    all.map(|replica| u32::from(replica.state == ReplicaState::InSync))
-        .sum()
-}
-
-fn primary(
-    state: &State,
-    now: &Assignment,
-    writes: &str,
-    replicas_in_sync: u32,
-) -> v1::PrimaryStatus {
+/// None if the service's kind has no primary.
+fn primary(state: &State, summary: &ServiceSummary) -> Option<v1::PrimaryStatus> {
+    let now = state.assignment(&summary.service)?;
     let node = now.primary.map(|primary| primary.node);
     let instance = node.and_then(|node| state.instance(&now.service, node));
     let policy = state
@@ -446,7 +461,7 @@ fn primary(
         Some(tenure_core::Policy::Primary(policy)) if !policy.stateless => Some(policy.mode.into()),
         Some(_) | None => None,
     };
-    v1::PrimaryStatus {
+    Some(v1::PrimaryStatus {
         service: now.service.to_string(),
         node: node
             .map(|node| state.named(node).to_string())
@@ -455,11 +470,16 @@ fn primary(
             .map(|instance| instance.endpoint.to_string())
             .unwrap_or_default(),
         epoch: now.epoch.0,
-        writes: writes.to_owned(),
-        replicas_in_sync,
+        writes: match summary.state {
+            ServingState::Ok => "confirmed".to_owned(),
+            ServingState::Moving | ServingState::Failing | ServingState::Unknown => {
+                summary.state.to_string()
+            }
+        },
+        replicas_in_sync: summary.redundancy.have.unwrap_or(0),
         mode,
         acks: now.acks,
-    }
+    })
 }
 
 fn log_state(log: &v1::RaftStatusResponse, leaders: &v1::RaftStatusResponse) -> LogState {
