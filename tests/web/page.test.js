@@ -33,6 +33,7 @@ test('the example looks alive, and a failover appears', async () => {
   await page.goto(dev.follower);
   await sees('heading', UNSEEN);
   await sees('row', 'git-server', '240 items');
+  await page.getByRole('row', { name: 'redis-server' }).getByTitle(`${old}: primary`).waitFor();
   process.kill(dev.pidOf('store', old), 'SIGKILL');
   await sees('row', 'redis-server', 'is up, epoch 2');
   now = (await dev.ask('primary', 'redis-server')).primary.node;

@@ -22,6 +22,7 @@ const FILES: &[(&str, &str)] = embedded![
     "vendor/preact.js",
     "views/change.js",
     "views/copies.js",
+    "views/grid.js",
     "views/history.js",
     "views/nodes.js",
     "views/now.js",

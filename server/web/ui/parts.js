@@ -11,6 +11,7 @@ const SHAPES = {
   warning: 'M10 2.5l8.3 14.5H1.7zM10 8v3.7M10 14.3v.1',
   critical: 'M6.7 2h6.6L18 6.7v6.6L13.3 18H6.7L2 13.3V6.7zM7.3 7.3l5.4 5.4M12.7 7.3l-5.4 5.4',
   moving: `${CIRCLE}M6.3 10h7.4M10.7 7l3 3-3 3`,
+  primary: 'M10 2.3l2.4 5 5.4.7-4 3.8 1 5.4-4.8-2.6-4.8 2.6 1-5.4-4-3.8 5.4-.7z',
   neutral: `${CIRCLE}M7 10h6`,
 };
 
@@ -93,11 +94,11 @@ export function filtered(items, textOf) {
   return items.filter((it) => words.every((word) => textOf(it).toLowerCase().includes(word)));
 }
 
-// A credentials file knows its servers, and the default finds those of `tenure dev`. Every other command must name one.
+// A credentials file knows its servers, and the default finds one on this machine. Every other command must name one.
 function serverOption() {
   const servers = status()?.servers ?? [];
   const named = servers.find((it) => it.reachable);
-  return deployment.caller.name || !named || servers.some((it) => it.api === '127.0.0.1:7410') ? '' : ` --server ${say.quoted(named.api)}`;
+  return deployment.caller.name || !named || servers.some((it) => it.api === '127.0.0.1:7400') ? '' : ` --server ${say.quoted(named.api)}`;
 }
 
 // A line must not break at the hyphen of a name or an option.

@@ -2,9 +2,10 @@
 import { html } from '../vendor/preact.js';
 import { balance, pauseOrResume } from '../actions.js';
 import { all, get, isStale, status, useRead } from '../live.js';
-import { Changes, Filter, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
-import { filtered, findings, findingsBy, node, pauses, readiness, service, standing, when } from '../parts.js';
+import { Changes, Filter, Findings, Head, Mark, Section, Tile } from '../parts.js';
+import { filtered, findings, findingsBy, node, pauses, readiness, standing } from '../parts.js';
 import * as say from '../words.js';
+import { Grid } from './grid.js';
 import { quorum } from './servers.js';
 
 function headlineOf(found, services) {
@@ -63,26 +64,6 @@ function Crowded() {
     </div>`;
 }
 
-const title = (it) => html`<${Mark} level=${it.level}><b>${service(it.name)}</b><//>`;
-
-function primaryCells(it) {
-  const [level, answer, why] = readiness(it);
-  return [
-    title(it),
-    html`${it.primary ? node(it.primary) : 'none'} <small>${it.state[1]}, epoch ${it.now?.epoch ?? 0}</small>`,
-    it.overview?.since_ms ? when(it.overview.since_ms) : it.overview && it.primary ? html`<span class="dim">${it.now.epoch === 1 ? 'the initial setup' : 'a manual change'}</span>` : null,
-    html`${it.replicas.length} of ${it.policy.replicas}<small>${it.replicas.slice(0, 4).join(', ')}</small>`,
-    html`<${Mark} level=${level}>${answer}<small>${why}</small><//>`,
-  ];
-}
-
-const otherCells = (it) => [
-  title(it),
-  it.overview && `${say.number(it.overview.healthy)} of ${say.number(it.overview.instances)}`,
-  it.kind === 'peers' ? `peers; ${it.policy.healthy_min} must be healthy`
-    : html`${it.policy.copies} copies of <a href="/copies/${it.name}">${it.overview ? say.count(it.overview.items, 'item') : 'items'}</a>`,
-];
-
 export function Now() {
   const [found, of, recent] = [findings(), findingsBy('service'), get('deployment', 'recent')];
   const services = all('service').map(({ name, policy }) => {
@@ -92,7 +73,6 @@ export function Now() {
   });
   services.sort((a, b) => say.rank(a.level) - say.rank(b.level) || say.byName(a.name, b.name));
   const shown = filtered(services, (it) => `${it.name} ${it.primary ?? ''} ${it.kind} ${it.level}`);
-  const others = shown.filter((it) => it.kind !== 'primary');
   const [level, headline] = headlineOf(found, services);
   const servers = quorum();
   // During an outage, "Nothing lost" about an earlier change would mislead. So the headline omits that change.
@@ -105,14 +85,9 @@ export function Now() {
       <${Tile} label="Servers" level=${servers.level} value=${servers.answer}>${servers.meaning}<//>
       <${Automation} />
     </div>
-    <${Section} title="Primaries" aside=${html`<${Filter} label="Filter services" />`}>
-      <${Table} columns=${['Service', 'Primary', 'Since', 'Replicas in sync', 'If the primary dies now']} step=${12}
-        rows=${shown.filter((it) => it.kind === 'primary')} id=${(it) => it.name} cells=${primaryCells} empty="No service with a primary found." />
+    <${Section} title="Services" aside=${html`<${Filter} label="Filter services" />`}>
+      <${Grid} services=${shown} />
       <${Crowded} />
     <//>
-    ${recent?.length > 0 && html`<${Section} title="Latest changes"><${Changes} receipts=${recent} named /><//>`}
-    ${others.length > 0 && html`
-      <${Section} title="Other services">
-        <${Table} columns=${['Service', 'Healthy', 'Kind']} rows=${others} step=${12} id=${(it) => it.name} cells=${otherCells} />
-      <//>`}`;
+    ${recent?.length > 0 && html`<${Section} title="Latest changes"><${Changes} receipts=${recent} named /><//>`}`;
 }
