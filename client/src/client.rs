@@ -22,12 +22,12 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
-    /// The servers that `tenure dev` starts when its ports are free.
-    pub const DEV_SERVERS: [&str; 3] = ["127.0.0.1:7410", "127.0.0.1:7420", "127.0.0.1:7430"];
+    /// The address that is tried if nothing names a cluster: a server on this machine, without TLS.
+    pub const LOCAL_SERVER: &str = "127.0.0.1:7400";
 
     /// Connects with the default options to the cluster that the environment names.
     /// `TENURE_CREDENTIALS` is the path of a credentials file, which names its servers.
-    /// `TENURE_SERVERS` is `HOST:PORT,..`. Without both, it connects to `tenure dev`.
+    /// `TENURE_SERVERS` is `HOST:PORT,..`. Without both, it tries [`Client::LOCAL_SERVER`].
     ///
     /// # Errors
     /// As for [`Client::connect`]. [`Error::Invalid`] also when the credentials file cannot be
@@ -47,7 +47,7 @@ impl Client {
         let servers = match std::env::var("TENURE_SERVERS") {
             Ok(named) => named.split(',').map(str::to_owned).collect(),
             Err(_) if has_credentials => Vec::new(),
-            Err(_) => Self::DEV_SERVERS.map(str::to_owned).into(),
+            Err(_) => vec![Self::LOCAL_SERVER.to_owned()],
         };
         Self::connect(servers, options).await
     }

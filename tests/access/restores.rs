@@ -234,7 +234,7 @@ fn forge_successor(server: &Machine, owner: &Credentials) -> Credentials {
     succession.0[..point.len()].copy_from_slice(&point);
     let since = Revision(Era(1).first_revision().0 - 1);
     file.chain[0] = ca
-        .issue_successor(&who, &key.public(), since, &[succession])
+        .issue_successor(&who, &key.public(), since, &[], &[succession])
         .expect("a certificate");
     CredentialsFile { key, ..file }
         .write(&server.path("forged"))

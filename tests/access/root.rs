@@ -1,10 +1,12 @@
 //! Root runs commands on a machine where the user 7400 controls the agent's files or a database.
 
+use tenure_client::Credentials;
 use testkit::failover::network::Host;
 
+use super::identities::client;
 use super::pages::{Deployment, own_loopback};
 
-/// A server and a node. `redis FILE` starts a Redis of the user 7400, and `order` orders a release.
+/// A server and a node. `redis FILE` starts a Redis of the user 7400.
 const MACHINE: &str = r#"
 umask 022 && chmod 755 ~ && export TENURE_DIR=~/tenure && mkdir ~/tenure ~/roots
 install -d -o 7400 -g 7400 ~/theirs && echo secret > ~/password
@@ -15,7 +17,6 @@ redis() {
   as_user redis-server "$1" > ~/redis.log 2>&1 &
   until grep -q Ready ~/redis.log; do sleep 0.05; done
 }
-order() { tenure pause redis-server --reason 'the service is leaving Tenure; run `tenure service leave` to finish that'; }
 tenure init prod-1 --address 10.0.0.1
 tenure server > ~/server.log 2>&1 & SERVER=$!
 tenure access who
@@ -29,12 +30,27 @@ tenure adopt --port 6379 --user 7400 --no-proxy
 chown -R 7400 ~/tenure/agent
 ";
 
-/// Each line must succeed.
+/// Each line must succeed. The line `ORDER` has the cluster of `TENURE_DIR` order a release.
 async fn run(parts: &[&str]) {
     let mut deployment = Deployment::on(&[Host::LOOPBACK], &own_loopback());
     for part in [&[MACHINE], parts].concat() {
-        deployment.paste([1], part).await;
+        for (number, commands) in part.split("\nORDER\n").enumerate() {
+            if number > 0 {
+                order_release(&mut deployment).await;
+            }
+            deployment.paste([1], commands).await;
+        }
     }
+}
+
+/// `tenure service leave` would go on to remove the service, because no agent is running.
+async fn order_release(deployment: &mut Deployment) {
+    let find =
+        "tenure access who; find $TENURE_DIR -name credentials.pem -not -path '*/agent/*' > ~/path";
+    deployment.paste([1], find).await;
+    let credentials = Credentials::load(deployment.read(1, "path").trim());
+    let ops = client(&credentials.expect("the server's credentials")).ops();
+    ops.order_to_leave("redis-server").await.expect("an order");
 }
 
 #[tokio::test]
@@ -78,7 +94,8 @@ async fn root_takes_an_order_only_from_the_recorded_ca_or_its_successor() {
 mv ~/tenure/agent/credentials.pem ~/real.pem
 export TENURE_DIR=~/other; tenure init prod-1 --address 10.0.0.2
 tenure server > ~/other.log 2>&1 &
-tenure service add redis-server kind=primary; order
+tenure service add redis-server kind=primary
+ORDER
 tenure join $(tenure invite node db-1 --services redis-server) --out ~/tenure/agent/credentials.pem
 export TENURE_DIR=~/tenure
 # A playbook adopts again, which must not record the other CA.
@@ -87,7 +104,7 @@ exits 1 tenure service leave --ordered; grep 'do not confirm' ~/said; grep inclu
 
 mv ~/real.pem ~/tenure/agent/credentials.pem
 tenure access ca rotate; until tenure access ca rotate --finish --force; do sleep 0.1; done
-order
+ORDER
 chown 7400 ~/tenure/adopted.toml
 exits 1 tenure service leave --ordered; grep 'other than root can change' ~/said
 mv ~/tenure/adopted.toml ~/record
@@ -103,7 +120,8 @@ exits 1 grep include ~/theirs/redis.conf
 #[ignore = "needs redis-server, root for mounts"]
 async fn a_release_changes_only_the_recorded_file_and_gives_no_link_to_root() {
     let script = r#"
-order; echo mine > ~/roots/file; cd ~/theirs
+ORDER
+echo mine > ~/roots/file; cd ~/theirs
 redis-cli -h 10.0.0.1 SHUTDOWN; wait $! || true; rm ~/redis.log
 as_user touch other.conf.tenure; as_user tee other.conf <<< "include $PWD/other.conf.tenure"
 redis $PWD/other.conf

@@ -138,6 +138,19 @@ fn a_copied_key_is_invalid_after_the_next_renewal_and_its_use_is_critical() {
 
         assert_eq!(client(&credentials).access().renew(false).await, Ok(false));
         assert_eq!(client(&credentials).access().renew(true).await, Ok(true));
+        // The copy might be a running program. It keeps working, but cannot take the identity over.
+        findings(&thief).await.expect("the old key counts");
+        assert_eq!(thief.access().renew(false).await, Ok(false));
+        refused(
+            thief.access().renew(true).await,
+            "this file has the old one",
+        );
+        assert_eq!(client(&credentials).access().renew(false).await, Ok(false));
+        findings(&thief).await.expect("the old key counts");
+        assert_eq!(
+            client(&credentials).access().finish_renewal().await,
+            Ok(true)
+        );
         says(
             WAIT.eventually("the end of the watch", async || watch.next().await.err())
                 .await,

@@ -115,9 +115,19 @@ Example:
         #[command(flatten)]
         rights: Values,
     },
-    /// Replace the key in your credentials file now; copies of that file stop working
-    #[command(after_help = "Example:\n  tenure access renew --credentials shop.pem")]
-    Renew,
+    /// Replace the key in your credentials file now
+    #[command(after_help = "\
+A user's old key stays valid for a day or longer, so that running programs and copies of the file keep working. It
+ends at the next renewal, or when you give --finish. If the key may have been stolen, invite its owner again instead.
+
+Example:
+  tenure access renew --credentials shop.pem
+  tenure access renew --credentials shop.pem --finish")]
+    Renew {
+        /// End the old key now, and keep the present one
+        #[arg(long)]
+        finish: bool,
+    },
     /// Create, show or rotate the cluster's certificate authority (CA)
     #[command(subcommand)]
     Ca(CaCommand),
@@ -246,20 +256,34 @@ pub(super) async fn access(
             let what = format!("Changed the permissions of {kind} {name}.");
             context.done(&DoneView::new(what, done))
         }
-        AccessSubcommand::Renew => {
+        AccessSubcommand::Renew { finish: false } => {
             access().await?.renew(true).await?;
             context.say(
-                "Replaced the key in your credentials file. Copies of the old file stop working.",
+                "Replaced the key in your credentials file. A user's old key stays valid for now. Once all programs \
+                 have read the new one, you can end it with `tenure access renew --finish`.",
             )
         }
-        AccessSubcommand::Ca(CaCommand::New { file }) => {
+        AccessSubcommand::Renew { finish: true } => {
+            context.say(match access().await?.finish_renewal().await? {
+                true => "The old key has ended. Copies of the old file no longer work.",
+                false => "This credentials file has no older key that is still valid, so nothing was changed.",
+            })
+        }
+        AccessSubcommand::Ca(command) => ca(command, context).await,
+    }
+}
+
+async fn ca(command: CaCommand, context: &Context) -> Result<Exit, CommandError> {
+    let access = async || context.ops().await.map(|ops| ops.client().access());
+    match command {
+        CaCommand::New { file } => {
             tenure_server::new_ca(&file).map_err(CommandError::local)?;
             context.say(&format!(
                 "Wrote the private key of a new CA to {}. Give it only to the servers.",
                 file.display()
             ))
         }
-        AccessSubcommand::Ca(CaCommand::Show) => {
+        CaCommand::Show => {
             let none = || {
                 CommandError::invalid(
                     "this machine has no credentials file. Run `tenure join`, or give --credentials",
@@ -272,12 +296,12 @@ pub(super) async fn access(
                 .show(&json!({ "pem": pem }), || pem)
                 .map(|()| Exit::Ok)
         }
-        AccessSubcommand::Ca(CaCommand::Rotate { finish: false, .. }) => {
+        CaCommand::Rotate { finish: false, .. } => {
             let what = "The new CA now signs all certificates, but the old one is still trusted. Give the nodes a few \
                  seconds to renew theirs, and then run `tenure access ca rotate --finish`.";
             context.done(&DoneView::new(what, access().await?.rotate_ca().await?))
         }
-        AccessSubcommand::Ca(CaCommand::Rotate { force, .. }) => {
+        CaCommand::Rotate { force, .. } => {
             let done = access().await?.finish_rotation(force).await?;
             let what = "The rotation is finished, and the old CA is no longer trusted. Take a new backup now, because \
                  after a restore from an older one, every node and user would have to join again.";

@@ -5,6 +5,9 @@
 //! 2. The client writes the next key to its file.
 //! 3. The client connects with the next key and confirms it. Only then does the cluster remove the
 //!    old one.
+//!
+//! A user takes the last step at its first check after a day, or before its next renewal. Until
+//! then, a running program that has read the old key can go on using it.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,7 +20,7 @@ use futures_util::future::BoxFuture;
 use tenure_core::access::Principal;
 use tenure_host::file_lock::FileLock;
 use tenure_host::pinned::{self, Guarded};
-use tenure_identity::{CredentialsFile, PrivateKey, Succession};
+use tenure_identity::{CredentialsFile, PrivateKey, Succession, names_host};
 use tenure_proto::v1;
 use tokio::time::sleep;
 
@@ -62,7 +65,10 @@ impl Access {
     }
 
     /// Updates the CAs and servers in the credentials file. Replaces the key if that is due, or if
-    /// `now` is set. A replacement takes two seconds. Returns whether the key was replaced.
+    /// `now` is set. Returns whether the key was replaced.
+    ///
+    /// A node's old key ends two seconds later. A user's old key stays valid until the first call
+    /// after a day, until the next replacement, or until [`Access::finish_renewal`].
     ///
     /// # Errors
     /// [`Error::Invalid`] if the file is read-only or cannot be written. A retry is safe.
@@ -70,18 +76,43 @@ impl Access {
         Box::pin(async move { self.renew_and_pace(now, &mut Duration::default()).await })
     }
 
+    /// Ends the old key that a renewal has left valid. Takes two seconds. Returns whether there was
+    /// such a key.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] without the credentials file of a node or a user. A retry is safe.
+    pub fn finish_renewal(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let credentials = self.renewable()?;
+            let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
+            let has_old_key = is_waiting(credentials, &standing);
+            if has_old_key {
+                self.confirm().await?;
+            }
+            Ok(has_old_key)
+        })
+    }
+
+    fn renewable(&self) -> Result<&Credentials, Error> {
+        let credentials = self.shared.options.credentials.as_ref();
+        credentials
+            .filter(|credentials| !matches!(credentials.principal(), Principal::Server(_)))
+            .ok_or_else(|| local("only the credentials file of a node or a user can be renewed"))
+    }
+
     /// Renews, and sets `pause` to the time that the leader asks the client to wait before the next
     /// check.
     async fn renew_and_pace(&self, now: bool, pause: &mut Duration) -> Result<bool, Error> {
-        let credentials = self.shared.options.credentials.as_ref();
-        let credentials = credentials
-            .filter(|credentials| !matches!(credentials.principal(), Principal::Server(_)));
-        let credentials = credentials
-            .ok_or_else(|| local("only the credentials file of a node or a user can be renewed"))?;
+        let credentials = self.renewable()?;
         let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
         *pause = ASK_EVERY.max(Duration::from_millis(standing.ask_again_ms));
         let trusting = with_new_trust(credentials, &standing);
-        if !(now || standing.due || is_waiting(credentials, &standing) || trusting.is_some()) {
+        let has_work = now
+            || standing.due
+            || lacks_hosts(credentials, &standing)
+            || must_confirm(credentials, &standing)
+            || trusting.is_some();
+        if !has_work {
             return Ok(false);
         }
         let path = credentials.own_file();
@@ -101,29 +132,61 @@ impl Access {
     async fn renew_locked(&self, credentials: &Credentials, now: bool) -> Result<bool, Error> {
         // Another process may have renewed before this one got the lock.
         credentials.reload().await?;
-        let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
+        let mut standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
         if let Some(file) = with_new_trust(credentials, &standing) {
             credentials.save(file).await?;
         }
-        if !is_waiting(credentials, &standing) {
-            if !(now || standing.due) {
-                return Ok(false);
+        let is_node = matches!(credentials.principal(), Principal::Node(_));
+        let wants_key = now || standing.due;
+        // The cluster has room for only two keys.
+        if is_waiting(credentials, &standing) && (wants_key || !standing.keeps_old_key) {
+            self.confirm().await?;
+            if !wants_key {
+                // For a node, this is the end of a replacement that was cut off.
+                return Ok(is_node);
             }
-            let key = PrivateKey::generate().map_err(local)?;
-            let (old, next) = (
-                credentials.tls_identity().file().key,
-                key.public().fingerprint(),
-            );
-            let succession =
-                Succession::sign(&old, &credentials.principal(), next).map_err(local)?;
-            let request = v1::RenewRequest {
-                succession: succession.0.into(),
-                public_key: key.public().into_point().into(),
-                expected: standing.modified,
-            };
-            let issued = self.ask(Repeat::Harmless, request).await?;
-            credentials.save(issued.into_file(key)).await?;
+            standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
         }
+        if !wants_key {
+            if lacks_hosts(credentials, &standing) {
+                self.reissue(credentials).await?;
+            }
+            return Ok(false);
+        }
+        let key = PrivateKey::generate().map_err(local)?;
+        let (old, next) = (
+            credentials.tls_identity().file().key,
+            key.public().fingerprint(),
+        );
+        let succession = Succession::sign(&old, &credentials.principal(), next).map_err(local)?;
+        let request = v1::RenewRequest {
+            succession: succession.0.into(),
+            public_key: key.public().into_point().into(),
+            expected: standing.modified,
+        };
+        let issued = self.ask(Repeat::Harmless, request).await?;
+        credentials.save(issued.into_file(key)).await?;
+        if is_node {
+            self.confirm().await?;
+        }
+        Ok(true)
+    }
+
+    /// Gets a certificate with the node's present names, for the same key.
+    async fn reissue(&self, credentials: &Credentials) -> Result<(), Error> {
+        let key = credentials.tls_identity().file().key;
+        let request = v1::RenewRequest {
+            public_key: key.public().into_point().into(),
+            ..v1::RenewRequest::default()
+        };
+        let issued = self.ask(Repeat::Harmless, request).await?;
+        credentials.save(issued.into_file(key)).await?;
+        tracing::info!("the certificate in the credentials file now has this node's host names");
+        Ok(())
+    }
+
+    /// Makes the key in the file the only one.
+    async fn confirm(&self) -> Result<(), Error> {
         // Other processes with this file would be locked out. Give them time to read the new key.
         sleep(4 * RELOAD_EVERY).await;
         // The open connections use the old key, so the confirmation needs new ones.
@@ -138,8 +201,20 @@ impl Access {
         Access { shared }
             .ask(Repeat::Harmless, v1::ConfirmRequest {})
             .await?;
-        Ok(true)
+        Ok(())
     }
+}
+
+/// Whether the certificate lacks a name at which clients reach this node.
+fn lacks_hosts(credentials: &Credentials, standing: &v1::StandingResponse) -> bool {
+    let chain = credentials.tls_identity().file().chain;
+    let is_named = |host: &String| chain.first().is_some_and(|own| names_host(own, host));
+    !standing.hosts.iter().all(is_named)
+}
+
+/// Whether it is time to end the old key.
+fn must_confirm(credentials: &Credentials, standing: &v1::StandingResponse) -> bool {
+    is_waiting(credentials, standing) && !standing.keeps_old_key
 }
 
 /// Whether the file has the next key already.

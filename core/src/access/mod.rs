@@ -5,12 +5,14 @@
 //! [`State::may`](crate::State::may) has the rules.
 
 mod command;
+mod hosts;
 mod principal;
 mod reasons;
 mod records;
 mod registry;
 
 pub use command::AccessCommand;
+pub use hosts::NAMES_ATTRIBUTE;
 pub use principal::{Fingerprint, Principal};
 pub use reasons::{AccessProblem, Denied};
 pub use records::{

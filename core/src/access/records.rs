@@ -154,6 +154,13 @@ impl Identity {
     /// The value of `until` for a user who has expired whatever a wall clock says.
     pub const EXPIRED: Timestamp = Timestamp(1);
 
+    /// Whether the old key should stay valid beside the next one. A user's file may be in use by
+    /// programs that have read it only once, so they get a day. Only Tenure reads a node's file.
+    #[must_use]
+    pub fn keeps_old_key(&self, now: Timestamp) -> bool {
+        self.rights.role.is_of_users() && self.next.is_some_and(|next| next.days(now) == 0)
+    }
+
     /// Whether the given key is the identity's current key or its next key.
     #[must_use]
     pub fn has_key(&self, key: &Fingerprint) -> bool {

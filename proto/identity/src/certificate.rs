@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure_core::access::{CAS_MAX, Fingerprint, Principal};
 use tenure_core::{NodeName, Revision};
-use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use super::fingerprint;
@@ -78,6 +78,28 @@ impl Presented {
 fn certificates(all: &[Vec<u8>]) -> Vec<CertificateDer<'_>> {
     let first = all.iter().take(CAS_MAX + 1);
     first.map(|der| der.as_slice().into()).collect()
+}
+
+/// A host name or an address in the one spelling by which certificates are compared. None if no
+/// certificate can have it, as with a wildcard.
+#[must_use]
+pub fn canonical_host(host: &str) -> Option<String> {
+    // Go takes `::ffff:10.0.0.1` for `10.0.0.1`.
+    if let Ok(address) = host.trim_end_matches('.').parse::<std::net::IpAddr>() {
+        return Some(address.to_canonical().to_string());
+    }
+    let name = ServerName::try_from(host.trim_end_matches('.')).ok()?;
+    Some(name.to_str().to_ascii_lowercase())
+}
+
+/// Whether a client such as curl accepts a certificate, which is DER, at this host.
+#[must_use]
+pub fn names_host(certificate: &[u8], host: &str) -> bool {
+    let der = CertificateDer::from(certificate);
+    match (EndEntityCert::try_from(&der), ServerName::try_from(host)) {
+        (Ok(parsed), Ok(host)) => parsed.verify_is_valid_for_subject_name(&host).is_ok(),
+        (Err(_), _) | (_, Err(_)) => false,
+    }
 }
 
 /// The hash of the key in a certificate, which is DER. None if the certificate cannot be read.

@@ -17,7 +17,7 @@ mod token;
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-pub use certificate::{Presented, key_of};
+pub use certificate::{Presented, canonical_host, key_of, names_host};
 pub use encrypted::{decrypt, encrypt};
 pub use file::CredentialsFile;
 pub use key::{PrivateKey, PublicKey, fingerprint};

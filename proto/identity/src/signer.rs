@@ -48,8 +48,8 @@ impl Signer {
 
     /// A certificate as DER. The state knows `key` from the revision `since` on.
     ///
-    /// `hosts` are a server's names and addresses. Tenure ignores them, but curl and other programs
-    /// check them.
+    /// `hosts` are the names and addresses of a server or a storage node. Tenure ignores them, but
+    /// curl and other programs check them.
     ///
     /// # Errors
     /// A name is not ASCII.
@@ -67,15 +67,16 @@ impl Signer {
     /// `successions`, which begin with the latest renewal.
     ///
     /// # Errors
-    /// The system has no random numbers.
+    /// A name is not ASCII.
     pub fn issue_successor(
         &self,
         to: &Principal,
         key: &PublicKey,
         since: Revision,
+        hosts: &[String],
         successions: &[Succession],
     ) -> io::Result<Vec<u8>> {
-        let mut params = self.params_of(to, key, since, &[])?;
+        let mut params = self.params_of(to, key, since, hosts)?;
         for succession in successions.iter().take(SUCCESSIONS_MAX) {
             let uri = succession.to_uri().try_into().map_err(invalid)?;
             params.subject_alt_names.push(SanType::URI(uri));
@@ -103,9 +104,9 @@ impl Signer {
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        // Only a server's certificate allows server authentication. Otherwise a program that checks
-        // no host name could take a node or a user for a server.
-        if matches!(to, Principal::Server(_)) {
+        // If every certificate allowed server authentication, a program that checks no host name
+        // could take any node or user for a server.
+        if matches!(to, Principal::Server(_)) || !hosts.is_empty() {
             params
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ServerAuth);

@@ -95,3 +95,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_host_has_one_spelling_and_no_wildcard() {
+    for (given, canonical) in [
+        ("::ffff:10.0.0.1", Some("10.0.0.1")),
+        ("0:0::1", Some("::1")),
+        ("Git.Example.", Some("git.example")),
+        ("*.example", None),
+        ("git.example:443", None),
+    ] {
+        assert_eq!(crate::canonical_host(given).as_deref(), canonical);
+    }
+}

@@ -1,9 +1,11 @@
 //! Accepts keys and signs their certificates. The leader signs only after the state has the key.
 
+use std::{net::IpAddr, time::Duration};
 use tenure_core::access::{AccessCommand, AccessRole, Denied, Fingerprint, KeyEntry, Principal};
 use tenure_core::{Ask, Endpoint, NodeId, NodeName, Note, Revision, State, Subject};
-use tenure_identity::{Presented, PublicKey, Signer, Succession, fingerprint};
+use tenure_identity::{Presented, PublicKey, Signer, Succession, canonical_host, fingerprint};
 use tenure_proto::v1;
+use tokio::{net::lookup_host, time::timeout};
 use tonic::Status;
 
 use super::{Service, failed, who};
@@ -15,6 +17,8 @@ use crate::clock;
 /// Without a limit, 10,000 agents would keep the leader busy with `Standing` requests. So the
 /// leader sets a pause between requests: this many milliseconds for each identity in the cluster.
 const STANDING_EVERY_MS: u64 = 10;
+/// How long the leader waits for the address of a server's name.
+const LOOKUP_WITHIN: Duration = Duration::from_secs(1);
 
 impl Service {
     pub(super) async fn redeem(
@@ -64,7 +68,8 @@ impl Service {
             .await?;
         let identity = reader.read(|state| state.access().redeemed(&invite, &key.key).cloned());
         let identity = identity.ok_or_else(|| refuse(Denied::JoinTokenUsed))?;
-        self.issue(&signer, &identity.principal, &public, since, &[])
+        let hosts = self.hosts_for(&identity.principal, from).await;
+        self.issue(&signer, &identity.principal, &public, since, &hosts, &[])
     }
 
     pub(super) async fn add_ephemeral_node(
@@ -98,7 +103,7 @@ impl Service {
                 "node {name} was removed, or taken by another process, while it joined"
             ))
         })?;
-        self.issue(&signer, &node, &public, since, &[])
+        self.issue(&signer, &node, &public, since, &[], &[])
     }
 
     /// The certificate of a caller who asks about its own key.
@@ -113,11 +118,19 @@ impl Service {
     /// A stale state would make the caller trust a retired CA again. So the read is linearizable.
     pub(super) async fn standing_of(&self, caller: Caller) -> Result<v1::StandingResponse, Status> {
         let (who, keyring) = (self.owner(&caller)?, &self.access()?.keyring);
+        let hosts = self.hosts_for(&who.principal, caller.address()).await;
         let look = |state: &State| {
             let identity = state.access().identities.get(&who.principal)?;
-            let newest = state.access().cas.last()?.key;
-            let is_rotated = identity.key.ca != newest && keyring.holds(newest).is_some();
-            let is_due = is_rotated || identity.key.is_due(clock::wall());
+            let (newest, now) = (state.access().cas.last()?.key, clock::wall());
+            let is_due = |key: KeyEntry| {
+                (key.ca != newest && keyring.holds(newest).is_some()) || key.is_due(now)
+            };
+            let keeps_old_key = identity.keeps_old_key(now);
+            let is_due = match identity.next.filter(|next| next.key == who.key) {
+                Some(next) => is_due(next),
+                // A copy of the old file must not replace the key that its owner has just got.
+                None => is_due(identity.key) && !keeps_old_key,
+            };
             // A mere copy of the cluster must not change anybody's credentials file.
             let has_taken_over = !state.awaits_agents();
             Some(v1::StandingResponse {
@@ -127,6 +140,8 @@ impl Service {
                     .is_ok(),
                 ask_again_ms: STANDING_EVERY_MS * state.access().identities.len() as u64,
                 modified: identity.modified.0,
+                keeps_old_key,
+                hosts: if has_taken_over { hosts } else { Vec::new() },
                 due: has_taken_over && is_due && identity.rights.role != AccessRole::Server,
                 next_key: identity
                     .next
@@ -155,6 +170,24 @@ impl Service {
             ..
         } = self.owner(&caller)?;
         let public = public_key(&request.public_key)?;
+        if public.fingerprint() == key {
+            return self.reissue(&caller, &of, &public, &successions).await;
+        }
+        let is_superseded = |state: &State| {
+            let identity = state.access().identities.get(&of);
+            identity.is_some_and(|identity| {
+                let next = identity.next.map(|next| next.key);
+                identity.keeps_old_key(clock::wall())
+                    && ![Some(key), Some(public.fingerprint())].contains(&next)
+            })
+        };
+        // This renewal would end the key that the owner has just got.
+        if self.consensus.reader().read(is_superseded) {
+            return Err(refusal::invalid(format!(
+                "the key of {of} was renewed within the last day, and this file has the old one. Use the renewed \
+                 file, or try again tomorrow"
+            )));
+        }
         let latest = Succession(request.succession.to_vec());
         if latest.predecessor(&of, public.fingerprint()) == Some(key) {
             successions.insert(0, latest);
@@ -170,7 +203,62 @@ impl Service {
             key: entry(&public, &signer),
         };
         let since = self.commit(&caller.author(Note::default()), what).await?;
-        self.issue(&signer, &of, &public, since, &successions)
+        let hosts = self.hosts_for(&of, caller.address()).await;
+        self.issue(&signer, &of, &public, since, &hosts, &successions)
+    }
+
+    /// A certificate with the present names, for a key that the state has already. A new key would
+    /// cut the caller's connections.
+    async fn reissue(
+        &self,
+        caller: &Caller,
+        of: &Principal,
+        key: &PublicKey,
+        successions: &[Succession],
+    ) -> Result<v1::Issued, Status> {
+        let (signer, hosts) = (
+            self.signer().await?,
+            self.hosts_for(of, caller.address()).await,
+        );
+        let since = |state: &State| {
+            let identity = state.identify(of, &key.fingerprint(), clock::wall());
+            identity.ok().map(|identity| identity.keys_since())
+        };
+        // A stale state could still have a key that was revoked.
+        let (_, since) = self.reads.read(None, since).await?;
+        let since = since
+            .ok_or_else(|| refusal::not_found(format!("the key of {of} is no longer valid")))?;
+        self.issue(&signer, of, key, since, &hosts, successions)
+    }
+
+    /// The hosts for the certificate of a caller at the address `from`.
+    ///
+    /// A node chooses its names itself. With the name of a server, it could pose as that server to
+    /// clients of the HTTP API. So it gets such a name only if it calls from that machine.
+    async fn hosts_for(&self, who: &Principal, from: IpAddr) -> Vec<String> {
+        let Principal::Node(node) = who else {
+            return Vec::new();
+        };
+        let claimed = self
+            .consensus
+            .reader()
+            .read(|state| state.claimed_hosts(*node));
+        if claimed.is_empty() {
+            return Vec::new();
+        }
+        let servers = self.consensus.group().servers;
+        let apis = servers
+            .iter()
+            .filter_map(|server| Endpoint::new(&server.peer.api).ok());
+        let of_servers = Vec::from_iter(apis.filter_map(|api| canonical_host(api.bare_host())));
+        let of_all_servers = format!("{}.tenure", self.consensus.cluster());
+        let mut hosts = Vec::new();
+        for host in claimed.iter().filter_map(|host| canonical_host(host)) {
+            if host != of_all_servers && (!of_servers.contains(&host) || is_at(&host, from).await) {
+                hosts.push(host);
+            }
+        }
+        hosts
     }
 
     fn issue(
@@ -179,10 +267,11 @@ impl Service {
         to: &Principal,
         key: &PublicKey,
         since: Revision,
+        hosts: &[String],
         successions: &[Succession],
     ) -> Result<v1::Issued, Status> {
         let own = signer
-            .issue_successor(to, key, since, successions)
+            .issue_successor(to, key, since, hosts, successions)
             .map_err(failed)?;
         Ok(self.consensus.reader().read(|state| {
             let endorsements = state
@@ -201,6 +290,21 @@ impl Service {
                 name: who::named(state, to).1,
             }
         }))
+    }
+}
+
+/// Whether a host is the machine that has this address.
+async fn is_at(host: &str, address: IpAddr) -> bool {
+    let is_it = |found: IpAddr| {
+        found.to_canonical() == address.to_canonical()
+            || (found.is_loopback() && address.is_loopback())
+    };
+    if let Ok(found) = host.parse() {
+        return is_it(found);
+    }
+    match timeout(LOOKUP_WITHIN, lookup_host((host, 0))).await {
+        Ok(Ok(mut found)) => found.any(|found| is_it(found.ip())),
+        Ok(Err(_)) | Err(_) => false,
     }
 }
 
