@@ -12,6 +12,10 @@ use crate::{Attributes, Instance, InstanceFacts, NodeId, NodeRecord, Policy, Ser
 /// The label of a node that the leader removes once its process is gone.
 const EPHEMERAL: &str = "tenure.ephemeral";
 
+pub(crate) fn marks_ephemeral(labels: &Attributes) -> bool {
+    labels.get(EPHEMERAL) == Some("true")
+}
+
 impl NodeRecord {
     /// The labels that make a node [ephemeral](State::is_ephemeral).
     #[must_use]
@@ -68,15 +72,21 @@ impl State {
             .as_ref()
     }
 
+    /// Whether a node has joined as one whose name is not expected back.
+    ///
+    /// As a primary, such a node asks for no pledges, so the end of its lease proves that it has
+    /// stopped. That needs this mark never to appear on a node while it is a primary.
+    pub(crate) fn is_marked_ephemeral(&self, node: NodeId) -> bool {
+        let record = self.nodes().get(&node);
+        record.is_some_and(|record| marks_ephemeral(&record.labels))
+            || self.sponsor_of(node).is_some()
+    }
+
     /// Whether the leader removes a node once its process is gone. A node with data is never
     /// ephemeral.
     #[must_use]
     pub fn is_ephemeral(&self, node: NodeId) -> bool {
-        let has_label = self
-            .nodes()
-            .get(&node)
-            .is_some_and(|node| node.labels.get(EPHEMERAL) == Some("true"));
-        (has_label || self.sponsor_of(node).is_some())
+        self.is_marked_ephemeral(node)
             && self
                 .services_on(node)
                 .all(|service| self.is_without_data(service))

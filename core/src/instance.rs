@@ -44,7 +44,7 @@ pub enum Health {
     /// Nothing was reported yet. This never counts as healthy.
     #[default]
     #[n(0)] Unknown,
-    /// The instance is starting.
+    /// The instance gets no new work, but has not failed: it is starting, or stopping in order.
     #[n(1)] Starting,
     /// Serves.
     #[n(2)] Healthy,

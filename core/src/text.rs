@@ -244,6 +244,12 @@ impl Endpoint {
         self.0.rsplit_once(':').map_or(&self.0, |(host, _)| host)
     }
 
+    /// The part before the port, without the brackets of an IPv6 address.
+    #[must_use]
+    pub fn bare_host(&self) -> &str {
+        self.host().trim_matches(['[', ']'])
+    }
+
     /// The endpoint as `HOST:PORT`.
     #[must_use]
     pub fn as_str(&self) -> &str {

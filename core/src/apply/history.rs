@@ -130,9 +130,9 @@ fn access_event(state: &State, what: &AccessCommand) -> Option<Event> {
         // This happens at each start of a process, and must not push the acts of admins out of the
         // history.
         AccessCommand::Sponsor { name, .. } => Event::Added(name.into()),
-        AccessCommand::Renew { .. } => return None,
+        AccessCommand::Renew { of, .. } => Event::KeyRenewed(state.subject(of)),
         AccessCommand::Readmit { of, .. } => Event::Readmitted(state.subject(of)),
-        AccessCommand::Confirm { of, .. } => Event::KeyRenewed(state.subject(of)),
+        AccessCommand::Confirm { .. } => return None,
         AccessCommand::Revoke { of, .. } | AccessCommand::Expire { of, .. } => {
             Event::Revoked(state.subject(of))
         }

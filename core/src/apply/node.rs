@@ -6,6 +6,7 @@ use crate::{
     NodeName, NodeRecord, NodeRef, Note, Record, Reject, RejectCode, Revision, Scope, ServiceName,
     Subject, Zone,
     change::Change,
+    departure::marks_ephemeral,
     limits::{NODES_MAX, WEIGHT_MAX},
     policy::within,
 };
@@ -92,6 +93,10 @@ fn update(
     let now = present_node(change.state, wanted)?;
     unchanged(&Subject::Node(now.id.into()), expected, now.modified)?;
     check_weight(&now.name, weight)?;
+    // Promise 1: this primary may be living on pledges, which the leader would no longer wait for.
+    if marks_ephemeral(labels) && !change.state.is_marked_ephemeral(now.id) {
+        holds_no_primary(change, &now)?;
+    }
     let next = NodeRecord {
         zone: zone.cloned(),
         labels: labels.clone(),

@@ -28,7 +28,8 @@ pub struct Lag {
 pub enum ReplicaState {
     /// It has caught up, and the primary's writes keep arriving.
     InSync,
-    /// The primary's writes arrive, but it may lack older ones.
+    /// The primary's writes arrive, but it may lack older ones. Or it is a standby that is not
+    /// ready.
     Syncing,
     /// Its link is up, but writes arrive later than the policy `max_lag` allows.
     Behind,

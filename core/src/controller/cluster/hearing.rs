@@ -4,7 +4,7 @@ use super::Cluster;
 use crate::controller::Context;
 use crate::{
     Command, Detail, Finding, Health, Incarnation, Lifecycle, Millis, NodeId, NodeRecord, Problem,
-    Reject, RejectCode, Severity, State, Subject, decision::NodeProblem,
+    Reject, RejectCode, ServiceKind, Severity, State, Subject, decision::NodeProblem,
 };
 
 /// How recently the leader heard one node.
@@ -120,8 +120,19 @@ impl Cluster {
         // After the join, the leader treats every process of the old incarnation as stopped. So the
         // old lease must have expired, and it may be longer than the node's present one.
         let longest = ctx.with_drift(ctx.state.longest_lease_on(node.id));
-        let has_expired =
-            self.lease.is_overdue(ctx, node.id, known) && self.lease.silence(ctx, known) >= longest;
+        let silence = self.lease.silence(ctx, known);
+        // A peer has nothing that two processes could both hold. So it may come back as soon as the
+        // health no longer counts it.
+        let names = ctx.state.services_on(node.id);
+        let services = Vec::from_iter(names.filter_map(|name| ctx.state.services().get(name)));
+        let (_, heartbeat) = ctx.tempo(false);
+        let is_gone_peer = !services.is_empty()
+            && services
+                .iter()
+                .all(|service| service.kind() == ServiceKind::Peers)
+            && silence.0 >= heartbeat.0.saturating_mul(3);
+        let is_overdue = is_gone_peer || self.lease.is_overdue(ctx, node.id, known);
+        let has_expired = is_overdue && silence >= longest;
         let is_over = has_expired || known.is_some_and(|known| known.has_ended());
         let why = match known {
             _ if is_over => return Ok(()),

@@ -15,10 +15,7 @@ const QUIESCE_SPARE: Millis = Millis(500);
 impl ServiceState {
     pub(super) fn directive(&self, view: &View<'_>, member: Member) -> Directive {
         let standby = Directive {
-            leaseholder: view
-                .assignment
-                .primary
-                .filter(|_| !view.policy.needs_quorum),
+            leaseholder: view.assignment.primary.filter(|_| !view.needs_quorum()),
             membership_record: Some(MembershipRecord::of(view.assignment)),
             ..Directive::plain(view.name, view.assignment.epoch, DesiredRole::Standby)
         };

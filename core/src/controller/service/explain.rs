@@ -9,6 +9,7 @@ use super::{
     RETRY_AFTER, ServiceState, Stage, View, candidates, failed, paths, replicas, restraint,
     roll_call, serving, start,
 };
+use crate::controller::summary::Succession;
 use crate::controller::{Explanation, Forecast, ServiceForecast, ServiceHealth, findings};
 use crate::decision::{
     Activity, Blocker, Fact, PassedOver, Pledge, ProofGap, ReplicaState, SwitchoverStep, Unusable,
@@ -43,6 +44,16 @@ impl ServiceState {
         ServiceHealth {
             findings: found,
             replicas: replicas::all(view, &self.observed),
+        }
+    }
+
+    pub(in crate::controller) fn succession(&self, view: &View<'_>) -> Succession {
+        let needs_each_pledge = view
+            .primary_node()
+            .is_some_and(|primary| view.may_depend_on_pledges(primary));
+        Succession {
+            is_confirmed: view.is_confirmed(),
+            successor: self.successor(view).ok().filter(|_| !needs_each_pledge),
         }
     }
 
@@ -376,7 +387,7 @@ impl ServiceState {
             .map_err(|blocker| as_forecast(view, blocker))?
             .to;
         let primary = view.primary_node().unwrap_or(to);
-        if !ends_pledges && !view.policy.needs_quorum {
+        if !ends_pledges && !view.needs_quorum() {
             let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
             return Err(Blocker::MayLiveOnPledges { service, node });
         }

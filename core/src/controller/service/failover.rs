@@ -344,7 +344,7 @@ impl Survey {
         let others = in_sync.filter(|node| Some(*node) != view.primary_node());
         let mut answers = others.filter_map(|other| view.answer(other, self.id));
         matches!(fence, FenceProof::LeaseOver { .. })
-            && !view.policy.needs_quorum
+            && !view.needs_quorum()
             && !answers.any(|reply| reply.pledged.0 == 0)
     }
 }

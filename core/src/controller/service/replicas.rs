@@ -22,6 +22,10 @@ pub(super) fn evaluate(view: &View<'_>, observed: &Observed, node: NodeId) -> Re
         Some(status) if !status.linked => ReplicaState::Unlinked,
         Some(_) if is_reader(view, node) => ReplicaState::Reader,
         Some(_) if lag.received >= Some(view.policy.max_lag()) => ReplicaState::Behind,
+        // A standby has no data to offer, so it counts only while it could start its program.
+        Some(status) if view.policy.stateless && !status.report.health.serves() => {
+            ReplicaState::Syncing
+        }
         Some(_) if view.assignment.in_sync.contains(&node) => ReplicaState::InSync,
         Some(_) => ReplicaState::Syncing,
     };

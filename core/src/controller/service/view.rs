@@ -298,9 +298,16 @@ impl<'a> View<'a> {
         self.heard(node).is_none_or(hears)
     }
 
+    /// Whether the primary is told to ask for no pledges throughout its epoch. The end of its lease
+    /// then proves that it has stopped, even if no other instance is left to say so.
+    pub fn needs_quorum(&self) -> bool {
+        let is_ephemeral = |node| self.policy.stateless && self.ctx.state.is_marked_ephemeral(node);
+        self.policy.needs_quorum || self.primary_node().is_some_and(is_ephemeral)
+    }
+
     /// Whether the primary may ask its replicas for pledges when it gets no grants.
     pub fn allows_pledges(&self) -> bool {
-        self.ctx.automation().control_loss == ControlLoss::Pledge && !self.policy.needs_quorum
+        self.ctx.automation().control_loss == ControlLoss::Pledge && !self.needs_quorum()
     }
 
     /// Whether a primary may be asking for pledges now. Its agent begins when half of the granted

@@ -134,3 +134,54 @@ fn a_silent_node_is_removed_after_five_minutes_only_if_it_is_ephemeral_and_not_p
     assert!(is_present(&world, pinned) && is_present(&world, lasting) && world.moved_to(1));
     done(world);
 }
+
+fn make_ephemeral(world: &World, node: u64) -> Command {
+    Command::UpdateNode {
+        node: NodeId(node).into(),
+        expected: world.revision_of(node),
+        zone: None,
+        labels: NodeRecord::ephemeral_labels(),
+        weight: 100,
+    }
+}
+
+/// A world in which an ephemeral node has become the primary, in epoch 2.
+fn with_ephemeral_primary() -> World {
+    let mut world = begun(3);
+    let successor = world.primary() % 3 + 1;
+    world.must(make_ephemeral(&world, successor));
+    world.switchover(Some(successor));
+    world.run_until(STOP_TIME.plus(SOON), |world| world.moved_to(2));
+    world.run_until(SOON, World::is_whole);
+    world
+}
+
+#[test]
+fn an_ephemeral_primary_asks_for_no_pledges() {
+    let mut world = with_ephemeral_primary();
+    let primary = world.primary();
+    (1..=3).for_each(|server| world.stall_server(server, STOP_TIME));
+    let stops = world.comes(SOON, |world| !world.store(primary).is_open());
+    assert!(stops, "{}", world.describe());
+}
+
+#[test]
+fn an_ephemeral_primary_is_replaced_without_a_witness() {
+    let mut world = with_ephemeral_primary();
+    (1..=3).for_each(|node| world.power_off(node));
+    world.run(Millis(15_000));
+    let other = world.primary() % 3 + 1;
+    world.power_on(other);
+    let moves = world.comes(STOP_TIME, |world| world.moved_to(3));
+    assert!(moves, "{}", world.describe());
+}
+
+#[test]
+fn a_node_cannot_become_ephemeral_while_it_may_live_on_pledges() {
+    let mut world = begun(3);
+    let outcome = world.commit(make_ephemeral(&world, world.primary()));
+    let tenure_core::Outcome::Rejected(reject) = outcome else {
+        panic!("{outcome:?}");
+    };
+    assert_eq!(reject.code, tenure_core::RejectCode::NodeHoldsPrimary);
+}
