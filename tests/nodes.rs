@@ -4,9 +4,10 @@
 mod library;
 mod moves;
 mod pages;
+mod peers;
 mod programs;
 mod run_page;
 mod singleton;
 mod turnover;
-
+mod warm;
 mod wrapper;

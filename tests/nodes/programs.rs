@@ -1,6 +1,6 @@
 //! A cluster with the stateless service `cron`, and the programs that a test starts beside it.
 
-use std::path::Path;
+use std::{net::SocketAddr, path::Path};
 
 use tenure_client::{Client, Credentials};
 use tenure_core::access::AccessRole;
@@ -27,6 +27,24 @@ pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
 pub fn says(text: impl ToString, words: &str) {
     let text = text.to_string();
     assert!(text.contains(words), "{words:?} is not in: {text}");
+}
+
+/// Waits until the probe of a `tenure run` answers with this status and these words.
+pub async fn probe_says(probe: SocketAddr, status: u16, words: &str) {
+    let answers = async || {
+        let answer = testkit::http::get(probe, "/ready").await.ok()?;
+        (answer.status() == status && answer.body().contains(words)).then_some(())
+    };
+    WAIT.eventually(words, answers).await;
+}
+
+/// Waits until `tenure status` prints these words, with single spaces.
+pub async fn status_says(cluster: &Cluster, words: &str) {
+    let look = async || {
+        let status = cluster.tenure("status").await;
+        status.contains(words).then_some(()).ok_or(status)
+    };
+    WAIT.until(words, look).await.expect("the status");
 }
 
 /// Starts a cluster, and adds the stateless service `cron`.
@@ -58,6 +76,8 @@ pub trait Programs {
     ) -> Process;
     /// Starts `tenure run cron` for a shell script, as docs/guides/run.md says.
     async fn run(&self, host: &Host, node: &str, script: &str) -> Process;
+    /// Starts `tenure run` with these options and this program.
+    async fn run_with(&self, host: &Host, node: &str, service: &str, words: &[&str]) -> Process;
     /// A file of the cluster's directory. Empty if it does not exist.
     fn read(&self, file: &str) -> String;
     /// Waits until a service serves, and this many of its instances are in sync and healthy.
@@ -116,13 +136,18 @@ impl Programs for Cluster {
     }
 
     async fn run(&self, host: &Host, node: &str, script: &str) -> Process {
-        let credentials = self.node_credentials(node, "cron").await;
-        let mut args = vec!["run", "cron", "--check", "true"];
+        let words = ["--check", "true", "--", "bash", "-c", script];
+        self.run_with(host, node, "cron", &words).await
+    }
+
+    async fn run_with(&self, host: &Host, node: &str, service: &str, words: &[&str]) -> Process {
+        let credentials = self.node_credentials(node, service).await;
+        let mut args = vec!["run", service];
         // In a secure cluster the credentials file names the node.
         if credentials.is_none() {
             args.extend(["--node", node]);
         }
-        args.extend(["--", "bash", "-c", script]);
+        args.extend(words);
         self.spawn(host, node, credentials, self.program(), &args)
     }
 

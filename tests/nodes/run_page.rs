@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use super::programs::{Programs as _, soon};
 use crate::terminal::{Terminal, commands, read_page};
 
-const SCHEDULER: &str = "test \"$1\" != ping || exit 0; echo epoch $TENURE_EPOCH; exec sleep 999";
+const SCHEDULER: &str = "test \"$1\" != ping || exit 0; echo epoch ${TENURE_EPOCH:-$(cat $TENURE_GATE)}; exec sleep 999";
 
 /// Runs a `tenure run` of the page until its program has started. Without `--credentials`, it has
 /// those of node `a`.

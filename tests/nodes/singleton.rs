@@ -23,7 +23,58 @@ exec 9> lock
 flock -n 9 || echo "epoch $TENURE_EPOCH began beside another" >> overlaps
 [ $((TENURE_EPOCH % 2)) = 0 ] && trap '' TERM
 (setsid sleep 100000 & echo $! > daemon)
-while echo "$TENURE_EPOCH $$ $PPID $(< daemon) NODE" >> resource; do sleep 0.02; done"#;
+while echo "$TENURE_EPOCH $$ $PPID $(< daemon) NODE ${EPOCHREALTIME/[.,]/}" >> resource; do sleep 0.02; done"#;
+
+/// Programs for `--warm`, which need 3 s to start. Node.js has no file locks, so only the resource
+/// watches that one.
+const WARM: [[&str; 3]; 3] = [
+    [
+        "python3",
+        "-c",
+        r#"
+import fcntl, os, time
+time.sleep(3)
+epoch = int(open(os.environ["TENURE_GATE"]).read())
+try:
+    fcntl.flock(lock := open("lock", "w"), fcntl.LOCK_EX | fcntl.LOCK_NB)
+except OSError:
+    print(f"epoch {epoch} began beside another", file=open("overlaps", "a"), flush=True)
+resource = open("resource", "ab", buffering=0)
+while True:
+    resource.write(f"{epoch} {os.getpid()} {os.getppid()} 0 0 {time.time_ns() // 1000}\n".encode())
+    time.sleep(0.02)"#,
+    ],
+    [
+        "node",
+        "-e",
+        r#"
+const fs = require("fs");
+setTimeout(async () => {
+  const epoch = BigInt(await fs.promises.readFile(process.env.TENURE_GATE, "utf8") || process.exit(1));
+  const step = () => fs.appendFileSync("resource", `${epoch} ${process.pid} ${process.ppid} 0 1 ${Date.now() * 1000}\n`);
+  step();
+  setInterval(step, 20);
+}, 3000);"#,
+    ],
+    [
+        "bash",
+        "-c",
+        r#"
+sleep 3
+read -r epoch < "$TENURE_GATE" || exit
+exec 9> lock
+flock -n 9 || echo "epoch $epoch began beside another" >> overlaps
+while echo "$epoch $$ $PPID 0 2 ${EPOCHREALTIME/[.,]/}" >> resource; do sleep 0.02; done"#,
+    ],
+];
+
+/// Whether the standbys have started their program.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Standbys {
+    Cold,
+    /// A planned move then comes before each fault.
+    Warm,
+}
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -81,8 +132,9 @@ impl Fault {
     }
 }
 
-/// A line of the resource: epoch, program, keeper, daemon, and the number of the machine.
-type Request = [u64; 5];
+/// A line of the resource: epoch, program, keeper, daemon (0 if there is none), the number of the
+/// machine, and the time in microseconds.
+type Request = [u64; 6];
 
 struct Trial {
     fronts: Vec<Process>,
@@ -123,7 +175,7 @@ impl Trial {
         WAIT.every_ms(50).eventually("a request", fresh).await
     }
 
-    async fn inflict(&mut self, fault: Fault, [_, program, keeper, daemon, machine]: Request) {
+    async fn inflict(&mut self, fault: Fault, [_, program, keeper, daemon, machine, _]: Request) {
         let (machine, servers) = (
             usize::try_from(machine).expect("0 to 2"),
             [0, 1, 2].map(Place::Host),
@@ -137,7 +189,7 @@ impl Trial {
             Fault::Send(signal, hit) => {
                 // docs/guides/run.md: only the process group is guarded when both processes of
                 // Tenure fail.
-                if hit[1] && hit[2] {
+                if hit[1] && hit[2] && daemon != 0 {
                     send(daemon, Signal::KILL);
                 }
                 let front = self.fronts[machine].pid().expect("it runs").into();
@@ -223,6 +275,17 @@ impl Trial {
         tokio::select! { () = restart => unreachable!("it never ends"), epoch = settle => epoch }
     }
 
+    /// Returns the time from the last request of one program to the first of the next.
+    async fn move_as_planned(&mut self) -> Duration {
+        let epoch = self.heal().await;
+        let holder = self.request(epoch).await;
+        self.inflict(Fault::Switchover, holder).await;
+        self.request(holder[0] + 1).await;
+        let all = self.requests();
+        let first = all.partition_point(|request| request[0] <= holder[0]);
+        Duration::from_micros(all[first][5].saturating_sub(all[first - 1][5]))
+    }
+
     fn check(&self) {
         assert_eq!(self.cluster.read("overlaps"), "");
         for pair in self.requests().windows(2) {
@@ -235,7 +298,7 @@ impl Trial {
     }
 }
 
-async fn trial(network: Network) {
+async fn trial(network: Network, standbys: Standbys) {
     let (steps, seed) = (
         number("SINGLETON_STEPS").unwrap_or(19),
         number("SINGLETON_SEED").unwrap_or(1),
@@ -243,8 +306,12 @@ async fn trial(network: Network) {
     let cluster = start(Options::on(&network.hosts[..3]).production_timing()).await;
     let mut fronts = Vec::new();
     for (at, host) in network.hosts[3..].iter().enumerate() {
-        let program = PROGRAM.replace("NODE", &at.to_string());
-        fronts.push(cluster.run(host, &format!("m{at}"), &program).await);
+        let (node, cold) = (format!("m{at}"), PROGRAM.replace("NODE", &at.to_string()));
+        let words = match standbys {
+            Standbys::Cold => vec!["--check=true", "--", "bash", "-c", &cold],
+            Standbys::Warm => [&["--check=true", "--warm", "--"], &WARM[at][..]].concat(),
+        };
+        fronts.push(cluster.run_with(host, &node, "cron", &words).await);
     }
     let mut trial = Trial {
         fronts,
@@ -253,7 +320,11 @@ async fn trial(network: Network) {
         network,
     };
     let (mut dice, mut faults) = (Dice::new(seed), 0);
+    let mut planned_gaps = Vec::new();
     for (step, fault) in (0..steps).zip(FAULTS.iter().cycle()) {
+        if standbys == Standbys::Warm {
+            planned_gaps.push(trial.move_as_planned().await);
+        }
         // The outcome says that it serves. So a program must be running.
         let epoch = trial.heal().await;
         let holder = trial.request(epoch).await;
@@ -294,19 +365,35 @@ async fn trial(network: Network) {
         "{faults} faults, {epoch} epochs, {} requests",
         trial.requests().len()
     );
+    planned_gaps.sort();
+    if let Some(median) = planned_gaps.get(planned_gaps.len() / 2) {
+        println!("the median gap of a planned move is {median:?}, of {planned_gaps:?}");
+    }
 }
 
-#[test]
-#[ignore = "needs root for namespaces"]
-fn two_programs_never_run_at_once() {
-    let thread = std::thread::spawn(|| {
+fn on_six_machines(standbys: Standbys) {
+    let thread = std::thread::spawn(move || {
         let dir = tempfile::tempdir().expect("a directory");
         enter_new(dir.path()).expect("a namespace");
         let network = Network::namespaces(6, None, dir.path()).expect("six machines");
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        runtime.expect("a runtime").block_on(trial(network));
+        runtime
+            .expect("a runtime")
+            .block_on(trial(network, standbys));
     });
     thread.join().expect("the trial passes");
+}
+
+#[test]
+#[ignore = "needs root for namespaces"]
+fn two_programs_never_run_at_once() {
+    on_six_machines(Standbys::Cold);
+}
+
+#[test]
+#[ignore = "needs root for namespaces, python3, node"]
+fn two_warm_programs_never_work_at_once() {
+    on_six_machines(Standbys::Warm);
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
-    Assignment, BarrierKind, Endpoint, Epoch, Era, Instance, InstanceRole, Key, Lifecycle,
+    Assignment, BarrierKind, Endpoint, Epoch, Era, Health, Instance, InstanceRole, Key, Lifecycle,
     NodeName, NodeRecord, PinKind, Policy, Record, Scope, ServiceName,
 };
 
@@ -192,7 +192,10 @@ impl View<'_> {
                     assignment.in_sync.contains(&node.id) || is_reader(assignment, instance)
                 });
             let is_primary = primary == Some(node.id);
-            if serves || is_primary {
+            // A peer that stops in order first finishes the requests that it has.
+            let is_stopping =
+                role == InstanceRole::Peer && instance.report.health == Health::Starting;
+            if serves || is_primary || is_stopping {
                 routes.kept.insert(instance.endpoint.clone());
             }
             let group = match serves && self.takes_load(node) {

@@ -43,7 +43,7 @@ pub fn unblock_signals() -> io::Result<()> {
 }
 
 /// A pipe that sends SIGKILL to a process group when it closes. See `O_ASYNC` in fcntl(2).
-pub struct Tripwire(#[expect(dead_code, reason = "only its end counts")] [OwnedFd; 2]);
+pub struct Tripwire([OwnedFd; 2]);
 
 impl Tripwire {
     /// Makes the command start a process group, which dies when the result is dropped or this
@@ -66,6 +66,20 @@ impl Tripwire {
         // SAFETY: `arm` allocates nothing, and makes only calls that are safe after a fork.
         unsafe { command.process_group(0).pre_exec(arm) };
         Ok(Self(ends))
+    }
+
+    /// Renumbers a file so that the group is killed before the death of this process closes it.
+    /// Otherwise a program that reads from it would see its end, and could run on for a moment.
+    ///
+    /// The kernel closes files in the order of their numbers, rising or falling. So the file gets a
+    /// number between those of the two ends.
+    pub fn enclose(&mut self, file: OwnedFd) -> io::Result<OwnedFd> {
+        let above = |file: &OwnedFd, lower: &OwnedFd| {
+            rustix::io::fcntl_dupfd_cloexec(file, lower.as_raw_fd() + 1)
+        };
+        let enclosed = above(&file, &self.0[0])?;
+        self.0[1] = above(&self.0[1], &enclosed)?;
+        Ok(enclosed)
     }
 }
 

@@ -6,7 +6,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::{io, time::Duration};
-use tenure_client::Node;
 use tenure_core::{Endpoint, Millis};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpStream, unix::pipe};
@@ -18,20 +17,28 @@ const EVERY: Duration = Duration::from_secs(1);
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 const WITHIN: Duration = Duration::from_secs(5);
 
-pub const STARTING: &str = "the program has not been checked yet";
+pub const UNCHECKED: &str = "the program has not been checked yet";
 pub const ASKED_TO_STOP: &str = "the program was asked to stop";
 const NO_CHECK: &str =
     "nothing shows whether the program works. Give `tenure run` --endpoint or --check";
 
 /// What one check has shown.
-enum Outcome {
+pub enum CheckResult {
     Passed,
     Failed(String),
     /// The check could not be made, which is no fault of the program.
     Unknown(String),
 }
 
-impl Outcome {
+impl CheckResult {
+    /// Why the program is not known to work. None if it is.
+    pub fn doubt(&self) -> Option<&str> {
+        match self {
+            Self::Passed => None,
+            Self::Failed(why) | Self::Unknown(why) => Some(why),
+        }
+    }
+
     fn timed_out() -> Self {
         Self::Failed("the check of the program has timed out".to_owned())
     }
@@ -41,27 +48,33 @@ impl Outcome {
     }
 }
 
-/// Tells the node the result of each check. Returns why the program must be replaced, once it has
-/// failed for too long.
+pub fn has_check(args: &RunArgs) -> bool {
+    args.check.is_some() || args.endpoint.is_some()
+}
+
+/// Reports the result of each check. Returns why the program must be replaced, once it has failed
+/// for too long.
 ///
 /// `pause` delays the first check of a program that was asked to stop.
-pub async fn until_unhealthy(args: &RunArgs, node: &Node, program: Pid, pause: Duration) -> String {
+pub async fn until_unhealthy(
+    args: &RunArgs,
+    program: Pid,
+    pause: Duration,
+    report: impl Fn(&CheckResult),
+) -> String {
     if !pause.is_zero() {
-        let _has_the_instance = node.set_unproven(args.service.as_str(), Some(ASKED_TO_STOP));
+        report(&CheckResult::Unknown(ASKED_TO_STOP.to_owned()));
         sleep(pause).await;
     }
-    let mut was_ready = !pause.is_zero() || (args.check.is_none() && args.endpoint.is_none());
+    let mut was_ready = !pause.is_zero() || !has_check(args);
     let mut failing_since = None;
     loop {
         let began = Instant::now();
         let outcome = check(args, program).await;
-        let why = match &outcome {
-            Outcome::Passed => None,
-            Outcome::Failed(why) | Outcome::Unknown(why) => Some(why.as_str()),
-        };
-        let _has_the_instance = node.set_unproven(args.service.as_str(), why);
+        report(&outcome);
+        let why = outcome.doubt();
         was_ready |= why.is_none();
-        if let Outcome::Failed(why) = &outcome {
+        if let CheckResult::Failed(why) = &outcome {
             let lasted = failing_since.get_or_insert(began).elapsed();
             if was_ready && lasted >= args.fail_after {
                 return format!(
@@ -82,28 +95,30 @@ pub async fn until_unhealthy(args: &RunArgs, node: &Node, program: Pid, pause: D
     }
 }
 
-async fn check(args: &RunArgs, program: Pid) -> Outcome {
+async fn check(args: &RunArgs, program: Pid) -> CheckResult {
     // The kernel goes on accepting connections for a suspended process.
     if super::tree::is_stopped(program) {
-        return Outcome::Failed("the program is suspended by a signal".to_owned());
+        return CheckResult::Failed("the program is suspended by a signal".to_owned());
     }
     match (&args.check, &args.endpoint) {
-        (Some(line), _) => run_command(line).await.unwrap_or_else(Outcome::cannot_run),
+        (Some(line), _) => run_command(line)
+            .await
+            .unwrap_or_else(CheckResult::cannot_run),
         (None, Some(endpoint)) => connect(endpoint).await,
-        (None, None) => Outcome::Unknown(NO_CHECK.to_owned()),
+        (None, None) => CheckResult::Unknown(NO_CHECK.to_owned()),
     }
 }
 
-async fn connect(endpoint: &Endpoint) -> Outcome {
+async fn connect(endpoint: &Endpoint) -> CheckResult {
     match timeout(WITHIN, TcpStream::connect(endpoint.as_str())).await {
-        Ok(Ok(_)) => Outcome::Passed,
-        Ok(Err(why)) if why.kind() == io::ErrorKind::ConnectionRefused => Outcome::Failed(format!(
-            "the program accepts no connection at {endpoint} ({why})"
-        )),
-        Ok(Err(why)) => Outcome::Unknown(format!(
+        Ok(Ok(_)) => CheckResult::Passed,
+        Ok(Err(why)) if why.kind() == io::ErrorKind::ConnectionRefused => CheckResult::Failed(
+            format!("the program accepts no connection at {endpoint} ({why})"),
+        ),
+        Ok(Err(why)) => CheckResult::Unknown(format!(
             "{endpoint} cannot be reached from its own machine ({why})"
         )),
-        Err(_) => Outcome::timed_out(),
+        Err(_) => CheckResult::timed_out(),
     }
 }
 
@@ -117,7 +132,7 @@ impl Drop for Group {
 }
 
 /// The keeper reaps all its children, so the exit code comes through a pipe.
-async fn run_command(line: &str) -> io::Result<Outcome> {
+async fn run_command(line: &str) -> io::Result<CheckResult> {
     let mut shell = Command::new("/bin/sh");
     shell.args([
         "-c",
@@ -136,12 +151,12 @@ async fn run_command(line: &str) -> io::Result<Outcome> {
         // timer.
         tokio::task::spawn_blocking(move || super::tree::kill_from(Pid::from_child(&child)))
             .await?;
-        return Ok(Outcome::timed_out());
+        return Ok(CheckResult::timed_out());
     };
     read?;
     Ok(match code.as_str() {
-        "0" => Outcome::Passed,
-        "126" | "127" | "" => Outcome::cannot_run("the shell cannot find or start it"),
-        code => Outcome::Failed(format!("the command of --check exits with code {code}")),
+        "0" => CheckResult::Passed,
+        "126" | "127" | "" => CheckResult::cannot_run("the shell cannot find or start it"),
+        code => CheckResult::Failed(format!("the command of --check exits with code {code}")),
     })
 }

@@ -1,49 +1,63 @@
-//! The keeper: it is the node, and runs the program during each lease.
+//! The keeper: it is the node, and the program's parent. This has what the two kinds of service
+//! share: [`singleton`](super::singleton) and [`peer`](super::peer) have the rest.
 
-use super::backstop::{Timer, Tripwire};
-use super::{CANNOT_START, FRONT, RunArgs, Signals, Stop, asks_to_stop, evidence, tree};
+use super::backstop::Tripwire;
+use super::readiness::ReadyNotifier;
+use super::{CANNOT_START, FRONT, PASSED, RunArgs, Signals, Stop, asks_to_stop, tree};
 use crate::{context::Context, exit::CommandError, home::Reach};
 use rustix::process::{self, Pid, Signal};
-use std::process::Command;
-use std::time::{Duration, Instant};
-use tenure_client::{Client, Consistency, Lease, Node};
-use tenure_core::{Filter, NodeId, RecordKind, State, access::Principal};
+use std::{ffi::OsStr, process::Command, time::Duration};
+use tenure_client::{Client, Consistency, Node};
+use tenure_core::{Filter, RecordKind, ServiceKind, State, access::Principal};
 
 /// `pkill tenure` does not match this name. So the keeper lives to hand the role over.
 pub const NAME: &str = "run-keeper";
 
 /// How often the keeper looks whether the front is stopped.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The program gets SIGKILL this long before the lease ends, or a sixteenth of a shorter lease. The
-/// kernel's timer fires at half of it.
-const MARGIN: Duration = Duration::from_millis(50);
+pub const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// How long a node whose program has failed its check stands back, so that another machine gets the
 /// role if one can.
-const STANDS_BACK_FOR: Duration = Duration::from_secs(1);
+pub const STANDS_BACK_FOR: Duration = Duration::from_secs(1);
 
-/// Why the keeper has asked the program to stop.
-enum StopCause {
-    /// The role moves, or the lease is not renewed.
-    LeaseLost,
-    /// The program has failed its check, in this way.
-    Unhealthy(String),
-}
+pub const STARTING: &str = "the program is starting";
+pub const WAS_KILLED: &str = "`tenure run` was killed";
 
-/// How one run of the program has ended.
-struct RunEnd {
-    /// None if the program is out of time, and must be killed.
-    status: Option<process::WaitStatus>,
-    /// None if the keeper has not asked it to stop.
-    cause: Option<StopCause>,
-}
+/// The variables from which a program learns its epoch.
+pub const EPOCH: &str = "TENURE_EPOCH";
+pub const GATE: &str = "TENURE_GATE";
 
-struct Keeper<'a> {
-    args: &'a RunArgs,
-    front: Pid,
+pub struct Keeper<'a> {
+    pub args: &'a RunArgs,
+    pub front: Pid,
+    pub readiness: &'a ReadyNotifier,
     signals: Signals,
     /// Whether a signal has asked the wrapper to end.
-    is_stopping: bool,
+    pub is_stopping: bool,
+    /// Whether the leader has ever told this node to stand by for a primary.
+    pub is_known_as_standby: bool,
+}
+
+/// A program that was started.
+pub struct Program {
+    pub pid: Pid,
+    pub tripwire: Tripwire,
+}
+
+impl Program {
+    /// Kills all its processes, and waits until they are gone.
+    pub async fn kill(self) {
+        drop(self.tripwire);
+        tree::kill_all(&[]).await;
+    }
+}
+
+/// What the keeper has once it has joined.
+struct Joined {
+    client: Client,
+    node: Node,
+    name: String,
+    kind: Option<ServiceKind>,
 }
 
 /// Returns the exit code of the wrapper.
@@ -55,34 +69,61 @@ pub async fn run(args: &RunArgs, context: &Context, front: Pid) -> Result<i32, S
     // Any signal would do that only wakes the keeper.
     process::set_parent_process_death_signal(Some(Signal::CHILD))?;
     tree::adopt_orphans()?;
+    let readiness = ReadyNotifier::start(args.probe, front).await?;
     let mut keeper = Keeper {
         args,
         front,
+        readiness: &readiness,
         signals,
         is_stopping: false,
+        is_known_as_standby: false,
     };
-    let node = tokio::select! {
-        node = join(args, context) => node?,
+    let Joined {
+        client,
+        node,
+        name,
+        kind,
+    } = tokio::select! {
+        joined = join(args, context) => joined?,
         () = async { while !keeper.must_end() { keeper.wake(LOOK_EVERY).await; } } => return Ok(0),
     };
-    let ended = keeper.serve(&node).await;
+    let ended = match kind {
+        Some(ServiceKind::Peers) => keeper.serve_as_peer(&node, &client, &name).await,
+        Some(ServiceKind::Primary | ServiceKind::Copies) | None => {
+            keeper.serve_as_singleton(&node).await
+        }
+    };
+    readiness.set_not_ready("`tenure run` is ending");
+    // After an error, the program may still be running.
+    tree::kill_all(&[]).await;
     node.leave().await;
     ended
 }
 
-async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
+async fn join(args: &RunArgs, context: &Context) -> Result<Joined, Stop> {
     let reach = Reach::find(&context.global).await?;
     let client =
         Client::new(reach.servers.clone(), context.options(&reach)?).map_err(CommandError::from)?;
-    let service = args.service.as_str();
-    let name = match (
-        &args.node,
-        client
-            .credentials()
-            .map(|credentials| credentials.principal()),
-    ) {
+    let (service, state) = (args.service.as_str(), read(&client).await?);
+    let kind = state
+        .services()
+        .get(&args.service)
+        .map(|found| found.kind());
+    if kind == Some(ServiceKind::Peers) {
+        check_options_of_peer(args)?;
+    }
+    let principal = client.credentials().map(|own| own.principal());
+    let name = match (&args.node, principal) {
         (Some(name), _) => name.to_string(),
-        (None, Some(Principal::Node(id))) => name_of(&client, id).await?,
+        (None, Some(Principal::Node(id))) => {
+            let own = state.nodes().get(&id).map(|node| node.name.to_string());
+            own.ok_or_else(|| {
+                CommandError::invalid(format!(
+                    "the credentials file is for a node that is no longer in the cluster (id {id}). Create a \
+                     new join token with `tenure invite node`, and join again"
+                ))
+            })?
+        }
         (None, _) => format!("{}-{service}", crate::home::host_name()?),
     };
     let mut node = match &args.endpoint {
@@ -104,20 +145,42 @@ async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
     if args.ephemeral {
         node = node.ephemeral();
     }
-    Ok(node.join().await?)
+    if args.warm || kind == Some(ServiceKind::Peers) {
+        node = node.not_ready(STARTING);
+    }
+    Ok(Joined {
+        node: node.join().await?,
+        client,
+        name,
+        kind,
+    })
 }
 
-/// Reads the node's own record, which is all that a node's credentials file may read about it. A
-/// machine may boot before the servers, so this waits for them.
-async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
-    let nodes = Filter {
-        kinds: [RecordKind::Node].into(),
+fn check_options_of_peer(args: &RunArgs) -> Result<(), CommandError> {
+    let service = &args.service;
+    if args.warm {
+        return Err(CommandError::invalid(format!(
+            "{service} is a service of peers, which has no standbys. Leave out --warm"
+        )));
+    }
+    if args.endpoint.is_none() {
+        return Err(CommandError::invalid(format!(
+            "{service} is a service of peers, so clients need the program's address. Give it with --endpoint HOST:PORT"
+        )));
+    }
+    Ok(())
+}
+
+/// Reads the nodes and the services. A machine may boot before the servers, so this waits for them.
+async fn read(client: &Client) -> Result<State, Stop> {
+    let filter = Filter {
+        kinds: [RecordKind::Node, RecordKind::Service].into(),
         ..Filter::default()
     };
     loop {
         match client
             .discovery()
-            .list(&nodes, Consistency::Linearizable)
+            .list(&filter, Consistency::Linearizable)
             .await
         {
             Ok(listed) => {
@@ -125,18 +188,13 @@ async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
                 for record in listed.records {
                     state.put(record);
                 }
-                let own = state.nodes().get(&id).map(|node| node.name.to_string());
-                let gone = || {
-                    CommandError::invalid(format!(
-                        "the credentials file is for a node that is no longer in the cluster (id {id}). Create a \
-                         new join token with `tenure invite node`, and join again"
-                    ))
-                };
-                return Ok(own.ok_or_else(gone)?);
+                return Ok(state);
             }
             Err(why) if why.is_retryable() => {
                 tracing::warn!(%why, "cannot join the cluster yet; retrying")
             }
+            // The join fails for the same reason, and says which credentials it needs.
+            Err(_) if client.credentials().is_none() => return Ok(State::default()),
             Err(why) => return Err(CommandError::from(why).into()),
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -144,153 +202,21 @@ async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
 }
 
 impl Keeper<'_> {
-    async fn serve(&mut self, node: &Node) -> Result<i32, Stop> {
-        let service = self.args.service.as_str();
-        tracing::info!(service, "waiting as a standby");
-        while !self.must_end() {
-            node.set_unproven(service, Some(evidence::STARTING))?;
-            let is_stopped = tree::is_stopped(self.front);
-            node.set_failing(
-                service,
-                is_stopped.then_some("`tenure run` is suspended; send it SIGCONT to continue"),
-            )?;
-            let lease = tokio::select! {
-                biased;
-                _ = self.wake(LOOK_EVERY) => continue,
-                lease = node.next_lease(service), if !is_stopped => lease?,
-            };
-            if let Some(code) = self.run_with_lease(node, lease).await? {
-                return Ok(code);
-            }
-        }
-        Ok(0)
-    }
-
-    /// Runs the program, and drops the lease once all its processes are gone. Returns the program's
-    /// exit code, or None if the wrapper goes on as a standby.
-    async fn run_with_lease(&mut self, node: &Node, lease: Lease) -> Result<Option<i32>, Stop> {
-        let (timer, margin) = (Timer::new()?, MARGIN.min(lease.remaining() / 16));
-        let arm = || timer.set(|| lease.remaining().saturating_sub(margin / 2));
-        arm()?;
-        let (program, tripwire) = self.start(&lease)?;
-        tracing::info!(epoch = lease.epoch().0, pid = %program, "the program has started");
-        let RunEnd { status, cause } = self.supervise(node, &lease, program, margin, arm).await?;
-        drop(tripwire);
-        tree::kill_all(&[]).await;
-        let code = status.map_or(128 + Signal::KILL.as_raw(), tree::exit_code);
-        let failure = match &cause {
-            _ if self.is_orphan() => Some("`tenure run` was killed".to_owned()),
-            Some(StopCause::Unhealthy(why)) => Some(why.clone()),
-            None if code != 0 && !self.is_stopping => {
-                Some(format!("the program has exited with code {code}"))
-            }
-            Some(StopCause::LeaseLost) | None => None,
-        };
-        // Otherwise the leader would take a crash for a handover, and `status` would not show it.
-        node.set_failing(self.args.service.as_str(), failure.as_deref())?;
-        drop(timer);
-        if status.is_none() && failure.is_none() {
-            tracing::warn!(
-                "the program was killed, because its lease ran out before it had stopped"
-            );
-            lease.cut_short();
-        } else {
-            drop(lease);
-        }
-        if self.must_end() || (cause.is_none() && status.is_some()) {
-            tracing::info!(code, "the program has ended");
-            return Ok(Some(code));
-        }
-        tracing::info!(code, "the program was stopped; waiting as a standby");
-        if failure.is_some() {
-            tokio::time::sleep(STANDS_BACK_FOR).await;
-        }
-        Ok(None)
-    }
-
-    /// Waits until the program has exited or is out of time. `arm` sets the kernel's timer to the
-    /// end of the lease.
-    async fn supervise(
-        &mut self,
-        node: &Node,
-        lease: &Lease,
-        program: Pid,
-        margin: Duration,
-        arm: impl Fn() -> std::io::Result<()>,
-    ) -> Result<RunEnd, Stop> {
-        let mut cause = None;
-        // Only a planned move bounds the renewals. In any other stop, they must not keep a program
-        // that got SIGTERM.
-        let mut kill_at: Option<Instant> = None;
-        let mut unhealthy = None;
-        let mut has_got_sigterm = false;
-        let args = self.args;
-        let check_after = |pause| evidence::until_unhealthy(args, node, program, pause);
-        let mut checking = Box::pin(check_after(Duration::ZERO));
-        loop {
-            arm()?;
-            let status = tree::reap(program);
-            let rest = kill_at.map_or(Duration::MAX, |deadline| {
-                deadline.saturating_duration_since(Instant::now())
-            });
-            let left = lease.remaining().min(rest);
-            if status.is_some() || left <= margin || self.is_orphan() {
-                return Ok(RunEnd { status, cause });
-            }
-            if cause.is_none()
-                && (unhealthy.is_some()
-                    || !lease.is_valid()
-                    || left <= margin * 2
-                    || tree::is_stopped(self.front))
-            {
-                kill_at = lease.is_valid().then(|| Instant::now() + left);
-                cause = Some(
-                    unhealthy
-                        .take()
-                        .map_or(StopCause::LeaseLost, StopCause::Unhealthy),
-                );
-                // Many programs take a second signal as the order to quit at once.
-                if !std::mem::replace(&mut has_got_sigterm, true) {
-                    send(program, Signal::TERM);
-                }
-            }
-            // The timer must be set again well before it fires.
-            let next = LOOK_EVERY.min(left / 4).min(left - margin);
-            // A program that winds down may well fail its check.
-            let is_checked = !has_got_sigterm;
-            if !is_checked {
-                node.set_unproven(self.args.service.as_str(), Some(evidence::ASKED_TO_STOP))?;
-            }
-            tokio::select! {
-                signal = self.wake(next) => {
-                    let is_repeat = cause.is_some() && signal == Some(Signal::TERM);
-                    has_got_sigterm |= signal == Some(Signal::TERM);
-                    // SIGQUIT makes nginx wind down, but Java only prints its threads. So the
-                    // checks must resume.
-                    if signal.is_some_and(asks_to_stop) {
-                        checking.set(check_after(args.start_timeout));
-                    }
-                    signal.into_iter().filter(|_| !is_repeat).for_each(|signal| send(program, signal));
-                }
-                () = lease.lost(), if cause.is_none() => {}
-                why = &mut checking, if is_checked => {
-                    tracing::warn!("stopping the program, because {why}");
-                    unhealthy = Some(why);
-                }
-            }
-        }
-    }
-
-    fn start(&self, lease: &Lease) -> Result<(Pid, Tripwire), Stop> {
+    /// Starts the program, with one more variable if that is given.
+    pub fn start(&self, variable: Option<(&str, &OsStr)>) -> Result<Program, Stop> {
         let (program, arguments) = self
             .args
             .program
             .split_first()
             .ok_or_else(|| CommandError::invalid("no program was given. Put it after --"))?;
         let mut command = Command::new(program);
-        command.args(arguments).env_remove(FRONT);
+        // Another `tenure run` may have set them for this one.
+        for inherited in [FRONT, EPOCH, GATE] {
+            command.env_remove(inherited);
+        }
         command
-            .env("TENURE_EPOCH", lease.epoch().to_string())
+            .args(arguments)
+            .envs(variable)
             .env("TENURE_SERVICE", self.args.service.as_str());
         let tripwire = Tripwire::around(&mut command)?;
         let failed = |why| {
@@ -299,29 +225,35 @@ impl Keeper<'_> {
                 CommandError::local(format!("cannot start {}: {why}", program.display())),
             )
         };
-        Ok((Pid::from_child(&command.spawn().map_err(failed)?), tripwire))
+        let pid = Pid::from_child(&command.spawn().map_err(failed)?);
+        Ok(Program { pid, tripwire })
+    }
+
+    /// Why an exit with this code is a failure. None if it is not.
+    pub fn failure_of_exit(&self, code: i32) -> Option<String> {
+        (code != 0 && !self.is_stopping).then(|| format!("the program has exited with code {code}"))
     }
 
     /// Waits at most this long. Returns a signal for the program. You may drop the future.
-    async fn wake(&mut self, within: Duration) -> Option<Signal> {
+    pub async fn wake(&mut self, within: Duration) -> Option<Signal> {
         let signal = tokio::time::timeout(within, self.signals.next())
             .await
             .ok()?;
         self.is_stopping |= asks_to_stop(signal);
-        (signal != Signal::CHILD).then_some(signal)
+        PASSED.contains(&signal).then_some(signal)
     }
 
-    fn is_orphan(&self) -> bool {
+    pub fn is_orphan(&self) -> bool {
         process::getppid() != Some(self.front)
     }
 
-    fn must_end(&self) -> bool {
+    pub fn must_end(&self) -> bool {
         self.is_stopping || self.is_orphan()
     }
 }
 
 /// A terminal sends its keys to the whole group, and a shell waits for its child to die of them.
-fn send(program: Pid, signal: Signal) {
+pub fn send(program: Pid, signal: Signal) {
     let _has_ended = match [Signal::INT, Signal::QUIT, Signal::WINCH].contains(&signal) {
         true => process::kill_process_group(program, signal),
         false => process::kill_process(program, signal),

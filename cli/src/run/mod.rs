@@ -1,4 +1,4 @@
-//! `run`: runs a program while this machine holds a lease.
+//! `run`: runs a program while this machine holds a lease, or as one of the peers of a service.
 //!
 //! It takes two processes, so that each can adopt and kill the other's orphans. The *front* is the
 //! one that the user starts. It starts the *keeper*, which is the node and the program's parent. If
@@ -6,7 +6,11 @@
 
 mod backstop;
 mod evidence;
+mod gate;
 mod keeper;
+mod peer;
+mod readiness;
+mod singleton;
 mod tree;
 
 use crate::{
@@ -23,6 +27,10 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The variable that makes this process the keeper. Its value is the id of the front.
 const FRONT: &str = "TENURE_RUN_FRONT";
 
+/// With this signal, the keeper tells the front that it is ready. systemd listens only to the
+/// process that it has started.
+const READY: Signal = Signal::URG;
+
 /// The exit codes of a wrapper, as those of `env` and `timeout`.
 const OWN_FAILURE: i32 = 125;
 const CANNOT_START: i32 = 126;
@@ -31,13 +39,16 @@ const NOT_FOUND: i32 = 127;
 /// The options of `run`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Run this command on each machine that may run the program. One of them gets a lease and starts the
-program, and the others wait as standbys. The program gets the variable TENURE_EPOCH, a fencing
-token that is higher at each start.
+Run this command on each machine that may run the program. For a stateless service, one of them gets
+a lease and starts the program, and the others wait as standbys. The program gets the variable
+TENURE_EPOCH, a fencing token that is higher at each start.
 
 In a planned move the program gets SIGTERM, and has the service's stop_timeout (30s by default) to
 exit. If the lease cannot be renewed, all its processes get SIGKILL before it expires. In both cases
 this command then waits as a standby. See docs/guides/run.md.
+
+For a service of the kind peers, the program runs on every machine, and gets requests at --endpoint
+while it passes its check.
 
 Signals are forwarded to the program. When the program exits by itself, this command exits with the
 same code, and a standby takes over. Otherwise the exit code is 125 if Tenure failed, 126 if the
@@ -46,12 +57,15 @@ program cannot be started, and 127 if it was not found.
 The health of the service is UNKNOWN unless the program passes --check or listens at --endpoint.
 A program that keeps failing this check is stopped, and the role moves on.
 
-Before the first run, add the service with `tenure service add cron kind=primary stateless=true`.
+Before the first run, add the service with `tenure service add cron kind=primary stateless=true`
+or `tenure service add web kind=peers`.
 
 Example:
-  tenure run cron -- ./scheduler --verbose")]
+  tenure run cron -- ./scheduler --verbose
+  tenure run cron --warm -- python3 scheduler.py
+  tenure run web --endpoint 10.0.0.1:8080 -- ./web-server")]
 pub struct RunArgs {
-    /// Name of a stateless service
+    /// Name of a stateless service, or of a service of peers
     service: ServiceName,
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "PROGRAM")]
@@ -60,10 +74,14 @@ pub struct RunArgs {
     /// HOST-SERVICE]
     #[arg(long, value_name = "NAME")]
     node: Option<NodeName>,
-    /// Remove the node from the cluster when this command has ended; implied by the credentials of
-    /// a user
+    /// Remove the node from the cluster when this command has ended, and let a process with another
+    /// name take its place; implied by the credentials of a user
     #[arg(long)]
     ephemeral: bool,
+    /// Start the program on the standbys too; it must wait for its epoch by reading the named pipe
+    /// $TENURE_GATE
+    #[arg(long)]
+    warm: bool,
     /// Address at which clients reach the program, for `tenure primary`, DNS and proxies
     #[arg(long, value_name = "HOST:PORT", value_parser = Endpoint::new)]
     endpoint: Option<Endpoint>,
@@ -76,6 +94,12 @@ pub struct RunArgs {
     /// Replace the program once it has failed its check for this long
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = crate::args::duration)]
     fail_after: std::time::Duration,
+    /// How long a peer gets no new requests before its program gets the signal to stop
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = crate::args::duration)]
+    drain: std::time::Duration,
+    /// Address for readiness probes: GET /ready answers 200 or 503
+    #[arg(long, value_name = "IP:PORT")]
+    probe: Option<std::net::SocketAddr>,
     /// Failure domain of this node
     #[arg(long)]
     zone: Option<Zone>,
@@ -151,13 +175,19 @@ async fn front(args: &RunArgs) -> Result<i32, Stop> {
     loop {
         let mut command = Command::new("/proc/self/exe");
         command.arg0(keeper::NAME).args(std::env::args_os().skip(1));
-        let keeper = Pid::from_child(&command.env(FRONT, getpid().to_string()).spawn()?);
+        command
+            .env(FRONT, getpid().to_string())
+            .env_remove("NOTIFY_SOCKET");
+        let keeper = Pid::from_child(&command.spawn()?);
         let status = loop {
             if let Some(status) = tree::reap(keeper) {
                 break status;
             }
             let signal = signals.next().await;
             is_stopping |= asks_to_stop(signal);
+            if signal == READY {
+                crate::daemon::ready();
+            }
             if PASSED.contains(&signal) {
                 kill_process(keeper, signal)?;
             }
@@ -221,7 +251,7 @@ fn asks_to_stop(signal: Signal) -> bool {
     [Signal::TERM, Signal::INT, Signal::QUIT].contains(&signal)
 }
 
-/// Receives the signals that pass, and SIGCHLD.
+/// Receives the signals that pass, SIGCHLD, and [`READY`].
 struct Signals(Vec<(Signal, tokio::signal::unix::Signal)>);
 
 impl Signals {
@@ -232,7 +262,7 @@ impl Signals {
             .filter(|signal| *signal != Signal::HUP || !tree::ignores(*signal));
         let take = |kind: Signal| Ok((kind, signal(SignalKind::from_raw(kind.as_raw()))?));
         let taken = wanted
-            .chain([Signal::CHILD])
+            .chain([Signal::CHILD, READY])
             .map(take)
             .collect::<io::Result<_>>()?;
         backstop::unblock_signals()?;

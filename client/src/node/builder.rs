@@ -2,7 +2,8 @@
 
 use super::bounded::{Unstarted, unstarted};
 use super::join::{NodeConfig, Wanted, live};
-use super::program::{Program, RoleSlot};
+use super::program::{Condition, Program, RoleSlot};
+use super::run::Contact;
 use super::{Node, NodeError};
 use crate::member::NodeSpec;
 use crate::{Client, Store};
@@ -20,6 +21,7 @@ pub struct NodeBuilder {
     preference: Option<u32>,
     pledges: Option<SocketAddr>,
     is_ephemeral: bool,
+    not_ready: Option<String>,
     instances: Vec<Named>,
 }
 
@@ -43,6 +45,7 @@ impl NodeBuilder {
             preference: None,
             pledges: None,
             is_ephemeral: false,
+            not_ready: None,
             instances: Vec::new(),
         }
     }
@@ -97,8 +100,18 @@ impl NodeBuilder {
     /// Has the cluster remove the node a few seconds after it has left, or after five minutes of
     /// silence. Use this if each process has a new name. A node that joins with the shared
     /// credentials of a user is always ephemeral, and a node with a [`Store`] never is.
+    ///
+    /// An ephemeral primary asks for no pledges, so its lease ends while no server answers. In
+    /// return, a process with a new name can take over even if all earlier ones were killed.
     pub fn ephemeral(mut self) -> Self {
         self.is_ephemeral = true;
+        self
+    }
+
+    /// Has each instance without data begin as after [`Node::set_not_ready`]. Otherwise it counts
+    /// as ready from its first heartbeat on.
+    pub fn not_ready(mut self, why: &str) -> Self {
+        self.not_ready = Some(why.to_owned());
         self
     }
 
@@ -118,10 +131,16 @@ impl NodeBuilder {
             .map(|zone| Zone::new(zone).map_err(invalid("zone", zone)))
             .transpose()?;
         let instances = checked(self.instances)?;
-        let slots = instances
+        let slots: BTreeMap<_, _> = instances
             .iter()
             .filter_map(|(service, instance)| Some((service.clone(), instance.slot.clone()?)))
             .collect();
+        if let Some(why) = &self.not_ready {
+            for slot in slots.values() {
+                slot.send_modify(|slot| slot.condition = Condition::NotReady(why.clone()));
+            }
+        }
+        let contact = Contact::default();
         let config = NodeConfig {
             spec: NodeSpec {
                 cluster: String::new(),
@@ -136,6 +155,7 @@ impl NodeBuilder {
             preference: self.preference,
             pledges: self.pledges,
             instances,
+            contact: contact.clone(),
         };
         let ((leave, left), (joined, has_joined)) = (oneshot::channel(), oneshot::channel());
         let ((end, ended), (alive, gone)) =
@@ -153,6 +173,7 @@ impl NodeBuilder {
         match has_joined.await {
             Ok(()) => Ok(Node {
                 slots,
+                contact,
                 ended,
                 leave: Some(leave),
                 gone: gone.into(),

@@ -1,7 +1,7 @@
 //! The life of a node's thread: it checks the program's config, joins, serves, and leaves.
 
 use super::bounded::{Standing, Unstarted};
-use super::run::{Joined, Tasks};
+use super::run::{Contact, Joined, Tasks};
 use super::{NodeError, program::RoleSlot};
 use crate::member::{self, InstanceSpec, NodeSpec, Registrar, RegistrationProblem};
 use crate::pledge::{self, PledgeListener, PledgeSender};
@@ -12,12 +12,10 @@ use std::{collections::BTreeMap, ops::ControlFlow, time::Duration};
 use tenure_core::agent::{PersistentState, Start};
 use tenure_core::{
     Automation, Endpoint, Filter, Incarnation, Policy, PrimaryPolicy, Record, RecordKind,
-    ServiceName, lease,
+    ServiceName, lease, summary::NO_PORT,
 };
 use tokio::sync::{oneshot, watch};
 
-/// The port that discards everything, by RFC 863.
-const NO_PORT: u16 = 9;
 /// The pause before the node asks again whether a leader answers.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
@@ -91,6 +89,7 @@ pub(super) struct NodeConfig {
     pub preference: Option<u32>,
     pub pledges: Option<SocketAddr>,
     pub instances: BTreeMap<ServiceName, Wanted>,
+    pub contact: Contact,
 }
 
 /// Runs the node until `left` resolves, or until it has sent an error to `end`.
@@ -309,6 +308,7 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Tasks, Registrar)
         reconcilers,
         questions,
         asker: PledgeSender::of(&client),
+        contact: config.contact,
     })?;
     let registrar = Registrar {
         client,

@@ -14,7 +14,7 @@ pub use program::{Lease, Role};
 
 use join::Departure;
 use parking_lot::Mutex;
-use program::RoleSlot;
+use program::{Condition, RoleSlot};
 use std::sync::mpsc;
 use std::{collections::BTreeMap, time::Duration};
 use tenure_core::ServiceName;
@@ -34,6 +34,7 @@ const DROPPED_WITHIN: Duration = Duration::from_millis(500);
 #[must_use = "dropping a node makes it leave"]
 pub struct Node {
     slots: BTreeMap<ServiceName, watch::Sender<RoleSlot>>,
+    contact: run::Contact,
     /// The thread closes this when it has ended.
     ended: watch::Receiver<Option<NodeError>>,
     leave: Option<oneshot::Sender<Departure>>,
@@ -77,8 +78,26 @@ impl Node {
     /// # Errors
     /// [`NodeError::Invalid`] as for [`next_role`](Self::next_role).
     pub fn set_failing(&self, service: &str, why: Option<&str>) -> Result<(), NodeError> {
-        self.slot(service)?
-            .send_modify(|slot| slot.error = why.map(str::to_owned));
+        let failing = |why: &str| Condition::Failing(why.to_owned());
+        self.set_condition(service, why.map_or(Condition::Ready, failing))
+    }
+
+    /// Says why the instance should get no role and no new requests although nothing is wrong, such
+    /// as while it warms up or before it stops. This raises no alarm, and a peer keeps its
+    /// connections. It ends with the next [`set_failing`](Self::set_failing), so pass None to that
+    /// once the instance is ready.
+    ///
+    /// # Errors
+    /// [`NodeError::Invalid`] as for [`next_role`](Self::next_role).
+    pub fn set_not_ready(&self, service: &str, why: &str) -> Result<(), NodeError> {
+        self.set_condition(service, Condition::NotReady(why.to_owned()))
+    }
+
+    fn set_condition(&self, service: &str, condition: Condition) -> Result<(), NodeError> {
+        self.slot(service)?.send_if_modified(|slot| {
+            let before = std::mem::replace(&mut slot.condition, condition);
+            before != slot.condition
+        });
         Ok(())
     }
 
@@ -94,6 +113,13 @@ impl Node {
             before != slot.unproven
         });
         Ok(())
+    }
+
+    /// How long ago Tenure's leader last answered this node. None if it never has. A standby that
+    /// is out of touch cannot take over.
+    #[must_use]
+    pub fn since_last_contact(&self) -> Option<Duration> {
+        self.contact.borrow().map(|at| at.elapsed())
     }
 
     /// Waits until the program is no node any more, and returns why. For example, an operator has

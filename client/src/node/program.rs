@@ -9,7 +9,7 @@ use crate::store::{
     Purpose, Store, StoreError, Validity, WriteAccess,
 };
 use std::{ops::Deref, time::Duration};
-use tenure_core::{Endpoint, Millis, Note, ProgramLease, Writes};
+use tenure_core::{Endpoint, Health, Millis, Note, ProgramLease, Writes};
 use tokio::{sync::watch, time::timeout};
 
 /// After this time, a program that has not asked for its lease counts as failing.
@@ -101,7 +101,7 @@ pub(super) struct RoleSlot {
     /// Whether the program has received `offer`.
     is_taken: bool,
     lease_state: LeaseState,
-    pub(super) error: Option<String>,
+    pub(super) condition: Condition,
     /// Why the lease alone does not show that the program serves.
     pub(super) unproven: Option<String>,
     /// Whether the program has ended its latest lease on purpose, and without trouble.
@@ -113,6 +113,25 @@ pub(super) struct RoleSlot {
     /// How many leases have ended. Each lease is a run of its own, so that the leader gives the
     /// next one a new epoch, also on this node.
     leases_ended: u64,
+}
+
+/// What the program says about its ability to work.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) enum Condition {
+    #[default]
+    Ready,
+    /// It is starting, or stopping in order.
+    NotReady(String),
+    Failing(String),
+}
+
+impl Condition {
+    fn failure(&self) -> Option<&str> {
+        match self {
+            Self::Failing(why) => Some(why),
+            Self::Ready | Self::NotReady(_) => None,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -190,7 +209,7 @@ impl RoleSlot {
     }
 
     pub(super) fn resign(&mut self) {
-        self.has_resigned = self.error.is_none() && !std::thread::panicking();
+        self.has_resigned = self.condition.failure().is_none() && !std::thread::panicking();
     }
 
     /// Asks the program to stop within this time. A lease that it has not taken yet ends at once.
@@ -279,7 +298,7 @@ impl Store for Program {
 
     async fn read(&mut self, _: Purpose<'_>) -> Result<Facts, StoreError> {
         let slot = self.changes.borrow_and_update();
-        let mut error = slot.error.as_deref();
+        let mut error = slot.condition.failure();
         let mode = match (&slot.offer, &slot.lease_state) {
             (_, LeaseState::Withdrawn) => {
                 error = error.or(Some("the program has given up the role"));
@@ -339,6 +358,11 @@ impl Store for Program {
     fn report(&mut self, facts: Facts) -> Observation {
         let mut seen = facts.report();
         seen.facts.program = Some(self.slot.borrow().program_lease());
+        if let Condition::NotReady(why) = &self.slot.borrow().condition
+            && seen.health.serves()
+        {
+            (seen.health, seen.note) = (Health::Starting, Note::truncated(why));
+        }
         if let Some(why) = &self.slot.borrow().unproven
             && seen.writes == Writes::Confirmed
             && seen.health.serves()

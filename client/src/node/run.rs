@@ -11,7 +11,7 @@ use tenure_core::agent::Start;
 use tenure_core::{Grant, Heartbeat, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// How long a node that leaves waits for the switchover of its stores.
 const HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
@@ -25,9 +25,13 @@ struct Progress {
     answered: u64,
 }
 
+/// When a leader has last answered the node. None before the first answer.
+pub(super) type Contact = watch::Sender<Option<Instant>>;
+
 struct Servers {
     sessions: Sessions,
     progress: watch::Sender<Progress>,
+    contact: Contact,
 }
 
 impl Link for Servers {
@@ -41,6 +45,7 @@ impl Link for Servers {
         let grant = self.sessions.next().await?;
         self.progress
             .send_modify(|progress| progress.answered = progress.answered.max(grant.answers));
+        self.contact.send_replace(Some(Instant::now()));
         Some(grant)
     }
 }
@@ -52,6 +57,7 @@ pub(super) struct Joined {
     pub(super) reconcilers: BTreeMap<ServiceName, Reconciler>,
     pub(super) questions: Option<PledgeListener>,
     pub(super) asker: PledgeSender,
+    pub(super) contact: Contact,
 }
 
 /// The tasks of a node. Dropping this stops them.
@@ -75,6 +81,7 @@ impl Tasks {
             link: Servers {
                 sessions: joined.sessions,
                 progress: tell_progress,
+                contact: joined.contact,
             },
             saver: Unsaved,
             reconcilers: joined.reconcilers,
