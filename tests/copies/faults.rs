@@ -45,6 +45,8 @@ struct Put {
 /// What the writers have done.
 #[derive(Default)]
 struct Journal {
+    /// What the latest push that has failed has printed.
+    last_error: String,
     puts: Vec<Put>,
     /// The acknowledged commits of each repository. Nobody deletes a ref or forces a push.
     pushes: BTreeMap<String, Vec<String>>,
@@ -111,6 +113,9 @@ impl Writer {
             .output()
             .await
             .ok()?;
+        if !output.status.success() {
+            self.journal.lock().last_error = String::from_utf8_lossy(&output.stderr).into_owned();
+        }
         output
             .status
             .success()
@@ -215,7 +220,8 @@ async fn goes_on(deployment: &Deployment, journal: &Mutex<Journal>, more: usize)
     let goal = count() + more;
     deployment
         .wait("pushes succeed", async || {
-            (count() >= goal).then_some(()).ok_or_else(String::new)
+            let last_error = || journal.lock().last_error.clone();
+            (count() >= goal).then_some(()).ok_or_else(last_error)
         })
         .await;
 }

@@ -387,14 +387,8 @@ async fn reads_go_on_without_servers_and_writes_do_not() {
                 Ok((200, b"2\n".to_vec()))
             );
         }
-        if left == 1 {
-            assert!(
-                deployment
-                    .says(&["copies", "get", "one", "-"], 0)
-                    .await
-                    .contains("no quorum")
-            );
-        }
+        let said = deployment.says(&["copies", "get", "one", "-"], 0).await;
+        assert!(said.contains("no quorum"), "{said}");
     }
     assert_eq!(
         deployment
@@ -828,4 +822,25 @@ async fn four_storage_nodes_refuse_the_catalog(deployment: &Deployment) {
                 .ok_or(said)
         })
         .await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_write_to_a_disk_that_has_just_been_replaced_does_not_make_it_foreign() {
+    let deployment = start_with_production_timing(Wanted::THREE).await;
+    deployment
+        .shell("echo 1 | tenure copies put old -", 0)
+        .await;
+    for number in 0..3 {
+        deployment.whole(FILES).await;
+        // The write only has to reach the new disk. Whether the other two take it is not tested.
+        let replace = format!(
+            "mkdir -p new/files; mv store-3 old-{number}; mv new store-3; echo 2 | tenure copies put new-{number} - || true"
+        );
+        deployment.shell(&replace, 0).await;
+        deployment
+            .succeeds_soon("ls store-3/files/items/*/old/*")
+            .await;
+    }
+    deployment.stop().await;
 }

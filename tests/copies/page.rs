@@ -88,7 +88,14 @@ impl<'a> Reader<'a> {
             let is_repaired = "tenure copies status | grep 'none is under-replicated'";
             self.terminal.until(is_repaired).await;
         }
-        if line.starts_with("tenure copies restore") {
+        if line.starts_with("tenure access ca show") {
+            // The page says that a new storage node gets its certificate within seconds.
+            let is_verified = format!(
+                "tenure access ca show > ca.pem; curl --cacert ca.pem --cert \"$TENURE_CREDENTIALS\" https://{}/",
+                self.address
+            );
+            self.terminal.until(&is_verified).await;
+        } else if line.starts_with("tenure copies restore") {
             let is_in_trash = "tenure copies trash ITEM | grep 'db-1, db-2, db-3'";
             self.terminal.until(is_in_trash).await;
         } else if line.starts_with("tenure copies undo") {

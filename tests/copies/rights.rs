@@ -126,3 +126,43 @@ async fn adopting_gives_the_owner_of_a_repository_nothing() {
     );
     deployment.stop().await;
 }
+
+#[tokio::test]
+#[ignore = "needs curl"]
+async fn a_storage_node_is_verified_under_its_own_names_but_cannot_pose_as_the_servers() {
+    let mut deployment = start(Wanted::THREE).await;
+    let credentials = deployment.client.credentials().expect("a secure cluster");
+    let of_servers = format!("{}.tenure", credentials.cluster());
+    let names = format!(
+        r#"tenure access ca show > ca.pem
+        sed -i "/^settings.directory/a settings.names = ['Files.Example.', '{of_servers}']" $(grep -l ^settings.directory *.toml)"#
+    );
+    deployment.shell(&names, 0).await;
+    let store = &mut deployment.stores[0];
+    store.process.kill().expect("it ran");
+    store.process.start().expect("it starts");
+    let at = store.port(FILES);
+    let curl = |name: &str| {
+        format!(
+            r#"curl -sS --cacert ca.pem --cert "$TENURE_CREDENTIALS" --connect-to ::{at} https://{name}/item"#
+        )
+    };
+    deployment.succeeds_soon(&curl("files.example")).await;
+    // This is curl's exit code for a certificate that does not fit.
+    deployment.shell(&curl(&of_servers), 60).await;
+    deployment.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn storage_nodes_go_on_writing_to_each_other_while_their_keys_are_renewed() {
+    let deployment = start(Wanted::THREE).await;
+    // The connections between the nodes stay busy until their keys have ended, and a little longer.
+    let script = "tenure service set files write_min=3
+        put() { echo data | tenure copies put item -; }
+        put; tenure access ca rotate
+        until tenure access ca rotate --finish; do put; done
+        end=$(($(date +%s) + 4)); while [ $(date +%s) -lt $end ]; do put; done";
+    deployment.shell(script, 0).await;
+    deployment.stop().await;
+}

@@ -1,6 +1,6 @@
 //! Mistakes of people, and the ways back.
 
-use testkit::deployment::storage_nodes::{FILES, GIT, Wanted};
+use testkit::deployment::storage_nodes::{Deployment, FILES, GIT, Wanted};
 
 use super::git::{NEW, THREE, url};
 use super::start;
@@ -251,4 +251,87 @@ async fn the_disk_of_another_service_is_named_and_not_used() {
     deployment
         .succeeds_soon("(tenure status || true) | grep 'belongs to the service git'")
         .await;
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn an_undo_keeps_what_was_pushed_since() {
+    let deployment = start(THREE).await;
+    let to = url(&deployment, 0, "app");
+    let script = format!(
+        "{NEW}; git commit -q --allow-empty -m two; git push -q {to} main main:topic
+        git push -qf {to} main~:refs/heads/main :topic
+        git checkout -q -b later main~; git commit -q --allow-empty -m later; git push -q {to} later:main
+        tenure copies undo app 2 | grep before-2/main
+        git fetch -q {to} '+refs/heads/*:refs/got/*'; git for-each-ref --format='%(refname:lstrip=2)=%(subject)' refs/got"
+    );
+    let said = deployment.shell(&script, 0).await;
+    assert!(
+        said.contains("before-2/main=two\nmain=later\ntopic=two"),
+        "{said}"
+    );
+    deployment.stop().await;
+}
+
+/// Restarts the storage nodes with `post` as their `post_receive` program, except for the last
+/// `without` of them.
+async fn set_post_receive(deployment: &mut Deployment, without: usize) {
+    let script = format!(
+        r#"for file in $(grep -l ^settings.directory *.toml | head -n -{without}); do
+            grep -q post_receive $file || sed -i "/^settings.directory/a settings.post_receive = '$PWD/post'" $file
+        done"#
+    );
+    deployment.shell(&script, 0).await;
+    for store in &mut deployment.stores {
+        store.process.kill().expect("it ran");
+        store.process.start().expect("it starts");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_mirror_follows_a_race_of_two_nodes_and_a_hook_that_does_not_work_is_named() {
+    let mut deployment = start(THREE).await;
+    // A run for the branch `slow` mirrors its refs only after another node has mirrored newer ones.
+    let hook = r#"git init -q --bare mirror.git
+        printf '%s\n' '#!/bin/sh' "site=$PWD" 'if grep -q heads/slow; then
+            touch $site/waits; until git --git-dir=$site/mirror.git rev-parse -q --verify quick; do sleep 0.05; done
+            git push -q --mirror $site/mirror.git; touch $site/set-back; exit
+        fi' 'git push -q --mirror $site/mirror.git' > post; chmod +x post"#;
+    deployment.shell(hook, 0).await;
+    let status_has = |words: &str| format!("(tenure status || true) | grep '{words}'");
+    set_post_receive(&mut deployment, 1).await;
+    deployment
+        .succeeds_soon(&status_has("some pushes bypass it"))
+        .await;
+    set_post_receive(&mut deployment, 0).await;
+
+    let [one, two] = [0, 1].map(|at| url(&deployment, at, "app"));
+    deployment.shell(NEW, 0).await;
+    deployment
+        .succeeds_soon(&format!("git -C work push -q {one} main"))
+        .await;
+    deployment.whole(GIT).await;
+    deployment
+        .succeeds_soon(&format!("git -C work push -q {one} main:slow"))
+        .await;
+    deployment.succeeds_soon("test -e waits").await;
+    let quick = format!(
+        "git -C work commit -q --allow-empty -m quick; git -C work push -q {two} main:quick"
+    );
+    deployment.succeeds_soon(&quick).await;
+    deployment
+        .succeeds_soon("test -e set-back; git -C mirror.git rev-parse --verify quick")
+        .await;
+
+    let fail = format!("rm -r mirror.git; git -C work push -q {one} main");
+    deployment.shell(&fail, 0).await;
+    deployment
+        .succeeds_soon(&status_has("did not work for app"))
+        .await;
+    deployment.shell("rm post", 0).await;
+    deployment
+        .succeeds_soon(&status_has("missing or not executable"))
+        .await;
+    deployment.stop().await;
 }

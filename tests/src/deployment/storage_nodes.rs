@@ -493,7 +493,7 @@ impl Application {
         format!("{scheme}://{at}")
     }
 
-    /// The options that let `curl` into a storage node, as docs/guides/copies.md gives them.
+    /// The options that let `curl` into a storage node, even before its certificate has its names.
     #[must_use]
     pub fn curl_options(&self) -> String {
         let options = |credentials: &Credentials| {
@@ -516,7 +516,7 @@ impl Application {
         );
         if let Some(credentials) = &self.0 {
             command.envs(["GIT_SSL_CERT", "GIT_SSL_KEY"].map(|key| (key, credentials.path())));
-            // A node's certificate has no host name.
+            // A test must not have to wait for a new node's names. `copies::page` verifies them.
             command.env("GIT_SSL_NO_VERIFY", "1");
         }
         command

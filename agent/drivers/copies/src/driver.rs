@@ -5,7 +5,7 @@
 
 use crate::{
     Error, Gateway, ItemKind, blocking,
-    git::OperatorHooks,
+    git::{HOOKS_ATTRIBUTE, OperatorHooks, is_executable},
     local_store::LocalStore,
     random,
     storage_node::{DirectoryState, HealthReport, StorageServer},
@@ -27,13 +27,16 @@ use tenure_client::store::{
 };
 use tenure_core::{
     Attributes, CopyOrder, Health, InstanceFacts, NodeName, Note, Presence, ServiceName,
-    StoredCopy, copies::ItemName,
+    StoredCopy, access::NAMES_ATTRIBUTE, copies::ItemName, limits::ATTRIBUTE_VALUE_BYTES_MAX,
 };
 use tokio::{
     runtime::{Builder, Handle},
     task::JoinSet,
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// How many further names a certificate may have for one service.
+const NAMES_MAX: usize = 12;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -47,25 +50,54 @@ struct Settings {
     pre_receive: Option<PathBuf>,
     /// A program that runs after each push.
     post_receive: Option<PathBuf>,
+    /// Further host names and addresses at which clients reach this node, such as a balancer's.
+    #[serde(default)]
+    names: Vec<String>,
 }
 
 impl Settings {
+    fn hooks(&self) -> OperatorHooks {
+        OperatorHooks {
+            pre_receive: self.pre_receive.clone(),
+            post_receive: self.post_receive.clone(),
+        }
+    }
+
+    fn check_names(&self) -> Result<(), SettingsError> {
+        let is_invalid = |name: &&String| tenure_identity::canonical_host(name).is_none();
+        if let Some(name) = self.names.iter().find(is_invalid) {
+            return Err(SettingsError(format!(
+                "`names` must list host names or IP addresses without a port, but it has {name:?}"
+            )));
+        }
+        if self.names.len() > NAMES_MAX || self.names.join(" ").len() > ATTRIBUTE_VALUE_BYTES_MAX {
+            return Err(SettingsError(format!(
+                "`names` may list at most {NAMES_MAX} names, with {ATTRIBUTE_VALUE_BYTES_MAX} bytes in all"
+            )));
+        }
+        Ok(())
+    }
+
+    /// What the other storage nodes and the leader need to know.
+    fn attributes(&self, kind: ItemKind) -> Attributes {
+        let hooks = Vec::from_iter(self.hooks().all().map(|(key, _)| key));
+        let all = [
+            (ItemKind::ATTRIBUTE, kind.word().to_owned()),
+            (HOOKS_ATTRIBUTE, hooks.join(" ")),
+            (NAMES_ATTRIBUTE, self.names.join(" ")),
+        ];
+        let set = all.into_iter().filter(|(_, value)| !value.is_empty());
+        Attributes::new(set.map(|(key, value)| (key.to_owned(), value)).collect())
+            .unwrap_or_default()
+    }
+
     /// A mistyped hook would otherwise show only when every push fails.
     fn check_hooks(&self, kind: ItemKind) -> Result<(), SettingsError> {
-        for (key, path) in [
-            ("pre_receive", &self.pre_receive),
-            ("post_receive", &self.post_receive),
-        ] {
-            let Some(path) = path else {
-                continue;
-            };
+        for (key, path) in self.hooks().all() {
             if kind != ItemKind::Git {
                 return Err(SettingsError(format!("`{key}` is only for the driver git")));
             }
-            if !(path.is_absolute()
-                && path.is_file()
-                && rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok())
-            {
+            if !(path.is_absolute() && is_executable(path)) {
                 return Err(SettingsError(format!(
                     "`{key}` must be the absolute path of an executable file, but it is \"{}\"",
                     path.display()
@@ -124,6 +156,7 @@ pub(crate) fn make(
         )));
     }
     settings.check_hooks(kind)?;
+    settings.check_names()?;
     let handle = Arc::new(ServerHandle {
         kind,
         at,
@@ -189,24 +222,18 @@ impl StorageNodeStore {
             },
             Some(Ok(started)) => started.server.health(),
         };
-        let attributes = [(
-            ItemKind::ATTRIBUTE.to_owned(),
-            self.handle.kind.word().to_owned(),
-        )];
+        let started = self.handle.started.get();
+        let warning = started.and_then(|started| started.as_ref().ok()?.server.hook_warning());
         Observation {
             presence: Presence::Running,
             run: self.run,
             health: report.health,
             role: Observed::Peer,
             note: Note::truncated(&report.note),
-            attributes: Attributes::new(attributes.into()).unwrap_or_default(),
+            attributes: self.handle.settings.attributes(self.handle.kind),
             facts: InstanceFacts {
                 is_gateway: true,
-                warning: self
-                    .handle
-                    .started
-                    .get()
-                    .and_then(|started| started.as_ref().ok()?.server.warning.lock().clone()),
+                warning: warning.as_deref().map(Note::truncated),
                 ..InstanceFacts::default()
             },
             ..Observation::nothing()
@@ -295,10 +322,7 @@ impl CopyDriver for ServerHandle {
         }
         let thread = ServerThread {
             local_store,
-            operator_hooks: OperatorHooks {
-                pre_receive: self.settings.pre_receive.clone(),
-                post_receive: self.settings.post_receive.clone(),
-            },
+            operator_hooks: self.settings.hooks(),
             client: client.clone(),
             service: self.at.service.clone(),
             node: node.clone(),

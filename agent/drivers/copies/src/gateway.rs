@@ -7,6 +7,7 @@
 mod front;
 mod local;
 mod read;
+mod stragglers;
 mod write;
 
 pub(crate) use front::{ON_BEHALF_HEADER, REFS_PATH, SESSION_HEADER};
@@ -14,6 +15,7 @@ pub use local::{Adopted, Adoption, Fetched};
 
 use crate::{
     Error, ErrorKind, ItemKind,
+    git::HOOKS_ATTRIBUTE,
     item::VersionId,
     peer::{Peer, PeerClient, PeerRequest},
 };
@@ -23,6 +25,7 @@ use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     cmp::Ordering,
+    collections::BTreeMap,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -51,6 +54,7 @@ pub struct Gateway {
     pub(crate) peer_client: Arc<PeerClient>,
     pub(crate) node_list: Arc<Mutex<NodeList>>,
     lacks_leader: Arc<AtomicBool>,
+    stragglers: Arc<stragglers::Stragglers>,
 }
 
 /// What the servers last said about the service. Reads use it while no server answers.
@@ -61,8 +65,19 @@ pub(crate) struct NodeList {
     pub(crate) peers: Vec<Peer>,
     /// Those that are healthy, and in touch with the leader.
     serving: Vec<NodeId>,
+    /// For each kind of operator's hook, a storage node that has one.
+    pub(crate) hooks: BTreeMap<String, String>,
     /// The storage node in this process.
     pub(crate) own: Option<NodeId>,
+}
+
+/// The storage nodes of a service, for a later [`Gateway::from_known_nodes`]. Its serialized form
+/// may change in any version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
+pub struct KnownNodes {
+    service: ServiceName,
+    kind: Option<ItemKind>,
+    peers: Vec<Peer>,
 }
 
 /// What an item must be like for a write or a removal.
@@ -165,6 +180,8 @@ pub(crate) struct Gathered<T> {
     pub(crate) replies: Vec<Reply<T>>,
     /// The most telling error of those that have not replied.
     pub(crate) error: Option<Error>,
+    /// Whether one of them was still at work.
+    timed_out: bool,
 }
 
 impl Gateway {
@@ -175,6 +192,7 @@ impl Gateway {
             client,
             node_list: Arc::default(),
             lacks_leader: Arc::default(),
+            stragglers: Arc::default(),
         }
     }
 
@@ -186,6 +204,33 @@ impl Gateway {
         let gateway = Self::new(client.clone(), service);
         gateway.refresh(Consistency::ANY_AGE).await?;
         Ok(gateway)
+    }
+
+    /// Opens a service without asking a server. This is enough for [`Gateway::get`],
+    /// [`Gateway::log`] and a fetch by [`Gateway::serve_ssh`].
+    ///
+    /// # Errors
+    /// None of the storage nodes answers and admits the caller. A retry is safe.
+    pub async fn from_known_nodes(client: &Client, known: KnownNodes) -> Result<Self, Error> {
+        let gateway = Self::new(client.clone(), known.service);
+        *gateway.node_list.lock() = NodeList {
+            kind: known.kind,
+            peers: known.peers,
+            ..NodeList::default()
+        };
+        gateway.front().await?;
+        Ok(gateway)
+    }
+
+    /// What the servers have last said about the storage nodes.
+    #[must_use]
+    pub fn known_nodes(&self) -> KnownNodes {
+        let list = self.node_list.lock();
+        KnownNodes {
+            service: self.copies.service().clone(),
+            kind: list.kind,
+            peers: list.peers.clone(),
+        }
     }
 
     pub(crate) async fn refresh(&self, consistency: Consistency) -> Result<(), Error> {
@@ -231,6 +276,14 @@ impl Gateway {
             .iter()
             .filter(|instance| instance.report.health.serves());
         node_list.serving = serving.map(|instance| instance.node).collect();
+        node_list.hooks.clear();
+        for instance in &resolved.instances {
+            let hooks = instance.report.attributes.get(HOOKS_ATTRIBUTE);
+            for hook in hooks.unwrap_or_default().split_whitespace() {
+                let has_it = peer(instance).map(|peer| (hook.to_owned(), peer.name));
+                node_list.hooks.extend(has_it);
+            }
+        }
         node_list.peers = resolved.instances.iter().filter_map(peer).collect();
         Ok(())
     }
@@ -369,9 +422,21 @@ fn no_such_item(kind: ErrorKind, name: &ItemName) -> Error {
 /// Collects the replies of storage nodes. Once `needed` have answered, the others get as long
 /// again.
 pub(crate) async fn gather<T: 'static>(
+    pending: PendingReplies<T>,
+    needed: usize,
+    within: Duration,
+) -> Gathered<T> {
+    let extra_time = |_: &[Reply<T>], taken: Duration| taken.max(STRAGGLERS_WITHIN);
+    gather_with(pending, needed, within, extra_time).await
+}
+
+/// As [`gather`]. `extra_time` gets the replies so far and the time that they have taken, and says
+/// how long the others get.
+async fn gather_with<T: 'static>(
     mut pending: PendingReplies<T>,
     needed: usize,
     within: Duration,
+    extra_time: impl Fn(&[Reply<T>], Duration) -> Duration,
 ) -> Gathered<T> {
     let began = Instant::now();
     let mut deadline = began + within;
@@ -388,8 +453,7 @@ pub(crate) async fn gather<T: 'static>(
             .filter(|error| error.kind == ErrorKind::Raced)
             .count();
         if replies.len() + raced >= needed {
-            let extra_time = began.elapsed().max(STRAGGLERS_WITHIN);
-            deadline = deadline.min(Instant::now() + extra_time);
+            deadline = deadline.min(Instant::now() + extra_time(&replies, began.elapsed()));
         }
     }
     if !pending.is_empty() {
@@ -398,5 +462,6 @@ pub(crate) async fn gather<T: 'static>(
     Gathered {
         replies,
         error: errors.into_iter().min_by_key(|error| error.kind),
+        timed_out: !pending.is_empty(),
     }
 }

@@ -13,7 +13,9 @@ pub(crate) use objects::check_objects;
 pub(crate) use program::*;
 pub use protocol::ProtocolVersion;
 pub(crate) use protocol::{Encoding, Exchange, GitService};
-pub(crate) use receive::{OperatorHooks, ReceivePack, install_hooks};
+pub(crate) use receive::{
+    HOOKS_ATTRIBUTE, HookRun, OperatorHooks, ReceivePack, install_hooks, is_executable,
+};
 pub(crate) use refs::{BRANCHES, HEAD, Push, Refs, ZERO};
 pub use refs::{LoggedPush, RefChange};
 pub(crate) use salvage::Salvage;

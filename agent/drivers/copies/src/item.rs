@@ -11,7 +11,7 @@ const NAME_BYTES_MAX: usize = 250;
 pub(crate) const OWN_DIRECTORY: &str = ".tenure";
 
 /// What the storage nodes of a service store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemKind {
     /// Files, each written as a whole.
     Files,

@@ -42,12 +42,12 @@ mod tasks;
 mod undo;
 
 pub use error::{Error, ErrorKind};
-pub use gateway::{Adopted, Adoption, Condition, Fetched, Gateway, Written};
+pub use gateway::{Adopted, Adoption, Condition, Fetched, Gateway, KnownNodes, Written};
 pub use git::{LoggedPush, ProtocolVersion, RefChange};
 pub use item::ItemKind;
 pub use peer::LossConsent;
 pub use repair::Rebuilt;
-pub use undo::{Trash, TrashedItem};
+pub use undo::{LeftRef, Trash, TrashedItem, Undone};
 
 use tenure_agent::driver::DriverKind;
 

@@ -118,6 +118,14 @@ impl LocalStore {
         Ok(text.as_deref().and_then(DirectoryMarker::parse))
     }
 
+    /// Fails if a new disk has appeared since the last check. Call this before storing an item,
+    /// because a directory with items but without a marker would count as another cluster's.
+    pub(crate) fn bound_marker(&self) -> Result<DirectoryMarker, Error> {
+        self.marker()?.ok_or_else(|| {
+            ErrorKind::Unavailable.error("the data directory has just been replaced")
+        })
+    }
+
     /// The service that the directory was first bound to. None if there is none yet.
     pub(crate) fn service(&self) -> Result<Option<ServiceName>, Error> {
         let read = fs::read_to_string(self.own_path("service"));
@@ -199,6 +207,13 @@ impl LocalStore {
 
     pub(crate) fn work_directory(&self, write_id: u64) -> PathBuf {
         self.own_path("work").join(format!("{write_id:016x}"))
+    }
+
+    /// The directories of all writes and pushes that are under way, or were when a process ended.
+    pub(crate) fn work_directories(&self) -> Vec<PathBuf> {
+        let work = self.own_path("work");
+        let names = names(&work).unwrap_or_default();
+        names.into_iter().map(|name| work.join(name)).collect()
     }
 
     /// Deletes the uploads that are older than `uploads_kept`, and old trash.

@@ -27,7 +27,7 @@ use std::{
 use tenure_client::Credentials;
 use tenure_core::{
     Endpoint, Millis, NodeId,
-    access::{ItemRight, Principal},
+    access::{Fingerprint, ItemRight, Principal},
     copies::ItemName,
 };
 use tenure_identity::Presented;
@@ -220,7 +220,7 @@ impl From<InventoryEntry> for EntryOnWire {
 }
 
 /// A storage node, as others reach it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
     pub(crate) name: String,
@@ -328,10 +328,17 @@ pub(crate) trait OwnPort: Send + Sync {
 pub(crate) struct PeerClient {
     credentials: Option<Credentials>,
     pub(crate) own_port: OnceLock<Weak<dyn OwnPort>>,
+    pools: Mutex<Pools>,
+}
+
+#[derive(Default)]
+struct Pools {
+    /// The key with which these connections were opened. None in an open cluster.
+    own_key: Option<Fingerprint>,
     /// A client pools its connections by address alone. With one client for all, a node that has
     /// taken over an address could get the requests for the earlier node, whose identity is then
     /// never checked.
-    clients: Mutex<BTreeMap<(NodeId, Endpoint), HttpClient>>,
+    clients: BTreeMap<(NodeId, Endpoint), HttpClient>,
 }
 
 impl PeerClient {
@@ -339,7 +346,7 @@ impl PeerClient {
         Self {
             credentials,
             own_port: OnceLock::new(),
-            clients: Mutex::default(),
+            pools: Mutex::default(),
         }
     }
 
@@ -411,8 +418,18 @@ impl PeerClient {
     }
 
     fn client_for(&self, to: &Peer) -> HttpClient {
-        let mut clients = self.clients.lock();
-        let client = clients
+        let own_key = self
+            .credentials
+            .as_ref()
+            .map(|own| own.tls_identity().own().key);
+        let mut pools = self.pools.lock();
+        // After a renewal, the other nodes would refuse the requests on a connection of the old
+        // key.
+        if std::mem::replace(&mut pools.own_key, own_key) != own_key {
+            pools.clients.clear();
+        }
+        let client = pools
+            .clients
             .entry((to.node, to.endpoint.clone()))
             .or_insert_with(|| {
                 legacy::Client::builder(TokioExecutor::new())

@@ -328,6 +328,7 @@ impl Gateway {
         let Gathered {
             replies: inventories,
             error,
+            ..
         } = gather(pending, peers.len(), LIST_WITHIN).await;
         let mut absent = Vec::new();
         for peer in peers {
@@ -364,20 +365,18 @@ impl Gateway {
             .discovery()
             .list(&filter, Consistency::Linearizable)
             .await?;
-        let restored_at = listed.header.revision.era().first_revision();
         let mut state = State::default();
         for record in listed.records {
             state.put(record);
         }
         let scope = Scope::Service(self.copies.service().clone());
-        if state
-            .pauses()
-            .get(&scope)
-            .is_some_and(|pause| pause.modified == restored_at)
+        let pause = state.pauses().get(&scope);
+        if let Some(pause) =
+            pause.filter(|pause| pause.kind == tenure_core::PauseKind::SuspectCatalog)
         {
             let command = Command::RemovePause {
                 scope,
-                expected: restored_at,
+                expected: pause.modified,
             };
             self.client.admin().execute(command).await?;
         }
@@ -452,7 +451,7 @@ impl Gateway {
         sum: Option<Sum>,
     ) -> Result<Written, Error> {
         let request = PeerRequest::Item(name.clone(), request);
-        let Gathered { replies, error } = gather(
+        let Gathered { replies, error, .. } = gather(
             self.ask_all::<StoredVersion>(peers, &request, &Bytes::new()),
             1,
             STAGED_WITHIN,

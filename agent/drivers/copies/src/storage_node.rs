@@ -12,6 +12,7 @@
 
 mod base;
 mod fetch;
+mod hooks;
 mod orders;
 mod push;
 mod reach;
@@ -106,9 +107,9 @@ pub(crate) struct StorageServer {
     /// their week anew.
     unknown_items: Mutex<BTreeMap<ItemName, Instant>>,
     verified_bases: base::VerifiedBases,
-    operator_hooks: git::OperatorHooks,
+    hooks: hooks::Hooks,
     /// Why the next storage node cannot be reached. None if it can.
-    pub(crate) warning: Mutex<Option<tenure_core::Note>>,
+    unreached: Mutex<Option<String>>,
     /// When the repositories that could not be [salvaged](Self::salvage) may be tried again.
     next_salvage: Mutex<BTreeMap<ItemName, Instant>>,
     /// When the next [spot check](Self::spot_check) may begin.
@@ -131,8 +132,8 @@ impl StorageServer {
             suspects: Mutex::default(),
             unknown_items: Mutex::default(),
             verified_bases: base::VerifiedBases::default(),
-            operator_hooks,
-            warning: Mutex::default(),
+            hooks: hooks::Hooks::new(operator_hooks),
+            unreached: Mutex::default(),
             next_salvage: Mutex::default(),
             next_spot_check: Mutex::new(Instant::now()),
         }
@@ -176,9 +177,15 @@ impl StorageServer {
                      them, configure an empty directory"
                 ),
             },
-            DirectoryState::Bound(_) => HealthReport {
-                health: Health::Healthy,
-                note: self.unknown_items_note(),
+            DirectoryState::Bound(_) => match self.unreached.lock().clone() {
+                Some(note) => HealthReport {
+                    health: Health::Degraded,
+                    note,
+                },
+                None => HealthReport {
+                    health: Health::Healthy,
+                    note: self.unknown_items_note(),
+                },
             },
         }
     }
@@ -261,6 +268,7 @@ impl StorageServer {
                 .catalog_entry()
                 .await
                 .is_some_and(|entry| entry.directory_id == 0);
+        let server = self.clone();
         self.in_local_store(move |local_store| {
             if local_store.kind == ItemKind::Git {
                 git::check_version()?;
@@ -268,7 +276,11 @@ impl StorageServer {
             if is_first_start {
                 make_directory(&local_store.directory)?;
             }
-            lock_directory(local_store)
+            let lock = lock_directory(local_store)?;
+            server.hooks.note_interrupted(local_store);
+            // At a start, every upload is dead.
+            local_store.clean_up(Duration::ZERO)?;
+            Ok(lock)
         })
         .await
     }
@@ -299,7 +311,9 @@ impl StorageServer {
         let before = self.directory_state();
         let service_kind = self.gateway.kind();
         let service = self.gateway.copies.service().clone();
+        let server = self.clone();
         let check = self.in_local_store(move |local_store| {
+            server.hooks.check_files();
             if let Some(service_kind) = service_kind
                 && service_kind != local_store.kind
             {
@@ -345,22 +359,18 @@ impl StorageServer {
     }
 }
 
-/// Takes the sole use of the directory, and deletes what an earlier process has left unfinished.
-/// Blocks.
+/// Takes the sole use of the directory. Blocks.
 fn lock_directory(local_store: &LocalStore) -> Result<FileLock, Error> {
     // This fails if the directory is gone.
     local_store.is_empty()?;
     let directory = File::open(&local_store.directory)?;
-    let directory_lock = FileLock::acquire(directory).map_err(|source| {
+    FileLock::acquire(directory).map_err(|source| {
         let message = format!(
             "the data directory {} cannot be locked, probably because another storage node uses it. Give each storage node its own directory",
             local_store.directory.display()
         );
         ErrorKind::Invalid.error(message).with_source(source)
-    })?;
-    // At a start, every upload is dead.
-    local_store.clean_up(Duration::ZERO)?;
-    Ok(directory_lock)
+    })
 }
 
 /// Judges the directory by its marker and by the catalog. Writes a new marker if the directory may

@@ -40,7 +40,12 @@ pub(crate) fn pipe() -> (Pipe, Body) {
 impl Pipe {
     /// False if the receiver has gone, or takes nothing for this long.
     pub(crate) async fn send(&self, chunk: Bytes, within: Duration) -> bool {
-        self.0.send_timeout(Some(chunk), within).await.is_ok()
+        self.send_or_finish(Some(chunk), within).await
+    }
+
+    /// As [`Self::send`]. None is the end of the body.
+    pub(crate) async fn send_or_finish(&self, chunk: Option<Bytes>, within: Duration) -> bool {
+        self.0.send_timeout(chunk, within).await.is_ok()
     }
 
     /// Sends a whole body. If the receiver goes away, the rest is read all the same, because a Git

@@ -3,7 +3,7 @@
 use crate::{
     Condition, Error, ErrorKind, Gateway, ItemKind, LoggedPush, RefChange, Written,
     gateway::{Gathered, NEEDED_WITHIN, Reply, gather},
-    git::{BRANCHES, HEAD, Push},
+    git::{BRANCHES, HEAD, Push, ZERO},
     item::VersionId,
     peer::{ItemRequest, Peer, PeerRequest, TrashEntry},
     stream::IDLE_MAX,
@@ -40,6 +40,37 @@ pub struct Trash {
     pub incomplete: Option<Error>,
 }
 
+/// The result of [`Gateway::undo`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Undone {
+    /// The version that has set the refs back.
+    #[serde(flatten)]
+    pub written: Written,
+    /// How many refs were set back.
+    pub restored: usize,
+    /// The refs that were not set back, because they had changed again.
+    pub left: Vec<LeftRef>,
+}
+
+/// A ref that an undo has left as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct LeftRef {
+    /// Its full name.
+    pub name: String,
+    /// The new ref that has its value from before the push. None if it had none.
+    pub saved_as: Option<String>,
+}
+
+/// Creates a ref with the value that `change` has replaced, such as `refs/heads/before-7/main`.
+fn saved_beside(change: &RefChange, version: u64) -> Option<RefChange> {
+    let (namespace, rest) = change.name.strip_prefix("refs/")?.split_once('/')?;
+    (change.old != ZERO).then(|| RefChange {
+        name: format!("refs/{namespace}/before-{version}/{rest}"),
+        old: ZERO.to_owned(),
+        new: change.old.clone(),
+    })
+}
+
 impl Gateway {
     /// The latest changes to the refs of a repository, the oldest first.
     ///
@@ -49,34 +80,43 @@ impl Gateway {
         Ok(self.refs(&self.name(ItemKind::Git, repository)?).await?.log)
     }
 
-    /// Sets the refs that the push of this version has changed back to what they were. This is for
+    /// Sets the refs that the push of this version has changed back to what they were. A ref that
+    /// has changed again since stays as it is, so that nobody's later work is dropped. This is for
     /// operators.
     ///
     /// # Errors
-    /// [`ErrorKind::Unexpected`] if one of them has changed again since. A retry is safe.
-    pub async fn undo(&self, repository: &str, version: u64) -> Result<Written, Error> {
+    /// [`ErrorKind::Unexpected`] if nothing is left to undo. A retry is safe.
+    pub async fn undo(&self, repository: &str, version: u64) -> Result<Undone, Error> {
         let name = self.name(ItemKind::Git, repository)?;
         let refs = self.refs(&name).await?;
         let Some(logged) = refs.log.iter().find(|push| push.version == version) else {
             return Err(ErrorKind::Absent.error(format!("the log of {name} has no version {version}. `tenure copies log {name}` lists the versions")));
         };
-        if let Some(moved) = logged
-            .changes
-            .iter()
-            .find(|change| ![change.new.as_str(), &change.old].contains(&refs.value(&change.name)))
-        {
+        let (mut changes, mut left) = (Vec::new(), Vec::new());
+        for change in &logged.changes {
+            if [change.new.as_str(), &change.old].contains(&refs.value(&change.name)) {
+                changes.push(change.reversed());
+                continue;
+            }
+            let saved = saved_beside(change, version);
+            left.push(LeftRef {
+                name: change.name.clone(),
+                saved_as: saved.as_ref().map(|saved| saved.name.clone()),
+            });
+            changes.extend(saved);
+        }
+        if let Some(moved) = left.first().filter(|_| changes.is_empty()) {
             return Err(ErrorKind::Unexpected.error(format!(
-                "{} has changed again since version {version}, so nothing was undone. Undo the later pushes first", moved.name
+                "{} has changed again since version {version}, so nothing was undone. Set it with a push of your own",
+                moved.name
             )));
         }
-        self.amend(
-            &name,
-            Push::new(
-                self.user(),
-                logged.changes.iter().map(RefChange::reversed).collect(),
-            ),
-        )
-        .await
+        let written = self.amend(&name, Push::new(self.user(), changes)).await?;
+        Ok(Undone {
+            written,
+            restored: logged.changes.len() - left.len(),
+            left,
+        })
     }
 
     /// The branch that a clone checks out.
@@ -174,7 +214,7 @@ impl Gateway {
     }
 
     async fn trash_entries(&self) -> Result<(Vec<(Peer, TrashEntry)>, Option<Error>), Error> {
-        let Gathered { replies, error } = self
+        let Gathered { replies, error, .. } = self
             .ask_every_node::<Vec<TrashEntry>>(&PeerRequest::Trash, NEEDED_WITHIN)
             .await;
         if let Some(error) = error.clone().filter(|_| replies.is_empty()) {
@@ -300,7 +340,7 @@ impl Gateway {
             // end.
             let is_last_round = Instant::now() >= deadline;
             let asked = self.ask_all::<VersionId>(&awaited, &request, &Bytes::new());
-            let Gathered { replies, error } = gather(asked, awaited.len(), NEEDED_WITHIN).await;
+            let Gathered { replies, error, .. } = gather(asked, awaited.len(), NEEDED_WITHIN).await;
             left_out = left_out.or(error.filter(|error| error.kind != ErrorKind::Absent));
             let Some(Reply { peer, value }) = replies.iter().max_by_key(|reply| reply.value) else {
                 return Ok(left_out);

@@ -1,6 +1,6 @@
 //! The commands of `copies` that talk to the storage nodes of the drivers `files` and `git`.
 
-use super::gateway::{named, open, stored};
+use super::gateway::{named, open, open_for_reading, stored};
 use super::{Context, OfService};
 use crate::{
     exit::{CommandError, Exit},
@@ -173,7 +173,8 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
             put(&gateway, &item, &file, condition, context).await
         }
         DataCommand::Get { item, file, of } => {
-            get(&open(of.service, context).await?, &item, &file, context).await
+            let gateway = open_for_reading(of.service, context).await?;
+            get(&gateway, &item, &file, context).await
         }
         DataCommand::Remove { item, of, expected } => {
             let gateway = open(of.service, context).await?;
@@ -204,7 +205,7 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
         DataCommand::GitShell { service, user } => {
             let variable = |name| std::env::var(name).unwrap_or_default();
             let protocol = ProtocolVersion::requested_by(&variable("GIT_PROTOCOL"));
-            let gateway = open(Some(service), context).await?;
+            let gateway = open_for_reading(Some(service), context).await?;
             let user = user.or_else(|| variable("SSH_CLIENT").split(' ').next().map(str::to_owned));
             gateway
                 .serve_ssh(

@@ -1,13 +1,13 @@
 //! The commands of `copies` for the refs of a repository, and for the trash.
 
-use super::gateway::{named, open, stored};
+use super::gateway::{named, open, open_for_reading, stored};
 use super::{Context, OfService};
 use crate::{
     exit::{CommandError, Exit},
-    output::{escape, remark},
+    output::{escape, lines, remark},
 };
 use clap::Subcommand;
-use tenure_copies::{Gateway, ItemKind, LoggedPush, RefChange, Written};
+use tenure_copies::{Gateway, ItemKind, LeftRef, LoggedPush, RefChange, Undone, Written};
 use tenure_core::{copies::ItemName, wording};
 
 /// The commands that show and undo changes.
@@ -25,7 +25,12 @@ pub enum UndoCommand {
         limit: usize,
     },
     /// Set the refs that a push has changed back to what they were
-    #[command(after_help = "Example:\n  tenure copies undo team/app 7")]
+    #[command(after_help = "\
+A ref that has changed again since is left as it is, so no later work is dropped. Its value from before the push is
+saved under a new name, such as the branch before-7/main. Exit code 1 when no ref could be set back.
+
+Example:
+  tenure copies undo team/app 7")]
     Undo {
         /// Name of the repository
         repository: String,
@@ -98,7 +103,8 @@ pub(super) async fn run(command: UndoCommand, context: &Context) -> Result<Exit,
             of,
             limit,
         } => {
-            let all = open(of.service, context).await?.log(&repository).await?;
+            let gateway = open_for_reading(of.service, context).await?;
+            let all = gateway.log(&repository).await?;
             show_log(&Vec::from_iter(all.into_iter().rev().take(limit)), context)
         }
         UndoCommand::Undo {
@@ -106,14 +112,10 @@ pub(super) async fn run(command: UndoCommand, context: &Context) -> Result<Exit,
             push,
             of,
         } => {
-            let written = open(of.service, context)
-                .await?
-                .undo(&repository, push)
-                .await?;
-            context.say(&format!(
-                "version {push} of {} was undone by version {}",
-                written.item, written.version
-            ))
+            let gateway = open(of.service, context).await?;
+            let undone = gateway.undo(&repository, push).await?;
+            context.out.show(&undone, || describe_undo(push, &undone))?;
+            Ok(Exit::ok_if(undone.restored > 0 || undone.left.is_empty()))
         }
         UndoCommand::DefaultBranch {
             repository,
@@ -156,6 +158,22 @@ pub(super) async fn run(command: UndoCommand, context: &Context) -> Result<Exit,
             )
         }
     }
+}
+
+fn describe_undo(push: u64, undone: &Undone) -> String {
+    let Written { item, version, .. } = &undone.written;
+    let mut text = vec![match undone.restored {
+        0 if !undone.left.is_empty() => format!("no ref of version {push} of {item} was set back"),
+        _ => format!("version {push} of {item} was undone by version {version}"),
+    }];
+    for LeftRef { name, saved_as } in &undone.left {
+        let mut line = format!("{name} was left as it is, because it has changed again since.");
+        if let Some(saved_as) = saved_as {
+            line += &format!(" Its earlier value is now {saved_as}, for you to merge.");
+        }
+        text.push(line);
+    }
+    lines(text)
 }
 
 fn show_log(pushes: &[LoggedPush], context: &Context) -> Result<Exit, CommandError> {

@@ -2,7 +2,7 @@
 
 use super::{
     Condition, Gateway, Gathered, NEEDED_WITHIN, PendingReplies, Placement, Reply, SPARE_WITHIN,
-    Written, gather, no_such_item,
+    Written, no_such_item,
 };
 use crate::git::Push;
 use crate::item::{StoredVersion, VersionId};
@@ -12,9 +12,11 @@ use crate::{Error, ErrorKind, random};
 use axum::body::BodyDataStream;
 use backon::{BackoffBuilder, ExponentialBuilder};
 use bytes::Bytes;
+use futures::{StreamExt, stream::FuturesUnordered};
 use std::{collections::BTreeMap, time::Duration};
 use tenure_client::copies::{ItemRefusal, Reported};
 use tenure_core::{copies::ItemName, wording::counted};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// How long a write goes on when other writes come first.
@@ -33,6 +35,15 @@ struct Upload {
     peers: Vec<Peer>,
     /// The time that each later step may take.
     step_timeout: Duration,
+}
+
+/// A storage node to which an upload is under way.
+struct Recipient<'a> {
+    peer: &'a Peer,
+    pipe: Pipe,
+    began: Instant,
+    /// How long the upload has waited for this node although enough others were ready.
+    waited: Duration,
 }
 
 /// A write that the catalog has accepted.
@@ -67,12 +78,10 @@ impl Gateway {
         };
         let request = PeerRequest::Item(name.clone(), commit);
         let commits = self.ask_all::<()>(&placement.writable, &request, &Bytes::new());
-        gather(
-            commits,
-            accepted.map_or(1, |accepted| accepted.copies),
-            SPARE_WITHIN,
-        )
-        .await;
+        let needed = accepted.map_or(1, |accepted| accepted.copies);
+        self.stragglers
+            .gather(commits, &placement.writable, needed, SPARE_WITHIN)
+            .await;
 
         match outcome {
             Ok(AcceptedWrite { stored, copies }) => {
@@ -137,18 +146,89 @@ impl Gateway {
         for peer in &placement.writable {
             let (pipe, body) = stream::pipe();
             pending.spawn(self.ask_one(peer, &request, body));
-            pipes.push(pipe);
+            pipes.push(Recipient {
+                peer,
+                pipe,
+                began: Instant::now(),
+                waited: Duration::ZERO,
+            });
         }
-        let bytes = send_to_all(data, pipes, needed).await?;
+        let bytes = self.send_to_all(data, pipes, needed).await?;
         // A disk syncs, and git indexes, at least a megabyte a second.
         let step_timeout = NEEDED_WITHIN + Duration::from_micros(bytes);
-        let Gathered { replies, error } = gather(pending, needed, step_timeout).await;
+        let Gathered { replies, error, .. } = self
+            .stragglers
+            .gather(pending, &placement.writable, needed, step_timeout)
+            .await;
         self.ensure_enough_nodes(name, replies.len(), error)?;
         Ok(Upload {
             write_id,
             peers: replies.into_iter().map(|reply| reply.peer).collect(),
             step_timeout,
         })
+    }
+
+    /// Sends the data to each recipient, and leaves out those that fail or fall behind. Gives up
+    /// when fewer than `needed` remain. Returns the number of bytes that it has read.
+    async fn send_to_all(
+        &self,
+        data: &mut BodyDataStream,
+        mut recipients: Vec<Recipient<'_>>,
+        needed: usize,
+    ) -> Result<u64, Error> {
+        let mut bytes = 0;
+        while recipients.len() >= needed {
+            let chunk = stream::next(data, IDLE_MAX).await?;
+            bytes += chunk.as_ref().map_or(0, Bytes::len) as u64;
+            recipients = self.send_chunk(&chunk, recipients, needed, bytes).await;
+            if chunk.is_none() {
+                break;
+            }
+        }
+        // Pipes that are dropped before the end of the data give their storage nodes an error.
+        Ok(bytes)
+    }
+
+    /// Sends one chunk, or with None the end of the data. Returns the recipients that have taken
+    /// it.
+    async fn send_chunk<'a>(
+        &self,
+        chunk: &Option<Bytes>,
+        recipients: Vec<Recipient<'a>>,
+        needed: usize,
+        bytes: u64,
+    ) -> Vec<Recipient<'a>> {
+        // When enough recipients had the chunk. Each other one holds the write up from then on.
+        let enough_at = &watch::Sender::new(None::<Instant>);
+        let send = |mut recipient: Recipient<'a>| async move {
+            let allowance =
+                self.stragglers
+                    .allowance(recipient.peer, bytes, recipient.began.elapsed());
+            let left = allowance.saturating_sub(recipient.waited);
+            let out_of_time = async {
+                drop(enough_at.subscribe().wait_for(Option::is_some).await);
+                sleep(left).await;
+            };
+            let is_taken = tokio::select! {
+                biased;
+                is_taken = recipient.pipe.send_or_finish(chunk.clone(), NEEDED_WITHIN) => is_taken,
+                () = out_of_time => {
+                    self.stragglers.leave_behind(recipient.peer);
+                    false
+                }
+            };
+            recipient.waited += enough_at.borrow().map_or(Duration::ZERO, |at| at.elapsed());
+            is_taken.then_some(recipient)
+        };
+        let mut sending = FuturesUnordered::from_iter(recipients.into_iter().map(send));
+        let mut served = Vec::new();
+        while let Some(recipient) = sending.next().await {
+            served.extend(recipient);
+            if served.len() >= needed && enough_at.borrow().is_none() {
+                enough_at.send_replace(Some(Instant::now()));
+            }
+        }
+        served
     }
 
     /// Stages the upload and reports it, until no other write comes first.
@@ -172,12 +252,11 @@ impl Gateway {
                 name.clone(),
                 ItemRequest::Stage(placement.attempt(upload.write_id)),
             );
-            let staged = gather(
-                self.ask_all(&peers, &request, &push),
-                needed,
-                upload.step_timeout,
-            )
-            .await;
+            let staging = self.ask_all(&peers, &request, &push);
+            let staged = self
+                .stragglers
+                .gather(staging, &peers, needed, upload.step_timeout)
+                .await;
             match self.report(name, &placement, staged).await {
                 // Only a report that certainly had no effect is refused so. One whose answer was
                 // lost is `Unavailable`.
@@ -197,7 +276,9 @@ impl Gateway {
         placement: &Placement,
         staged: Gathered<StoredVersion>,
     ) -> Result<AcceptedWrite, Error> {
-        let Gathered { mut replies, error } = staged;
+        let Gathered {
+            mut replies, error, ..
+        } = staged;
         let winner = most_common_id(&replies);
         replies.retain(|reply| Some(reply.value.id) == winner);
         self.ensure_enough_nodes(name, replies.len(), error)?;
@@ -254,38 +335,6 @@ fn no_result() -> Error {
         "Tenure's leader did not say whether the change was made. Check the item before you \
         try again",
     )
-}
-
-/// Copies the data into each pipe, and leaves out those that fail or stall. Gives up when fewer
-/// than `needed` remain. Returns the number of bytes that it has read.
-async fn send_to_all(
-    data: &mut BodyDataStream,
-    mut pipes: Vec<Pipe>,
-    needed: usize,
-) -> Result<u64, Error> {
-    let mut bytes = 0;
-    while pipes.len() >= needed {
-        let Some(chunk) = stream::next(data, IDLE_MAX).await? else {
-            for pipe in pipes {
-                pipe.finish(NEEDED_WITHIN).await;
-            }
-            return Ok(bytes);
-        };
-        bytes += chunk.len() as u64;
-        for index in (0..pipes.len()).rev() {
-            let within = if pipes.len() > needed {
-                SPARE_WITHIN
-            } else {
-                NEEDED_WITHIN
-            };
-            if !pipes[index].send(chunk.clone(), within).await {
-                pipes.remove(index);
-            }
-        }
-    }
-    // The data are not at their end. The remaining pipes are dropped unfinished, so their storage
-    // nodes see an error.
-    Ok(bytes)
 }
 
 fn most_common_id(staged: &[Reply<StoredVersion>]) -> Option<VersionId> {

@@ -458,6 +458,26 @@ pub(crate) fn tips(wanted: &Refs, has: Option<&Refs>) -> String {
     needed.chain(former).chain(known).collect()
 }
 
+/// The tips for a pack with what a repository lacks for these refs. None if it lacks nothing.
+pub(crate) fn lacking_tips(repository: &Path, wanted: &Refs) -> Result<Option<String>, Error> {
+    let ids = wanted.all.values().map(|id| format!("{id}\n")).collect();
+    let cat_file = git(repository, &["cat-file", "--batch-check=%(objectname)"]);
+    let found = run(cat_file, ids, ErrorKind::Unavailable)?;
+    if !String::from_utf8_lossy(&found).contains(" missing") {
+        return Ok(None);
+    }
+    Ok(Some(tips(wanted, Some(&read_refs(repository)?))))
+}
+
+/// As [`set_refs`], for a scratch repository in which a hook may have made refs of its own.
+pub(crate) fn replace_refs(repository: &Path, text: &[u8]) -> Result<(), Error> {
+    let loose = repository.join("refs");
+    fs::remove_dir_all(&loose)
+        .and_then(|()| fs::create_dir(&loose))
+        .map_err(at(&loose))?;
+    set_refs(repository, text)
+}
+
 /// Writes a pack. `tips` has a line for each needed object, one with `?` for each that is wanted if
 /// it is there, and one with `^` for each that the receiver has.
 pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Result<(), Error> {

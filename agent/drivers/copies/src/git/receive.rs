@@ -12,6 +12,7 @@ use super::{Exchange, PACKS, RefChange, forward, git, run};
 use crate::{Error, ErrorKind, disk::names, error::at};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::{
+    ffi::OsString,
     fs::{self, File},
     io::{self, BufRead, BufReader, Read, Write},
     os::{
@@ -28,14 +29,20 @@ use std::{
 };
 use tenure_core::copies::ItemName;
 
-/// `pre-receive` sees every ref of the push, also those that git has refused. `proc-receive` only
-/// connects git with this process, through file descriptor 3.
+/// `pre-receive` sees every ref of the push, also those that git has refused. It takes Tenure's own
+/// restrictions off the operator's program. `proc-receive` only connects git with this process,
+/// through file descriptor 3.
 const HOOKS: [(&str, &str); 2] = [
     (
         "pre-receive",
         "#!/bin/sh\n\
          [ -n \"$TENURE_PRE_RECEIVE\" ] || exec cat >commands\n\
-         cat >commands && exec timeout -k 5 60 \"$TENURE_PRE_RECEIVE\" <commands 3<&-\n",
+         cat >commands || exit\n\
+         unset GIT_ALLOW_PROTOCOL GIT_CONFIG_GLOBAL GIT_CONFIG_NOSYSTEM GIT_CONFIG_PARAMETERS\n\
+         timeout -k 5 60 \"$TENURE_PRE_RECEIVE\" <commands 3<&-\n\
+         code=$?\n\
+         printf %s $code >pre-receive-code\n\
+         exit $code\n",
     ),
     ("proc-receive", "#!/bin/sh\ncat <&3 &\nexec cat >&3\n"),
 ];
@@ -74,11 +81,39 @@ const HARMLESS: [&str; 11] = [
     "zeroPaddedFilemode",
 ];
 
+/// The attribute in which a storage node lists the kinds of its operator's hooks.
+pub(crate) const HOOKS_ATTRIBUTE: &str = "hooks";
+
 /// The operator's programs. Each gets the input and the environment of Git's hook of that name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OperatorHooks {
     pub(crate) pre_receive: Option<PathBuf>,
     pub(crate) post_receive: Option<PathBuf>,
+}
+
+impl OperatorHooks {
+    /// The programs that are set, each with the name of its setting.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, &Path)> {
+        let both = [
+            ("pre_receive", &self.pre_receive),
+            ("post_receive", &self.post_receive),
+        ];
+        both.into_iter()
+            .filter_map(|(key, path)| Some((key, path.as_deref()?)))
+    }
+}
+
+pub(crate) fn is_executable(path: &Path) -> bool {
+    path.is_file() && rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok()
+}
+
+/// What an exit code of `timeout` says about its program. None if the program has chosen the code.
+fn accident(code: i32) -> Option<&'static str> {
+    match code {
+        124 | 137 => Some("was stopped after 60 s, or killed"),
+        125..=127 => Some("cannot be started, or does not find a command"),
+        _ => None,
+    }
 }
 
 /// One call of `git receive-pack`.
@@ -131,7 +166,11 @@ impl ReceivePack {
             .args(exchange.options())
             .arg(&self.scratch);
         let mut command = self.program("/bin/sh");
+        let restrictions = receive.get_envs();
         command
+            .envs(restrictions.filter_map(|(key, value)| Some((key, value?))))
+            // The operator's program needs `HOME`, but git must not read the settings there.
+            .env("GIT_CONFIG_GLOBAL", "/dev/null")
             .args(["-c", LAUNCH])
             .arg(receive.get_program())
             .args(receive.get_args());
@@ -144,14 +183,19 @@ impl ReceivePack {
         command
     }
 
-    /// A program that runs in the scratch repository, with the environment of a hook.
+    /// A program that runs in the scratch repository, with the environment of a hook. That is the
+    /// agent's own, except for what is meant for git, Tenure or the service manager.
     fn program(&self, name: &str) -> Command {
-        let git = git(&self.scratch, &[]);
+        let is_passed = |(key, _): &(OsString, OsString)| {
+            let key = key.to_string_lossy();
+            let own = ["GIT_", "TENURE_", "NOTIFY_SOCKET", "WATCHDOG_", "LISTEN_"];
+            key.starts_with("GIT_SSH") || !own.iter().any(|prefix| key.starts_with(prefix))
+        };
         let mut command = Command::new(name);
-        command.env_clear().envs(
-            git.get_envs()
-                .filter_map(|(key, value)| Some((key, value?))),
-        );
+        command
+            .env_clear()
+            .envs(std::env::vars_os().filter(is_passed))
+            .env("GIT_DIR", &self.scratch);
         command
             .env("TENURE_REPOSITORY", self.name.as_str())
             .env("TENURE_USER", &self.by);
@@ -301,41 +345,56 @@ impl ReceivePack {
             .transpose()?)
     }
 
-    /// Tells the operator's program of a push that has made this version.
-    pub(crate) fn announce(&self, changes: &[RefChange], version: u64) -> Result<(), Error> {
+    /// Whether the operator's `pre_receive` has worked, which it also has if it has refused the
+    /// push. None if it has not run.
+    pub(crate) fn pre_receive_outcome(&self) -> Option<Result<(), Error>> {
+        let code = fs::read_to_string(self.scratch.join("pre-receive-code")).ok()?;
+        let accident = accident(code.parse().ok()?);
+        Some(accident.map_or(Ok(()), |what| {
+            Err(ErrorKind::Unavailable.error(format!("it {what}")))
+        }))
+    }
+
+    /// Runs the operator's `post_receive` on the refs that the scratch repository has.
+    pub(crate) fn post_receive(&self, version: u64, run: HookRun) -> Result<(), Error> {
         let Some(program) = &self.operator_hooks.post_receive else {
             return Ok(());
         };
-        let (deleted, updated): (Vec<_>, Vec<_>) =
-            changes.iter().partition(|change| change.new == super::ZERO);
-        for part in [deleted, updated] {
-            let updates = part
-                .iter()
-                .map(|change| format!("update {} {}\n", change.name, change.new))
-                .collect();
-            run(
-                git(
-                    &self.scratch,
-                    &["-c", "core.fsync=none", "update-ref", "--stdin"],
-                ),
-                updates,
-                ErrorKind::Unavailable,
-            )?;
-        }
-        let mut command = self.program("timeout");
-        command
+        let input = match run {
+            HookRun::ForPush => File::open(self.scratch.join("commands"))?.into(),
+            HookRun::ForNewerRefs => Stdio::null(),
+        };
+        let errors = self.scratch.join("errors");
+        let status = self
+            .program("timeout")
             .args(["-k", "5", "60"])
             .arg(program)
-            .env("TENURE_VERSION", version.to_string());
-        let status = command
-            .stdin(File::open(self.scratch.join("commands"))?)
+            .env("TENURE_VERSION", version.to_string())
+            .stdin(input)
             .stdout(Stdio::null())
+            .stderr(File::create(&errors)?)
             .status()?;
         if status.success() {
             return Ok(());
         }
-        Err(ErrorKind::Unavailable.error(format!("{} has failed ({status})", program.display())))
+        let mut output = Vec::new();
+        File::open(errors)?.take(1_000).read_to_end(&mut output)?;
+        let output = String::from_utf8_lossy(&output);
+        tracing::warn!(repository = %self.name, version, %status, %output, "the `post_receive` program has failed");
+        // Every reader of the health would see the output, which may have a secret.
+        let what = status.code().and_then(accident).map(str::to_owned);
+        let what = what.unwrap_or_else(|| format!("has failed ({status})"));
+        Err(ErrorKind::Unavailable.error(format!("it {what}")))
     }
+}
+
+/// Why `post_receive` runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HookRun {
+    /// It gets the changes of the push as its input.
+    ForPush,
+    /// The refs have changed while it ran. It gets no input.
+    ForNewerRefs,
 }
 
 /// Reads the lines that git sends to a hook, up to a flush packet.

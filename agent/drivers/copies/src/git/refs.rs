@@ -84,8 +84,7 @@ impl Push {
 impl RefChange {
     /// Reads `OLD NEW NAME`, as git tells a hook.
     pub(super) fn parse(line: &[u8]) -> Result<Self, Error> {
-        let text = str::from_utf8(line)
-            .map_err(|_| ErrorKind::Invalid.error("the name of a ref is not UTF-8"))?;
+        let text = str::from_utf8(line).map_err(|_| not_utf8(line))?;
         match Vec::from_iter(text.splitn(3, ' '))[..] {
             // As in git, a name directly below `refs/` can only be deleted.
             [old, new, name] if is_name(name) && (new == ZERO || name.matches('/').count() > 1) => {
@@ -109,6 +108,15 @@ impl RefChange {
             new: self.old.clone(),
         }
     }
+}
+
+/// The error for a line that ends with the name of a ref.
+fn not_utf8(line: &[u8]) -> Error {
+    let name = line.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
+    let shown = name.get(..200).unwrap_or(name).escape_ascii();
+    ErrorKind::Invalid.error(format!(
+        "the name of the ref {shown} is not UTF-8. Rename or delete that ref"
+    ))
 }
 
 impl Default for Refs {
@@ -161,6 +169,10 @@ impl Refs {
     }
 
     pub(crate) fn parse(text: &[u8]) -> Result<Self, Error> {
+        let mut lines = text.split(|byte| *byte == b'\n');
+        if let Some(line) = lines.find(|line| str::from_utf8(line).is_err()) {
+            return Err(not_utf8(line));
+        }
         Self::try_parse(text).ok_or_else(|| {
             ErrorKind::Invalid.error(
                 "the refs cannot be read. Tenure supports only valid ref names in UTF-8, and \

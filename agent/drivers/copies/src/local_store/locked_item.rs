@@ -223,14 +223,10 @@ impl LockedItem<'_> {
     }
 
     pub(super) fn stored(&self, version: Version) -> Result<StoredVersion, Error> {
-        let size = self.size(version)?;
-        let Some(marker) = self.local_store.marker()? else {
-            return Err(ErrorKind::Unavailable.error("the data directory has just been replaced"));
-        };
         Ok(StoredVersion {
             id: version.id,
-            size,
-            directory: marker.id,
+            size: self.size(version)?,
+            directory: self.local_store.bound_marker()?.id,
         })
     }
 
@@ -261,6 +257,7 @@ impl LockedItem<'_> {
         attempt: &WriteAttempt,
         push: Option<&Push>,
     ) -> Result<StoredVersion, Error> {
+        self.local_store.bound_marker()?;
         let work = self.local_store.work_directory(attempt.write_id);
         if let Some(base) = attempt.base {
             self.commit(base)?;
@@ -312,6 +309,7 @@ impl LockedItem<'_> {
         id: VersionId,
         base: Option<VersionId>,
     ) -> Result<StoredVersion, Error> {
+        self.local_store.bound_marker()?;
         let work = self.local_store.work_directory(write_id);
         // The push of this version may have been staged here during the fetch, and must not go to
         // the trash.

@@ -18,8 +18,8 @@ use tokio::runtime::Handle;
 
 /// A push that is about to be read.
 pub(crate) struct IncomingPush {
-    server: Arc<StorageServer>,
-    git: ReceivePack,
+    pub(super) server: Arc<StorageServer>,
+    pub(super) git: ReceivePack,
     is_of_new_repository: bool,
     _scratch: DeleteOnDrop,
 }
@@ -50,7 +50,7 @@ impl StorageServer {
             let git = ReceivePack {
                 scratch: scratch.0.clone(),
                 own_hooks: local_store.hooks_directory(),
-                operator_hooks: server.operator_hooks.clone(),
+                operator_hooks: server.hooks.programs.clone(),
                 name: item.name.clone(),
                 by,
             };
@@ -84,7 +84,17 @@ impl IncomingPush {
         });
         // The client waits neither for the operator's program nor for the deletion of the scratch
         // repository.
-        runtime.spawn_blocking(move || self.conclude(exchange, applied));
+        let worked = self.git.pre_receive_outcome();
+        runtime.spawn(async move {
+            if let Some(worked) = worked {
+                self.server
+                    .hooks
+                    .record("pre_receive", &self.git.name, worked);
+            }
+            let push = Arc::new(self);
+            push.conclude(exchange, applied).await;
+            tokio::task::spawn_blocking(move || drop(push));
+        });
         outcome
     }
 
@@ -102,13 +112,15 @@ impl IncomingPush {
         Ok(written.version)
     }
 
-    fn conclude(self, exchange: Exchange, applied: Option<(Vec<RefChange>, u64)>) {
+    async fn conclude(
+        self: &Arc<Self>,
+        exchange: Exchange,
+        applied: Option<(Vec<RefChange>, u64)>,
+    ) {
         let repository = &self.git.name;
         if let Some((changes, version)) = applied {
             tracing::info!(%repository, version, by = self.git.by, refs = changes.len(), "a push was stored");
-            if let Err(why) = self.git.announce(&changes, version) {
-                tracing::warn!(%repository, version, %why, "the `post_receive` program was not told of a push");
-            }
+            self.announce(version).await;
         } else if exchange != Exchange::Advertise && !self.is_of_new_repository {
             // Git may have refused the push because of this node's own objects.
             self.server.spot_check(repository.clone());

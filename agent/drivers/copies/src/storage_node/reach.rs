@@ -3,7 +3,6 @@
 
 use super::StorageServer;
 use std::time::Duration;
-use tenure_core::Note;
 use tokio::time::sleep;
 
 const PROBE_EVERY: Duration = Duration::from_secs(2);
@@ -27,10 +26,8 @@ impl StorageServer {
                 0
             };
             let lasting = error.filter(|_| failures >= FAILURES_MAX);
-            *self.warning.lock() = lasting.map(|why| {
-                Note::truncated(&format!(
-                    "{why}, so writes go on without it. Check the firewall and its `endpoint`"
-                ))
+            *self.unreached.lock() = lasting.map(|why| {
+                format!("{why}, so writes go on without it. Check the firewall and its `endpoint`")
             });
         }
     }
