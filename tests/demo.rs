@@ -2,8 +2,7 @@
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
-    io::{BufRead, BufReader, Write},
-    net::TcpStream,
+    io::{BufRead, BufReader},
     process::{Child, Command, Stdio},
     sync::mpsc::{Receiver, channel},
     time::{Duration, Instant},
@@ -31,7 +30,7 @@ impl Demo {
         command
             .env("TENURE_DIR", "/nonexistent")
             .stdin(Stdio::null());
-        adjust(command.args(["dev", "--free-ports"]));
+        adjust(command.arg("dev"));
         command.env("TMPDIR", temporary.path());
         let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
         let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
@@ -111,92 +110,85 @@ fn send(pid: &str, signal: Signal) {
     kill_process(pid.expect("a process id"), signal).expect("the process runs");
 }
 
-/// Sends a request, and returns the first lines of the answer.
-fn ask(address: &str, request: &str, lines: usize) -> Vec<String> {
-    let mut stream = TcpStream::connect(address).expect("the printed address is open");
-    stream.set_read_timeout(Some(BOUND)).expect("a timeout");
-    stream.write_all(request.as_bytes()).expect("it reads");
-    let answer = BufReader::new(stream).lines().take(lines);
-    answer.map(|line| line.expect("it answers")).collect()
-}
+/// The last line that the demo prints by itself.
+const READY: &str = "the web UI";
 
-/// Checks the first failover and the printed addresses.
-fn shows_a_failover(demo: &mut Demo, service: &str) {
-    demo.wait_for(&["Killing the primary, db-1"]);
-    demo.wait_for(&[
-        "failed over from db-1",
-        "exited",
-        "writes are there",
-        "crash Tenure's leader",
-    ]);
-    let acknowledged: u64 = demo.word_after("back: all ").parse().expect("a number");
-    assert!(acknowledged >= 300, "{acknowledged}");
-
-    let page = demo.word_after("web UI    http://");
-    let get = format!("GET / HTTP/1.1\r\nhost: {page}\r\naccept: text/html\r\n\r\n");
-    assert_eq!(ask(&page, &get, 1), ["HTTP/1.1 200 OK"]);
-    let get = "*2\r\n$3\r\nget\r\n$6\r\nwrites\r\n";
-    let counter = ask(&demo.word_after("  proxy "), get, 2);
-    assert!(counter[1].parse::<u64>().expect("a number") > acknowledged);
-    let which = format!("SENTINEL GET-MASTER-ADDR-BY-NAME {service}\r\n");
-    let named = ask(&demo.word_after("  Sentinel "), &which, 5);
-    let primary = format!("{}:{}", named[2], named[4]);
-    assert_eq!(ask(&primary, "SET mine 1\r\n", 1), ["+OK"]);
-}
-
-/// Pastes the suggested commands, and then kills the primary that they leave.
-fn can_be_played_with(demo: &mut Demo) {
-    let suggested = demo.said.iter().skip_while(|line| !line.starts_with("Try"));
-    let commands: Vec<_> = suggested
-        .skip(1)
-        .filter(|line| !line.contains("kill"))
-        .collect();
-    assert!(commands.len() >= 4, "{commands:?}");
-    for line in commands {
-        let mut shell = Command::new("sh");
-        shell.args(["-c", line]).current_dir("/");
-        let ran = shell
-            .env_remove("TENURE_CREDENTIALS")
-            .output()
-            .expect("a shell");
-        assert!(ran.status.success(), "{line}: {ran:?}");
+/// Checks that the table has a row for each of these services, in which it has lost and regained a
+/// third of its redundancy.
+fn shows_the_loss_of_a_machine(demo: &mut Demo, services: &[&str]) {
+    demo.wait_for(&["Killing m1", READY]);
+    let table = demo
+        .said
+        .iter()
+        .skip_while(|line| !line.starts_with("SERVICE"));
+    let rows = Vec::from_iter(table.skip(1).take_while(|line| !line.is_empty()));
+    let names = Vec::from_iter(rows.iter().filter_map(|row| row.split(' ').next()));
+    assert_eq!(names, services, "{:#?}", demo.said);
+    for row in rows {
+        let cells = Vec::from_iter(
+            row.split("  ")
+                .map(str::trim)
+                .filter(|cell| !cell.is_empty()),
+        );
+        let [_, what, _, read_back, during, now] = cells[..] else {
+            panic!("{row}");
+        };
+        assert!(
+            !what.contains("m1") && !read_back.contains("all 0 "),
+            "{row}"
+        );
+        assert!(
+            during != now && (now.starts_with("3 of 3") || now.starts_with("2 of 2")),
+            "{row}"
+        );
     }
-    demo.wait_for(&["epoch 3", "To crash it", "writes are there"]);
-    send(&demo.word_after("kill -9 "), Signal::KILL);
-    demo.wait_for(&["epoch 4", "To crash it", "writes are there"]);
-    assert!(!demo.said.concat().contains("LOST"), "{:#?}", demo.said);
+}
+
+/// Pastes the suggested commands, one of which kills the primary of `database`.
+fn can_be_played_with(demo: &mut Demo, database: &str) {
+    let suggested = demo.said.iter().skip_while(|line| !line.starts_with("Try"));
+    // The web UI would not end, and a machine need not have `curl`.
+    let ends = |line: &&String| !line.contains(READY) && !line.contains("curl");
+    let mut script = Vec::from_iter(suggested.skip(1).filter(ends).cloned()).join("\n");
+    let tenure = testkit::cluster::binary::tenure().expect("the program");
+    let tenure = tenure.display();
+    // The cluster may need a moment after the return of the machine.
+    script = script.replace(" status", " status --wait");
+    script += &format!("\n{tenure} receipts {database} --epoch 3\n{tenure} service ack {database}");
+    script += &format!("\n{tenure} status --wait");
+    let ran = Command::new("sh")
+        .args(["-ec", &script])
+        .current_dir("/")
+        .env("TENURE_DIR", "/nonexistent")
+        .output()
+        .expect("a shell");
+    assert!(ran.status.success(), "{script}: {ran:?}");
     assert_eq!(demo.end_by(Signal::INT), Some(0));
     assert!(demo.is_gone(), "left: {:?}", demo.processes());
 }
 
 #[test]
-fn without_redis_a_stand_in_fails_over_and_ctrl_c_leaves_nothing() {
+fn with_nothing_installed_a_machine_is_lost_and_ctrl_c_leaves_nothing() {
     let mut demo = Demo::start(|command| command.env("PATH", "/nonexistent"));
-    demo.wait_for(&["a stand-in for Redis"]);
-    let introduction = demo.said.len() + 1;
-    shows_a_failover(&mut demo, "stand-in");
-    let rest = demo.said[introduction..].concat();
-    assert!(!rest.contains("redis"), "{rest}");
-    can_be_played_with(&mut demo);
+    shows_the_loss_of_a_machine(&mut demo, &["web", "job", "stand-in", "files"]);
+    can_be_played_with(&mut demo, "stand-in");
 }
 
 #[test]
-#[ignore = "needs redis-server"]
-fn with_redis_a_real_one_fails_over_and_ctrl_c_leaves_nothing() {
+#[ignore = "needs redis-server, mariadbd, git"]
+fn with_real_stores_a_machine_is_lost_and_ctrl_c_leaves_nothing() {
     let mut demo = Demo::start(|command| command);
-    demo.wait_for(&["Each database node runs"]);
-    assert!(demo.said.concat().contains("a real Redis"), "none on PATH");
-    shows_a_failover(&mut demo, "redis-server");
-    can_be_played_with(&mut demo);
+    shows_the_loss_of_a_machine(&mut demo, &["web", "job", "redis", "mariadb", "git"]);
+    can_be_played_with(&mut demo, "redis");
 }
 
 #[test]
 #[ignore = "starts processes"]
 fn a_killed_demo_leaves_nothing_even_if_a_process_is_frozen() {
-    let mut demo = Demo::start(|command| command.arg("--no-redis"));
-    demo.wait_for(&["crash Tenure's leader"]);
-    // The demo and its janitor, three servers, three stores and seven agents.
-    assert!(demo.processes().len() >= 15, "{:?}", demo.processes());
+    let mut demo = Demo::start(|command| command.args(["--no-redis", "--no-mariadb"]));
+    demo.wait_for(&[READY]);
+    // Each machine has a server, an agent, a store with its node, and two `tenure run`.
+    assert!(demo.processes().len() >= 30, "{:?}", demo.processes());
     send(&demo.word_after("kill -9 "), Signal::STOP);
     assert_eq!(demo.end_by(Signal::KILL), None);
     let until = Instant::now() + BOUND;

@@ -12,8 +12,8 @@ use tenure_core::{Endpoint, NodeRef, Note, Period, Revision, Timestamp};
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Servers to contact first [default: those of the credentials file, or else those of
-    /// `tenure dev`]
+    /// Servers to contact first [default: those of the credentials file, or else
+    /// 127.0.0.1:7400]
     #[arg(long, global = true, value_name = "HOST:PORT,..", env = "TENURE_SERVERS", value_delimiter = ',', value_parser = Endpoint::new)]
     pub server: Vec<Endpoint>,
 

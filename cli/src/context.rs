@@ -78,8 +78,9 @@ impl Context {
                         error.and("Or get credentials of your own with `tenure invite user`.")
                     })?;
                     Err(CommandError::from(why).and(&format!(
-                        "These are the addresses of `tenure dev`, which were tried because {} has no credentials \
-                         file. To reach your cluster, give --credentials or --server, or set TENURE_DIR.",
+                        "That is the default address, which was tried because {} has no credentials file. To reach \
+                         your cluster, give --credentials or --server, or set TENURE_DIR. To reach `tenure dev`, \
+                         set TENURE_CREDENTIALS as it has printed.",
                         Home::find().config.display()
                     )))
                 }

@@ -56,6 +56,20 @@ impl Home {
         }
     }
 
+    /// The directory for what a command remembers until the next one. None if this user has no home
+    /// of their own, as under a `sudo` that keeps `HOME`.
+    pub fn cache() -> Option<PathBuf> {
+        let (home, below) = match crate::surroundings::tenure_dir()
+            .map(PathBuf::from)
+            .filter(|directory| directory.is_dir())
+        {
+            Some(directory) => (directory, "cache"),
+            None => (std::env::home_dir()?, ".cache/tenure"),
+        };
+        let is_own = home.metadata().ok()?.uid() == rustix::process::geteuid().as_raw();
+        is_own.then(|| home.join(below))
+    }
+
     /// The credentials file of a person.
     pub fn credentials(&self) -> PathBuf {
         self.config.join("credentials.pem")
@@ -202,7 +216,7 @@ impl Home {
     fn any_credentials(&self) -> Option<PathBuf> {
         let there = |path: PathBuf| path.exists().then_some(path);
         // The server's credentials file may not exist before its first start. Name the file anyway,
-        // or a command would go to `tenure dev`.
+        // or a command would connect without TLS.
         let of_server = || {
             let config = tenure_server::ServerConfig::load(&self.server()).ok()?;
             config.is_secure().then(|| config.credentials_file())
@@ -307,8 +321,7 @@ impl Reach {
         let known = known
             .map(|credentials| credentials.servers())
             .unwrap_or_default();
-        // `--server` with an unknown loopback address means an open cluster, such as that of
-        // `tenure dev`.
+        // `--server` with an unknown loopback address means an open cluster.
         let is_other = |server: &Endpoint| {
             server.as_str().starts_with("127.0.0.1:") && !known.contains(server)
         };
@@ -323,7 +336,7 @@ impl Reach {
             .find(|servers| !servers.is_empty())
         {
             Some(servers) => servers.iter().map(Endpoint::to_string).collect(),
-            None => tenure_client::Client::DEV_SERVERS.map(str::to_owned).into(),
+            None => vec![tenure_client::Client::LOCAL_SERVER.to_owned()],
         };
         Self {
             servers,

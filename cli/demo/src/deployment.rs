@@ -1,248 +1,335 @@
-//! The deployment of the demo: its ports, its files and its processes.
+//! Sets the demo's cluster up, with the commands that an operator would use.
 //!
-//! It has three servers, the nodes db-1 to db-3 with a store each, the nodes storage-1 to storage-3
-//! with files and repositories, and the node app-1 with a proxy.
+//! Each of the machines m1 to m3 has a Tenure server, an agent with its stores, and a `tenure run`
+//! for the web server and for the job. The clients and their proxies are on a fourth machine.
 
-use crate::{DemoOptions, Error, processes::Processes, stand_in};
-use std::{
-    fs, io,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
-    os::unix::fs::PermissionsExt,
-    path::PathBuf,
-};
-use tenure_client::ServiceName;
+use crate::machines::{APP, FIRST, MACHINES, Port, Ports};
+use crate::processes::{Processes, installed, output};
+use crate::{DemoOptions, Error, mariadb::MariaDb, stand_in, wait::until};
+use futures::future::try_join_all;
+use std::{fs, io, path::PathBuf};
+use tokio::process::Command;
 
-/// The numbers of the servers, and of the nodes with a store.
-pub const THREE: [u16; 3] = [1, 2, 3];
-
-/// The program of Redis, and the name of the service that runs it.
-const REDIS: &str = "redis-server";
-
-/// A block of 40 ports on loopback.
-pub struct Ports {
-    first: u16,
-    /// Holds the first port, so that another demo takes another block.
-    _claim: TcpListener,
+/// A service of the demo.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DemoService {
+    Web,
+    Job,
+    Redis,
+    StandIn,
+    MariaDb,
+    Git,
+    Files,
 }
 
-impl Ports {
-    /// With this block, the servers are where the commands of `tenure` look without `--server`.
-    const USUAL: u16 = 7_400;
-    const BLOCK: u16 = 40;
-
-    fn choose(usual: bool) -> io::Result<Self> {
-        // An outgoing connection could take a port from 32,768 on while its process is away. So
-        // these are lower.
-        let others = (8_000..12_000).step_by(Self::BLOCK.into());
-        let mut blocks = usual.then_some(Self::USUAL).into_iter().chain(others);
-        let claim = |first: u16| {
-            let _claim = TcpListener::bind(loopback(first)).ok()?;
-            let is_free = |at| TcpListener::bind(loopback(first + at)).is_ok();
-            (1..Self::BLOCK)
-                .all(is_free)
-                .then_some(Self { first, _claim })
-        };
-        let none = || io::Error::other("no block of 40 ports from 8000 to 11999 is free");
-        blocks.find_map(claim).ok_or_else(none)
+impl DemoService {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Web => "web",
+            Self::Job => "job",
+            Self::Redis => "redis",
+            Self::StandIn => stand_in::SERVICE,
+            Self::MariaDb => "mariadb",
+            Self::Git => "git",
+            Self::Files => "files",
+        }
     }
 
-    pub fn proxy(&self) -> SocketAddr {
-        loopback(self.first + 1)
+    fn policy(self) -> &'static str {
+        match self {
+            Self::Web => "kind=peers",
+            Self::Job => "kind=primary stateless=true replicas=2",
+            // With the usual minute, Tenure would block the failover after a person's first kill.
+            Self::Redis | Self::StandIn | Self::MariaDb => "kind=primary replicas=2 anti_flap=0s",
+            Self::Git | Self::Files => "kind=copies",
+        }
     }
 
-    pub fn api(&self, server: u16) -> SocketAddr {
-        loopback(self.first + 10 * server)
+    pub fn port(self) -> Port {
+        match self {
+            Self::Web => Port::Web,
+            Self::Job => Port::Job,
+            Self::Redis | Self::StandIn => Port::Cache,
+            Self::MariaDb => Port::MariaDb,
+            Self::Git | Self::Files => Port::Copies,
+        }
     }
 
-    fn raft(&self, server: u16) -> SocketAddr {
-        loopback(self.first + 10 * server + 1)
+    /// The agent's driver. None if the service runs in a node of its own.
+    fn driver(self) -> Option<&'static str> {
+        match self {
+            Self::Redis | Self::Git | Self::Files => Some(self.name()),
+            Self::MariaDb => Some("mysql"),
+            Self::Web | Self::Job | Self::StandIn => None,
+        }
     }
 
-    pub fn sentinel(&self, server: u16) -> SocketAddr {
-        loopback(self.first + 10 * server + 2)
+    pub fn is_database(self) -> bool {
+        matches!(self, Self::Redis | Self::StandIn | Self::MariaDb)
     }
 
-    pub fn store(&self, node: u16) -> SocketAddr {
-        loopback(self.first + 10 * node + 5)
+    /// The name of its node on a machine.
+    fn node(self, machine: &str) -> String {
+        match self.driver() {
+            Some(_) => machine.to_owned(),
+            None => format!("{machine}-{}", self.name()),
+        }
     }
-
-    /// The port of a node's storage node of files, or of repositories.
-    pub fn storage_node(&self, node: u16, driver: &str) -> SocketAddr {
-        loopback(self.first + 10 * node + 7 + u16::from(driver == "git"))
-    }
-
-    fn pledges(&self, node: u16) -> SocketAddr {
-        loopback(self.first + 10 * node + 6)
-    }
-}
-
-fn loopback(port: u16) -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, port).into()
 }
 
 /// The deployment, before or after its start.
 pub struct Deployment {
     /// The path of the running program.
     pub tenure: PathBuf,
-    /// The path of `redis-server`. None if the stand-in takes its place.
-    pub redis: Option<PathBuf>,
-    /// The drivers of the services that keep copies. Each service has its driver's name.
-    pub storage_nodes: Vec<&'static str>,
-    /// The service with a primary.
-    pub service: ServiceName,
+    pub services: Vec<DemoService>,
+    pub mariadb: Option<MariaDb>,
+    /// The password of the databases.
+    pub password: String,
     pub ports: Ports,
     pub processes: Processes,
 }
 
 impl Deployment {
-    /// Chooses the store and the ports, and makes the directory.
+    /// Chooses the services and the ports, and makes the directory.
     pub async fn prepare(options: &DemoOptions) -> Result<Self, Error> {
         let tenure = std::env::current_exe().map_err(Error::system("find this program"))?;
-        let ports = Ports::choose(!options.free_ports).map_err(Error::system("find free ports"))?;
-        let redis = on_path(REDIS).filter(|_| !options.no_redis);
+        let password = getrandom::u64().map_err(|why| io::Error::other(why.to_string()));
+        let password = format!(
+            "{:016x}",
+            password.map_err(Error::system("make a password"))?
+        );
+        let mariadb = MariaDb::find(&password).filter(|_| !options.no_mariadb);
+        let mut services = vec![DemoService::Web, DemoService::Job];
+        services.push(match installed("redis-server") {
+            Some(_) if !options.no_redis => DemoService::Redis,
+            Some(_) | None => DemoService::StandIn,
+        });
+        services.extend(mariadb.as_ref().map(|_| DemoService::MariaDb));
+        services.push(if has_git() {
+            DemoService::Git
+        } else {
+            DemoService::Files
+        });
         Ok(Self {
-            service: match redis {
-                Some(_) => ServiceName::new(REDIS).expect("a valid name"),
-                None => stand_in::service(),
-            },
-            storage_nodes: ["files"]
-                .into_iter()
-                .chain(has_git().then_some("git"))
-                .collect(),
+            password,
+            ports: Ports::choose().map_err(Error::system("find free ports"))?,
             processes: Processes::new(&tenure).await?,
             tenure,
-            redis,
-            ports,
+            services,
+            mariadb,
         })
     }
 
-    /// The API addresses of the servers.
-    pub fn servers(&self) -> [String; 3] {
-        THREE.map(|server| self.ports.api(server).to_string())
+    /// The credentials file of an admin.
+    pub fn credentials(&self) -> PathBuf {
+        self.processes.directory().join(APP).join("credentials.pem")
     }
 
-    /// The name of the process of a node's store.
-    pub fn store_name(&self, node: u16) -> String {
-        format!("{}-on-db-{node}", self.service)
+    /// A call of `tenure` on a machine. No word of `line` has a space.
+    pub fn tenure(&self, machine: &str, line: &str) -> Command {
+        let mut command = self.processes.command(machine, &self.tenure);
+        command.args(line.split_whitespace());
+        command
     }
 
-    /// Starts all processes.
-    pub fn start(&mut self) -> Result<(), Error> {
-        for number in THREE {
-            self.start_server(number)?;
-            self.start_store(number)?;
-            self.start_agent(number)?;
+    /// Runs `tenure` on a machine, and returns its output.
+    pub async fn run(&self, machine: &str, line: &str) -> Result<String, Error> {
+        output(&mut self.tenure(machine, &format!("{line} --deadline 60s"))).await
+    }
+
+    /// Starts all processes, and gives each database its first primary.
+    pub async fn start(&self) -> Result<(), Error> {
+        for machine in MACHINES.into_iter().chain([APP]) {
+            let made = fs::create_dir(self.processes.directory().join(machine));
+            made.map_err(Error::system("make a directory"))?;
+            self.processes.write(machine, "password", &self.password)?;
         }
-        self.start_storage_nodes()?;
-        let (proxy, service) = (self.ports.proxy(), &self.service);
-        let proxies = format!("[[proxies]]\nlisten = \"{proxy}\"\nservice = \"{service}\"\n");
-        let file = self.write_agent("app-1", &proxies)?;
-        let words = ["agent", "--config", &file];
-        self.processes.start("agent-app-1", &self.tenure, &words)
+        let of_mariadb = async {
+            match &self.mariadb {
+                Some(mariadb) => mariadb.start(&self.processes, &self.ports).await,
+                None => Ok(()),
+            }
+        };
+        tokio::try_join!(self.start_tenure(), of_mariadb)?;
+        let databases = self.services.iter().filter(|service| service.is_database());
+        try_join_all(databases.map(|service| {
+            let start = format!(
+                "service start {} --on {}",
+                service.name(),
+                service.node(FIRST)
+            );
+            // The command is refused until all agents have joined.
+            until("the first primary", async move || {
+                self.run(APP, &start).await.map_err(|why| why.to_string())
+            })
+        }))
+        .await?;
+        Ok(())
     }
 
-    fn start_storage_nodes(&mut self) -> Result<(), Error> {
-        for number in THREE {
-            let node = format!("storage-{number}");
-            let table = |driver: &&str| {
-                let (at, directory) = (
-                    self.ports.storage_node(number, driver),
-                    self.path(&format!("{node}/{driver}")),
-                );
-                format!(
-                    "\n[[services]]\nname = \"{driver}\"\ndriver = \"{driver}\"\nendpoint = \"{at}\"\nsettings.directory = {directory}\n"
-                )
+    async fn start_tenure(&self) -> Result<(), Error> {
+        self.start_server(FIRST, "init dev").await?;
+        let token = self.run(FIRST, "invite server --uses 2").await?;
+        let join = format!("join {token}");
+        try_join_all(
+            MACHINES[1..]
+                .iter()
+                .map(|machine| self.start_server(machine, &join)),
+        )
+        .await?;
+        let token = self.run(FIRST, "invite user you --role admin").await?;
+        self.run(APP, &format!("join {token}")).await?;
+        try_join_all(self.services.iter().map(async |service| {
+            let add = format!("service add {} {}", service.name(), service.policy());
+            self.run(APP, &add).await
+        }))
+        .await?;
+        let agents = MACHINES.into_iter().chain([APP]);
+        let agents = try_join_all(agents.map(|machine| self.start_agent(machine)));
+        let own_nodes = self
+            .services
+            .iter()
+            .filter(|service| service.driver().is_none());
+        let own_nodes = try_join_all(own_nodes.map(|service| self.start_own_nodes(*service)));
+        tokio::try_join!(agents, own_nodes).map(drop)
+    }
+
+    async fn start_server(&self, machine: &str, set_up: &str) -> Result<(), Error> {
+        let port = self.ports.of(machine, Port::Api).port();
+        self.run(
+            machine,
+            &format!("{set_up} --address 127.0.0.1 --port {port}"),
+        )
+        .await?;
+        self.processes
+            .start(machine, "server", self.tenure(machine, "server"))
+    }
+
+    async fn start_agent(&self, machine: &str) -> Result<(), Error> {
+        let with_driver = self
+            .services
+            .iter()
+            .filter(|service| service.driver().is_some());
+        let names = Vec::from_iter(with_driver.map(|service| service.name())).join(",");
+        let rights = match machine {
+            APP => String::new(),
+            _ => format!("--services {names}"),
+        };
+        let token = self
+            .run(APP, &format!("invite node {machine} {rights}"))
+            .await?;
+        let port = self.ports.of(machine, Port::Pledges).port();
+        self.run(
+            machine,
+            &format!("join {token} --address 127.0.0.1 --port {port}"),
+        )
+        .await?;
+        let tables = self.services.iter().filter_map(|service| match machine {
+            APP => self.proxy_table(*service),
+            _ => self.service_table(machine, *service),
+        });
+        self.processes
+            .write(machine, "agent.toml", &String::from_iter(tables))?;
+        if machine != APP && self.services.contains(&DemoService::Redis) {
+            self.start_redis(machine)?;
+        }
+        self.processes
+            .start(machine, "agent", self.tenure(machine, "agent"))
+    }
+
+    /// The table of `agent.toml` for a machine's instance of a service.
+    fn service_table(&self, machine: &str, service: DemoService) -> Option<String> {
+        let setting = match service.is_database() {
+            true => format!("password_file = {}", self.path(machine, "password")),
+            false => format!("directory = {}", self.path(machine, "copies")),
+        };
+        Some(format!(
+            "\n[[services]]\nname = \"{}\"\ndriver = \"{}\"\nendpoint = \"{}\"\nsettings.{setting}\n",
+            service.name(),
+            service.driver()?,
+            self.ports.of(machine, service.port())
+        ))
+    }
+
+    /// The table of `agent.toml` for the clients' proxy to a service.
+    fn proxy_table(&self, service: DemoService) -> Option<String> {
+        let more = match service {
+            DemoService::Job => return None,
+            DemoService::Web | DemoService::Git | DemoService::Files => {
+                "role = \"peer\"".to_owned()
+            }
+            DemoService::Redis => {
+                format!("settings.password_file = {}", self.path(APP, "password"))
+            }
+            DemoService::StandIn | DemoService::MariaDb => String::new(),
+        };
+        Some(format!(
+            "\n[[proxies]]\nservice = \"{}\"\nlisten = \"{}\"\n{more}\n",
+            service.name(),
+            self.ports.of(APP, service.port())
+        ))
+    }
+
+    fn start_redis(&self, machine: &str) -> Result<(), Error> {
+        let text = format!(
+            "bind 127.0.0.1\nport {}\nrequirepass {}\nsave \"\"\nrepl-diskless-sync yes\nrepl-diskless-sync-delay 0\n",
+            self.ports.of(machine, Port::Cache).port(),
+            self.password
+        );
+        let mut redis = self.processes.command(machine, "redis-server".as_ref());
+        redis.arg(self.processes.write(machine, "redis.conf", &text)?);
+        self.processes.start(machine, "redis", redis)
+    }
+
+    /// Starts a service that is a node of its own on each machine.
+    async fn start_own_nodes(&self, service: DemoService) -> Result<(), Error> {
+        let name = service.name();
+        for machine in MACHINES {
+            let (node, address) = (
+                service.node(machine),
+                self.ports.of(machine, service.port()),
+            );
+            let token = self
+                .run(APP, &format!("invite node {node} --services {name}"))
+                .await?;
+            self.run(machine, &format!("join {token} --out {name}.pem"))
+                .await?;
+            let mut command = if service == DemoService::StandIn {
+                let store = self.tenure(machine, &format!("dev-part store {address}"));
+                self.processes.start(machine, name, store)?;
+                self.tenure(machine, &format!("dev-part node {node} {address}"))
+            } else {
+                let argument = if service == DemoService::Job {
+                    "../ticks"
+                } else {
+                    machine
+                };
+                let mut run = self.tenure(machine, &format!("run {name} --endpoint {address} --"));
+                run.arg(&self.tenure)
+                    .args(["dev-part", name, &address.to_string(), argument]);
+                run
             };
-            let file = self.write_agent(
-                &node,
-                &self.storage_nodes.iter().map(table).collect::<String>(),
-            )?;
-            self.processes.start(
-                &format!("agent-{node}"),
-                &self.tenure,
-                &["agent", "--config", &file],
-            )?;
+            command.env("TENURE_CREDENTIALS", format!("{name}.pem"));
+            self.processes
+                .start(machine, &format!("{name}-node"), command)?;
+            // The first standby of the job becomes its primary.
+            if service == DemoService::Job && machine == FIRST {
+                let started = async || fs::metadata(self.ticks()).map_err(|why| why.to_string());
+                until("the first tick of the job", started).await?;
+            }
         }
         Ok(())
     }
 
-    fn start_server(&mut self, id: u16) -> Result<(), Error> {
-        let (name, ports) = (format!("server-{id}"), &self.ports);
-        let sentinels = THREE.map(|id| format!("{id} = \"{}\"", ports.sentinel(id)));
-        let servers = THREE.map(|id| {
-            let (raft, api) = (ports.raft(id), ports.api(id));
-            format!("\n[[servers]]\nid = {id}\nraft = \"{raft}\"\napi = \"{api}\"\n")
-        });
-        let text = format!(
-            "cluster = \"dev\"\nserver = {id}\ndata_dir = {}\nraft.listen = \"{}\"\napi.listen = \"{}\"\n\
-             sentinel.listen = \"{}\"\nsentinel.addresses = {{ {} }}\n{}",
-            self.path(&name),
-            ports.raft(id),
-            ports.api(id),
-            ports.sentinel(id),
-            sentinels.join(", "),
-            servers.concat(),
-        );
-        let file = self.write(&format!("{name}.toml"), &text)?;
-        let words = ["server", "--config", &file];
-        self.processes.start(&name, &self.tenure, &words)
+    /// The file to which the job writes.
+    pub fn ticks(&self) -> PathBuf {
+        self.processes.directory().join("ticks")
     }
 
-    fn start_store(&mut self, node: u16) -> Result<(), Error> {
-        let (name, address) = (self.store_name(node), self.ports.store(node));
-        let Some(redis) = &self.redis else {
-            let words = ["dev-part", "store", &address.to_string()];
-            return self.processes.start(&name, &self.tenure, &words);
-        };
-        let text = format!(
-            "bind 127.0.0.1\nport {}\ndbfilename {name}.rdb\nsave \"\"\n\
-             repl-diskless-sync yes\nrepl-diskless-sync-delay 0\n",
-            address.port()
-        );
-        let file = self.write(&format!("{name}.conf"), &text)?;
-        self.processes.start(&name, redis, &[&file])
-    }
-
-    fn start_agent(&mut self, node: u16) -> Result<(), Error> {
-        let store = self.ports.store(node).to_string();
-        let (name, node_name) = (format!("agent-db-{node}"), format!("db-{node}"));
-        if self.redis.is_none() {
-            let [one, two, three] = self.servers();
-            return self.processes.start(
-                &name,
-                &self.tenure,
-                &["dev-part", "node", &node_name, &store, &one, &two, &three],
-            );
-        }
-        let text = format!(
-            "pledge.listen = \"{}\"\n\n[[services]]\nname = \"{}\"\ndriver = \"redis\"\nendpoint = \"{store}\"\n",
-            self.ports.pledges(node),
-            self.service
-        );
-        let file = self.write_agent(&node_name, &text)?;
-        self.processes
-            .start(&name, &self.tenure, &["agent", "--config", &file])
-    }
-
-    fn write_agent(&self, node: &str, rest: &str) -> Result<String, Error> {
-        let (servers, state) = (self.servers(), self.path(&format!("agent-{node}")));
-        let text = format!(
-            "cluster = \"dev\"\nservers = {servers:?}\nnode = \"{node}\"\nstate_dir = {state}\n{rest}"
-        );
-        self.write(&format!("agent-{node}.toml"), &text)
-    }
-
-    /// The path of a name in the deployment's directory, as TOML.
-    fn path(&self, name: &str) -> toml::Value {
-        let path = self.processes.directory().join(name);
+    /// The path of a machine's file, as TOML.
+    fn path(&self, machine: &str, name: &str) -> toml::Value {
+        let path = self.processes.directory().join(machine).join(name);
         path.to_string_lossy().as_ref().into()
-    }
-
-    /// Writes a file of the deployment's directory, and returns its path.
-    pub fn write(&self, name: &str, text: &str) -> Result<String, Error> {
-        let path = self.processes.directory().join(name).display().to_string();
-        fs::write(&path, text).map_err(Error::system(format!("write {path}")))?;
-        Ok(path)
     }
 }
 
@@ -256,17 +343,4 @@ fn has_git() -> bool {
         .filter_map(|part| part.trim().parse::<u32>().ok())
         .take(2)
         .ge([2, 36])
-}
-
-/// Finds a program as a shell does.
-pub fn on_path(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    let directories = std::env::split_paths(&path).filter(|directory| directory.is_absolute());
-    directories
-        .map(|directory| directory.join(name))
-        .find(|program| {
-            fs::metadata(program).is_ok_and(|metadata| {
-                metadata.is_file() && metadata.permissions().mode() & 0o111 != 0
-            })
-        })
 }

@@ -31,16 +31,23 @@ pub enum Error {
         /// What the demo saw last.
         last: String,
     },
-    /// The primary lacks a write that the writer was told is safe.
+    /// A program that the demo has run for a moment has failed.
+    #[error("`{line}` has failed: {output}")]
+    Command {
+        /// The program and its first argument.
+        line: String,
+        /// What it has printed.
+        output: String,
+    },
+    /// A client has seen something that Tenure promises never to happen.
     #[error(
-        "acknowledged writes were lost. The client had written up to {acknowledged}, but the primary's counter \
-         is {found}. Only the demo's own data is affected. Please report this as a bug"
+        "{service} has broken its promise: {what}. Only the demo's own data is affected. Please report this as a bug"
     )]
-    Lost {
-        /// The number of the last acknowledged write.
-        acknowledged: u64,
-        /// The number of the last write that the primary has.
-        found: u64,
+    Broken {
+        /// The service.
+        service: &'static str,
+        /// What the client has seen.
+        what: String,
     },
     /// A call to the servers failed.
     #[error(transparent)]

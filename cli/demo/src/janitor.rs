@@ -1,14 +1,18 @@
 //! The janitor cleans up after the demo. It is a process of its own, because a demo that gets
 //! SIGKILL can do nothing.
 //!
-//! All processes of the deployment are in the janitor's process group. The janitor's stdin is a
-//! pipe from the demo, and the system closes that pipe when the demo ends for any reason.
+//! Each process of the deployment is in the janitor's process group, or descends from one that is.
+//! The janitor's stdin is a pipe from the demo, and the system closes that pipe when the demo ends
+//! for any reason.
 
 use crate::{Error, handle, say};
-use procfs::process::all_processes;
+use procfs::process::{Stat, all_processes};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use std::{
+    collections::BTreeSet,
+    fs::Permissions,
     io,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Stdio,
     time::{Duration, Instant},
@@ -77,26 +81,47 @@ pub fn work() -> Result<(), Error> {
         handle(SignalKind::terminate())?,
         handle(SignalKind::interrupt())?,
     ];
-    let made = tempfile::Builder::new().prefix("tenure-dev-").tempdir();
+    let made = tempfile::Builder::new()
+        .prefix("tenure-dev-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir();
     let directory = made.map_err(Error::system("make a temporary directory"))?;
     say(&directory.path().to_string_lossy());
     // An error, too, means that the demo is gone.
     let _gone = io::copy(&mut io::stdin().lock(), &mut io::sink());
     // A process that still runs could make new files while the directory is removed.
-    let until = Instant::now() + ENDED_WITHIN;
-    while kill_the_others() > 0 && Instant::now() < until {
+    let (own, until) = (getpid().as_raw_pid(), Instant::now() + ENDED_WITHIN);
+    let killed = kill_with_descendants(|process| process.pgrp == own && process.pid != own);
+    while running().any(|process| killed.contains(&process.pid)) && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(10));
     }
     directory.close().map_err(Error::system("remove the data"))
 }
 
-/// Sends SIGKILL to the other running processes of the janitor's group, and counts them.
-fn kill_the_others() -> usize {
-    let own = getpid().as_raw_pid();
+/// Kills the chosen processes and all their descendants, and returns their ids. They are frozen
+/// first, so that none sees another die and reacts, or starts a child that escapes.
+pub fn kill_with_descendants(is_chosen: impl Fn(&Stat) -> bool) -> BTreeSet<i32> {
+    let send = |pid, signal| {
+        let _has_ended = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
+    };
+    let mut frozen = BTreeSet::new();
+    loop {
+        let before = frozen.len();
+        for process in running() {
+            if (is_chosen(&process) || frozen.contains(&process.ppid)) && frozen.insert(process.pid)
+            {
+                send(process.pid, Signal::STOP);
+            }
+        }
+        if frozen.len() == before {
+            frozen.iter().for_each(|pid| send(*pid, Signal::KILL));
+            return frozen;
+        }
+    }
+}
+
+fn running() -> impl Iterator<Item = Stat> {
     let all = all_processes().into_iter().flatten().flatten();
     all.filter_map(|process| process.stat().ok())
-        .filter(|stat| stat.pid != own && stat.pgrp == own && stat.state != 'Z')
-        .filter_map(|stat| Pid::from_raw(stat.pid))
-        .filter(|pid| kill_process(*pid, Signal::KILL).is_ok())
-        .count()
+        .filter(|stat| stat.state != 'Z')
 }

@@ -1,41 +1,48 @@
-//! `tenure dev`: a small deployment on this machine. The demo kills the deployment's primary under
-//! load, and shows what happened. Then the deployment stays up to be played with.
+//! `tenure dev`: a whole secure cluster on this computer, with a service of each kind. The demo
+//! kills one of its three machines under load, and shows what each client saw. Then the cluster
+//! stays up to be played with.
 //!
-//! The demo uses what users have: the client library, and the program `tenure`. Every server,
-//! agent and store is a process of its own, so that a person can kill it.
+//! The demo uses what users have: the program `tenure` and the client library. A *machine* is a set
+//! of processes, each of which a person can kill.
 
+mod clients;
 mod deployment;
 mod error;
 mod janitor;
 mod line;
+mod machines;
+mod mariadb;
 mod processes;
+mod programs;
 mod show;
 mod stand_in;
-mod writer;
+mod wait;
 
 pub use error::Error;
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, path::PathBuf};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The options of `tenure dev`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-This command starts three Tenure servers, a database on three nodes, and a client that keeps
-writing. It kills the primary, and shows how Tenure fails over and how long the client had to wait.
-The cluster then stays up for you to experiment with. Ctrl-C stops everything and removes the data.
+This command starts a secure cluster of three small machines on this computer: web servers behind a
+proxy, a job that runs on one machine at a time, Redis, Git with three copies, and MariaDB. Under
+load it kills one machine, brings it back, and shows what each client saw. The cluster then stays
+up for you to experiment with. Ctrl-C stops everything and removes the data.
 
-The database is redis-server if that is on PATH, and otherwise a small built-in stand-in for it.
+Nothing needs to be installed. Without redis-server, a small built-in stand-in takes its place.
+Without git, the demo stores files. Without mariadbd, it leaves MariaDB out.
 
 Example:
   tenure dev")]
 pub struct DemoOptions {
-    /// Use ports from 8000 upward, even if the usual ones from 7400 are free
-    #[arg(long)]
-    free_ports: bool,
     /// Use the built-in stand-in, even if redis-server is installed
     #[arg(long)]
     no_redis: bool,
+    /// Leave MariaDB out, even if it is installed
+    #[arg(long)]
+    no_mariadb: bool,
 }
 
 /// A process of the demo that `tenure` has no command for. [`run`] starts it as
@@ -56,8 +63,20 @@ pub enum DemoProcess {
         name: String,
         /// Address of the node's instance
         store: SocketAddr,
-        /// Addresses of the servers
-        servers: Vec<String>,
+    },
+    /// Run a web server that answers with its machine's name
+    Web {
+        /// Address to listen on
+        address: SocketAddr,
+        /// Name of the machine
+        machine: String,
+    },
+    /// Run the job, which keeps appending its epoch to a file
+    Job {
+        /// Address at which it answers its check
+        address: SocketAddr,
+        /// The file
+        ticks: PathBuf,
     },
 }
 
@@ -70,11 +89,9 @@ impl DemoProcess {
         match self {
             Self::Janitor => janitor::work(),
             Self::Store { address } => stand_in::serve(address).await,
-            Self::Node {
-                name,
-                store,
-                servers,
-            } => stand_in::node(&name, store, servers).await,
+            Self::Node { name, store } => stand_in::node(&name, store).await,
+            Self::Web { address, machine } => programs::web(address, &machine).await,
+            Self::Job { address, ticks } => programs::job(address, &ticks).await,
         }
     }
 }
@@ -83,15 +100,15 @@ impl DemoProcess {
 /// demo starts again.
 ///
 /// # Errors
-/// The deployment does not come up, or its first failover fails. No process and no file is left
-/// then either.
+/// The deployment does not come up, or does not survive the loss of a machine. No process and no
+/// file is left then either.
 pub async fn run(options: DemoOptions) -> Result<(), Error> {
     let mut interrupt = handle(SignalKind::interrupt())?;
     let mut terminate = handle(SignalKind::terminate())?;
     let mut hangup = handle(SignalKind::hangup())?;
-    let mut deployment = deployment::Deployment::prepare(&options).await?;
+    let deployment = deployment::Deployment::prepare(&options).await?;
     let shown = tokio::select! {
-        failed = show::run(&mut deployment) => failed.map(drop),
+        failed = show::run(&deployment) => failed.map(drop),
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
         _ = hangup.recv() => Ok(()),

@@ -1,12 +1,17 @@
 //! Starts the processes of the deployment. It starts each one again after it has ended, as a
-//! service manager would.
+//! service manager would, unless its machine is switched off.
 
-use crate::{Error, janitor::Janitor, say};
+use crate::janitor::{Janitor, kill_with_descendants};
+use crate::{Error, say};
 use std::{
+    cell::RefCell,
     collections::BTreeMap,
     fs::{self, File},
-    io,
-    os::unix::process::ExitStatusExt,
+    io::{self, Write},
+    os::unix::{
+        fs::{OpenOptionsExt, PermissionsExt},
+        process::ExitStatusExt,
+    },
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::Duration,
@@ -22,15 +27,16 @@ const AGAIN_AFTER: Duration = Duration::from_secs(3);
 /// How many lines of its log an error shows when a process does not start.
 const LINES_SHOWN: usize = 8;
 
-/// The id of each process by its name. None while the process is away.
+/// The id of each process by its name, which is `MACHINE/PROGRAM`. None while the process is away.
 type Pids = BTreeMap<String, Option<u32>>;
 
 /// All processes of the deployment.
 pub struct Processes {
     janitor: Janitor,
     pids: watch::Sender<Pids>,
-    stop: watch::Sender<()>,
-    keepers: JoinSet<()>,
+    /// The machine that is switched off.
+    off: watch::Sender<Option<String>>,
+    keepers: RefCell<JoinSet<()>>,
 }
 
 impl Processes {
@@ -40,65 +46,119 @@ impl Processes {
         Ok(Self {
             janitor: janitor.map_err(Error::system("start the demo's cleanup process"))?,
             pids: watch::Sender::default(),
-            stop: watch::Sender::default(),
-            keepers: JoinSet::new(),
+            off: watch::Sender::default(),
+            keepers: RefCell::default(),
         })
     }
 
-    /// The directory for all files of the deployment.
+    /// The directory for all files of the deployment. Each machine has one of its own below it.
     pub fn directory(&self) -> &Path {
         &self.janitor.directory
     }
 
-    /// Starts a process in the deployment's directory. It logs to `NAME.log` there.
-    pub fn start(&mut self, name: &str, program: &Path, words: &[&str]) -> Result<(), Error> {
+    /// Adds text to a machine's file, and returns its path.
+    pub fn write(&self, machine: &str, name: &str, text: &str) -> Result<PathBuf, Error> {
+        let path = self.directory().join(machine).join(name);
+        let file = File::options()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&path);
+        file.and_then(|mut file| file.write_all(text.as_bytes()))
+            .map_err(Error::system(format!("write {}", path.display())))?;
+        Ok(path)
+    }
+
+    /// A call of a program on a machine. No setting of the person's own cluster reaches it.
+    pub fn command(&self, machine: &str, program: &Path) -> Command {
+        let home = self.directory().join(machine);
         let mut command = Command::new(program);
         command
-            .args(words)
-            .current_dir(self.directory())
+            .env_clear()
+            .envs(std::env::vars_os().filter(|(key, _)| key == "PATH" || key == "TMPDIR"))
+            .env("HOME", &home)
+            .env("TENURE_DIR", &home)
+            .current_dir(home)
             .stdin(Stdio::null())
             .process_group(self.janitor.group);
+        command
+    }
+
+    /// Keeps a [command](Self::command) running. It logs to `MACHINE/PROGRAM.log`.
+    pub fn start(&self, machine: &str, program: &str, command: Command) -> Result<(), Error> {
+        let name = format!("{machine}/{program}");
         let mut keeper = Keeper {
-            name: name.to_owned(),
+            log: log(self.directory(), &name),
+            machine: machine.to_owned(),
+            name,
             command,
-            log: log(self.directory(), name),
             pids: self.pids.clone(),
+            off: self.off.subscribe(),
         };
         let child = keeper.spawn();
-        let child = child.map_err(Error::system(format!("start {}", program.display())))?;
-        self.keepers
-            .spawn(keeper.keep(child, self.stop.subscribe()));
+        let child = child.map_err(Error::system(format!("start {}", keeper.name)))?;
+        self.keepers.borrow_mut().spawn(keeper.keep(child));
         Ok(())
     }
 
     /// The id of a process. None while the process is away.
-    pub fn pid(&self, name: &str) -> Option<u32> {
-        self.pids.borrow().get(name).copied().flatten()
+    pub fn pid(&self, machine: &str, program: &str) -> Option<u32> {
+        *self.pids.borrow().get(&format!("{machine}/{program}"))?
+    }
+
+    /// Kills all processes of a machine at once, and keeps them away.
+    pub fn switch_off(&self, machine: &str) {
+        self.off.send_replace(Some(machine.to_owned()));
+        let (pids, prefix) = (self.pids.borrow().clone(), format!("{machine}/"));
+        let own = pids.iter().filter(|(name, _)| name.starts_with(&prefix));
+        let own = Vec::from_iter(own.filter_map(|(_, pid)| i32::try_from((*pid)?).ok()));
+        kill_with_descendants(|process| own.contains(&process.pid));
+    }
+
+    /// Starts the processes of that machine again.
+    pub fn switch_on(&self) {
+        self.off.send_replace(None);
     }
 
     /// Waits until any process has ended, and returns the error for a process that did not start.
-    pub fn first_end(&self) -> impl Future<Output = Error> + use<> {
-        let (mut pids, directory) = (self.pids.subscribe(), self.directory().to_owned());
+    pub async fn first_end(&self) -> Error {
         let away = |pids: &Pids| {
             let found = pids.iter().find(|(_, pid)| pid.is_none());
             found.map(|(name, _)| name.clone())
         };
-        async move {
-            let ended = pids.wait_for(|pids| away(pids).is_some()).await;
-            let name = ended.ok().and_then(|pids| away(&pids)).unwrap_or_default();
-            let text = fs::read_to_string(log(&directory, &name)).unwrap_or_default();
-            let lines: Vec<&str> = text.lines().collect();
-            let log = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
-            Error::NotStarted { name, log }
-        }
+        let mut pids = self.pids.subscribe();
+        let ended = pids.wait_for(|pids| away(pids).is_some()).await;
+        let name = ended.ok().and_then(|pids| away(&pids)).unwrap_or_default();
+        let text = fs::read_to_string(log(self.directory(), &name)).unwrap_or_default();
+        let lines: Vec<&str> = text.lines().collect();
+        let log = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
+        Error::NotStarted { name, log }
     }
 
     /// Kills all processes, and removes the directory.
     pub async fn stop(self) -> Result<(), Error> {
-        drop(self.stop);
-        self.keepers.join_all().await;
+        self.keepers.into_inner().shutdown().await;
         let what = format!("remove {}", self.janitor.directory.display());
         self.janitor.finish().await.map_err(Error::system(what))
+    }
+}
+
+/// Runs a [command](Processes::command) to its end, and returns its standard output.
+pub async fn output(command: &mut Command) -> Result<String, Error> {
+    let program = Path::new(command.as_std().get_program()).file_name();
+    let words = program
+        .into_iter()
+        .chain(command.as_std().get_args().take(1));
+    let line = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
+    let ran = command.kill_on_drop(true).output().await;
+    let ran = ran.map_err(Error::system(format!("run `{line}`")))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
+    match ran.status.success() {
+        true => Ok(text(&ran.stdout)),
+        false => Err(Error::Command {
+            line,
+            output: text(&[ran.stdout, ran.stderr].concat()),
+        }),
     }
 }
 
@@ -116,10 +176,12 @@ fn ending(status: ExitStatus) -> String {
 
 /// Keeps one process running.
 struct Keeper {
+    machine: String,
     name: String,
     command: Command,
     log: PathBuf,
     pids: watch::Sender<Pids>,
+    off: watch::Receiver<Option<String>>,
 }
 
 impl Keeper {
@@ -136,29 +198,38 @@ impl Keeper {
         });
     }
 
-    async fn keep(mut self, mut child: Child, mut stop: watch::Receiver<()>) {
+    async fn keep(mut self, mut child: Child) {
         let name = self.name.clone();
         loop {
-            let again = async {
-                let how = child.wait().await;
+            let how = child.wait().await;
+            self.publish(None);
+            if self.off.borrow().as_ref() == Some(&self.machine) {
+                drop(self.off.wait_for(Option::is_none).await);
+            } else {
                 let how = how.map_or_else(|why| format!("has ended ({why})"), ending);
-                self.publish(None);
                 let seconds = AGAIN_AFTER.as_secs();
                 say(&format!(
                     "The process {name} {how}. The demo will restart it in {seconds} s."
                 ));
                 tokio::time::sleep(AGAIN_AFTER).await;
-            };
-            tokio::select! {
-                () = again => {}
-                _ = stop.changed() => break,
             }
             child = match self.spawn() {
                 Ok(child) => child,
                 Err(why) => return say(&format!("The demo cannot restart {name}: {why}")),
             };
         }
-        // An error means that the process has ended already.
-        let _ended = child.kill().await;
     }
+}
+
+/// Finds a program as a shell does.
+pub fn installed(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    let directories = std::env::split_paths(&path).filter(|directory| directory.is_absolute());
+    let is_program = |path: &Path| {
+        fs::metadata(path)
+            .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+    };
+    directories
+        .map(|directory| directory.join(name))
+        .find(|program| is_program(program))
 }

@@ -13,30 +13,18 @@ pub use serve::run as serve;
 
 use crate::Error;
 use std::net::SocketAddr;
-use tenure_client::{Client, Options, ServiceName};
+use tenure_client::Client;
 
 /// The name of the service that runs the stand-in.
-pub fn service() -> ServiceName {
-    ServiceName::new("stand-in").expect("a valid name")
-}
+pub const SERVICE: &str = "stand-in";
 
-/// Runs the node whose instance listens at `store`, until a signal ends the process.
-pub async fn node(name: &str, store: SocketAddr, servers: Vec<String>) -> Result<(), Error> {
+/// Runs the node whose instance listens at `store`, until a signal ends the process. It has the
+/// credentials of `TENURE_CREDENTIALS`.
+pub async fn node(name: &str, store: SocketAddr) -> Result<(), Error> {
     tracing_subscriber::fmt().with_ansi(false).init();
-    let (client, store) = (Client::new(servers, Options::default())?, store.to_string());
-    // The demo starts all processes at once, and adds the service when the servers answer.
-    while client
-        .discovery()
-        .resolve(&service(), Default::default())
-        .await
-        .is_err()
-    {
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-    let node = client.node(name).store(
-        service().as_str(),
-        &store,
-        store::StandIn::new(store.clone()),
-    );
+    let (client, store) = (Client::from_env().await?, store.to_string());
+    let node = client
+        .node(name)
+        .store(SERVICE, &store, store::StandIn::new(store.clone()));
     Err(node.join().await?.ended().await.into())
 }

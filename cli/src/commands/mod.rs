@@ -52,7 +52,7 @@ use clap_complete::Shell;
     arg_required_else_help = true
 )]
 #[command(after_help = "\
-To try Tenure, run `tenure dev`, which starts a small cluster on this machine and shows a failover.
+To try Tenure, run `tenure dev`, which starts a small cluster on this machine and kills one of its machines.
 `tenure help COMMAND` shows the options of a command, and an example.
 
 Exit codes:

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// Maximum number of keys. It is small because a replica receives all of them after each change.
-const KEYS_MAX: usize = 64;
+const KEYS_MAX: usize = 4_096;
 
 /// The role of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
