@@ -173,61 +173,79 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
     }
 }
 
-#[tokio::test]
-#[ignore = "needs python3, curl, jq"]
-async fn the_followers_in_python_and_shell_live_through_a_move_and_a_dead_server() {
-    // The cluster is open, because these followers use plain HTTP.
-    let mut cluster = start(Options::default().open().production_timing()).await;
-    let page = include_str!("../../docs/guides/clients.md");
-    let urls = Vec::from_iter(
-        cluster
-            .apis()
-            .iter()
-            .map(|address| format!("http://{address}")),
-    );
-    // `timeout` leads a process group, and passes SIGTERM to all of it.
-    let mut followers = [("python", "python3"), ("bash", "bash")].map(|(language, program)| {
-        std::fs::write(cluster.dir().join(language), block(page, language)).expect("a file");
-        let args = [
-            "120",
-            program,
-            &format!("./{language}"),
-            "cron",
-            &urls[0],
-            &urls[1],
-            &urls[2],
-        ];
-        cluster.spawn(HERE, language, None, Path::new("timeout"), &args)
-    });
+/// Runs a client of `docs/examples` in a secure cluster. `program` is its command.
+async fn follow_and_operate(cluster: &mut Cluster, program: &[&str]) {
+    let admin = cluster.admin();
+    let credentials = admin
+        .credentials_for(AccessRole::Operator, "shop", &[])
+        .await;
+    let credentials = credentials
+        .expect("a credentials file")
+        .expect("a secure cluster");
+    let start = |cluster: &Cluster, words: &[&str]| {
+        let (args, credentials) = ([&program[1..], words].concat(), Some(credentials.clone()));
+        cluster.spawn(HERE, words[0], credentials, Path::new(program[0]), &args)
+    };
+    let follower = start(cluster, &["follow", "cron"]);
     let mut a = cluster.run(HERE, "a", "exec sleep 1000").await;
     cluster.settled("cron", 1).await;
     let mut b = cluster.run(HERE, "b", "exec sleep 1000").await;
-    for follower in &followers {
-        prints(follower, ":9 serves in epoch 1").await;
-    }
+    prints(&follower, ":9 serves in epoch 1").await;
+    cluster.settled("cron", 2).await;
+
+    // A renewal alone does not disturb the follower, and it survives the end of its key too.
+    let renew = format!(
+        "access renew --credentials {}",
+        credentials.path().display()
+    );
+    says(cluster.tenure(&renew).await, "Replaced the key");
+    let operator = start(cluster, &["switchover", "cron", "b"]);
+    prints(&operator, "b is the primary in epoch 2").await;
+    prints(&follower, ":9 serves in epoch 2").await;
+    assert!(!follower.log().contains("unknown"), "{}", follower.log());
+    says(
+        cluster.tenure(&format!("{renew} --finish")).await,
+        "has ended",
+    );
+
     cluster.settled("cron", 2).await;
     cluster
         .process(0)
         .kill()
-        .and_then(|()| a.kill())
+        .and_then(|()| b.kill())
         .expect("signals");
-    for follower in &followers {
-        prints(follower, ":9 serves in epoch 2").await;
-    }
-    b.kill().expect("a signal");
-    for follower in &mut followers {
-        WAIT.eventually("an outage", async || {
-            follower
-                .log()
-                .ends_with("no primary serves\n")
-                .then_some(())
-        })
-        .await;
-        follower.terminate().expect("a signal");
-        // A drop would kill `timeout` before it has passed the signal on.
-        WAIT.eventually("its end", async || follower.check().err())
-            .await;
-    }
+    prints(&follower, ":9 serves in epoch 3").await;
+    a.kill().expect("a signal");
+    let has_outage = async || {
+        follower
+            .log()
+            .ends_with("no primary serves\n")
+            .then_some(())
+    };
+    WAIT.eventually("an outage", has_outage).await;
+}
+
+#[tokio::test]
+#[ignore = "needs python3"]
+async fn the_client_in_python_lives_through_a_renewal_and_a_dead_server() {
+    let mut cluster = start(Options::default().production_timing()).await;
+    let example = testkit::tools::in_repository("docs/examples/client.py");
+    follow_and_operate(&mut cluster, &["python3", &example.to_string_lossy()]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs go"]
+async fn the_client_in_go_lives_through_a_renewal_and_a_dead_server() {
+    let mut cluster = start(Options::default().production_timing()).await;
+    let (program, mut build) = (
+        cluster.dir().join("client"),
+        std::process::Command::new("go"),
+    );
+    build.args(["build", "-o"]).arg(&program);
+    build.arg(testkit::tools::in_repository("docs/examples/client.go"));
+    let built = testkit::process::output(build).await;
+    assert!(built.status.success(), "{built:?}");
+    follow_and_operate(&mut cluster, &[&program.to_string_lossy()]).await;
 }
 
 /// Kills the web servers of the example, which outlive their agents.
