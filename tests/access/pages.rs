@@ -1,4 +1,4 @@
-//! Pastes the commands of the documentation into three shells.
+//! Pastes the commands of the documentation into a shell on each machine.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -8,9 +8,10 @@ use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
-use testkit::failover::network::{Host, Network, enter_new, permitted};
+use testkit::failover::network::{Host, Network, enter_new};
 
 use super::identities::{WAIT, says, tenure};
+use super::shown::blocks::Book;
 
 /// A shell with its own home. It exits at the first command that fails.
 struct Shell {
@@ -71,7 +72,7 @@ impl Drop for Shell {
     }
 }
 
-/// Three machines, each with a shell.
+/// Some machines, each with a shell.
 pub struct Deployment {
     shells: Vec<Shell>,
     network: String,
@@ -101,11 +102,13 @@ impl Deployment {
         for part in page.split("\n# On ").skip(1) {
             let (place, commands) = part.split_once('\n').expect("commands");
             let commands = commands.split("```").next().unwrap_or_default();
-            let machines = match place {
-                "each machine" => 1..=3,
-                "machine 1" => 1..=1,
-                "machines 2 and 3" => 2..=3,
-                other => panic!("no machine is {other:?}"),
+            // Such as "machine 1", "machines 2 and 3" or "machines 1 to 3".
+            let numbers = Vec::from_iter(place.split(' ').flat_map(str::parse::<usize>));
+            let machines = match numbers[..] {
+                [] if place == "each machine" => 1..=self.shells.len(),
+                [only] => only..=only,
+                [first, last] => first..=last,
+                _ => panic!("no machine is {place:?}"),
             };
             lines += commands.trim().lines().count();
             self.paste(machines, commands).await;
@@ -165,24 +168,55 @@ async fn the_first_deployment_fails_over() {
     says(&screen, "user ann from 127.");
 }
 
-#[test]
-#[ignore = "needs redis-server"]
-fn the_readme_leads_from_three_empty_machines_to_a_failover() {
-    const PAGE: &str = include_str!("../../README.md");
+/// Runs a test on machines with networks of their own. Their addresses begin with `10.77.0.`.
+fn in_namespaces(machines: usize, test: impl AsyncFnOnce(&[Host]) + Send + 'static) {
     // Use a separate thread, because a thread cannot return from a new network namespace.
-    let thread = std::thread::spawn(|| {
+    let thread = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .expect("a runtime");
-        if !matches!(permitted(), Ok(["--net"])) {
-            println!("no network namespaces on this machine: loopback addresses stand in");
-            return runtime.block_on(follow(PAGE, &[Host::LOOPBACK; 3], &own_loopback()));
-        }
         let dir = tempfile::tempdir().expect("a directory");
         enter_new(dir.path()).expect("a namespace");
-        let network = Network::namespaces(3, None, dir.path()).expect("three machines");
-        runtime.block_on(follow(PAGE, &network.hosts, "10.77.0."))
+        let network = Network::namespaces(machines, None, dir.path()).expect("the machines");
+        runtime.block_on(test(&network.hosts));
     });
     thread.join().expect("the page works");
+}
+
+#[test]
+#[ignore = "needs root for namespaces, mariadbd, redis-server, haproxy, git, python3, curl"]
+fn the_whole_cluster_loses_a_machine_and_no_data() {
+    const PAGE: &str = include_str!("../../docs/tutorial/whole-cluster.md");
+    const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/cluster");
+    in_namespaces(5, async |hosts| {
+        let mut deployment = Deployment::on(hosts, "10.77.0.");
+        // The page has the reader put in their own addresses.
+        let copy =
+            format!("cp -r {FILES} ~/cluster; sed -i 's/10[.]0[.]0[.]/10.77.0./g' ~/cluster/*");
+        deployment.paste(1..=5, &copy).await;
+        let (before, after) = PAGE.split_once("## 6. ").expect("the loss of a machine");
+        deployment.follow(before).await;
+        deployment.paste([1], "tenure status > ~/status").await;
+        let mut book = Book::of_pages(&["docs/tutorial/whole-cluster.md"]);
+        for shown in book.of("whole-cluster") {
+            let status = deployment.read(1, "status").replace("10.77.0.", "10.0.0.");
+            book.settle(&shown, &[status]);
+        }
+        book.finish();
+
+        deployment.follow(after).await;
+        let receipts = deployment.read(2, "screen");
+        assert_eq!(
+            receipts.matches("had acknowledged was lost").count(),
+            2,
+            "{receipts}"
+        );
+        let ran = [4, 5].map(|machine| !deployment.read(machine, "tenure/ticks").is_empty());
+        assert_eq!(
+            ran,
+            [true, false],
+            "the job has run on these front machines"
+        );
+    });
 }

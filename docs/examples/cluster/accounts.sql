@@ -1,0 +1,11 @@
+-- The MariaDB accounts of Tenure's agent and of the application. docs/guides/mysql.md explains the privileges.
+SET SESSION sql_log_bin = 0;
+CREATE USER 'tenure'@'%' IDENTIFIED BY 'change-me';
+GRANT RELOAD, PROCESS, SHUTDOWN, SHOW DATABASES, LOCK TABLES, CREATE USER, CONNECTION ADMIN, READ_ONLY ADMIN,
+  BINLOG ADMIN, BINLOG MONITOR, REPLICATION SLAVE, REPLICATION SLAVE ADMIN, REPLICATION MASTER ADMIN, REPLICA MONITOR
+  ON *.* TO 'tenure'@'%' WITH GRANT OPTION;
+GRANT REFERENCES ON *.* TO 'tenure'@'%';
+GRANT SELECT ON mysql.* TO 'tenure'@'%';
+GRANT ALL PRIVILEGES ON tenure.* TO 'tenure'@'%' WITH GRANT OPTION;
+CREATE USER 'app'@'%' IDENTIFIED BY 'change-me';
+GRANT ALL PRIVILEGES ON app.* TO 'app'@'%';
