@@ -164,7 +164,6 @@ async fn on_redis_the_advice_leads_through_failures() {
     operator.follow(RunbookCode::FailoverUnacknowledged).await;
     operator.deployment.store(0).start().expect("started");
     let primary = operator.deployment.replicating().await.expect("replicas");
-    operator.follow(RunbookCode::WritesLost).await;
 
     // Otherwise the restart of all would need no operator.
     let service = operator.deployment.service();
