@@ -7,7 +7,7 @@ processes() { on "$1" "systemctl show --value -p MainPID ${2:-tenure-server tenu
 primary() { on "${1:-1}" "tenure primary $service" | grep -oP '10\.0\.0\.\K\d'; }
 is_replaced() { primary $(($1 % 3 + 1)) | grep -vx "$1"; }
 # The primary takes writes, and both replicas are in sync. There may be warnings.
-is_settled() { grep -E "^$service .* ok +2\b" <<< "$(on 1 'tenure status')"; }
+is_settled() { grep -E "^$service +ok .* 2 of [0-9]+ replicas" <<< "$(on 1 'tenure status')"; }
 # After a failover, Tenure limits further ones for a minute.
 may_fail_over() { ! grep -q recent-failover <<< "$(on 1 'tenure status')"; }
 
