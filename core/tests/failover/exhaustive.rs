@@ -11,7 +11,7 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
     panic::{AssertUnwindSafe, catch_unwind},
 };
-use tenure_core::{ControlLoss, Millis, Mode};
+use tenure_core::{Completeness, ControlLoss, Millis, Mode, PrimaryPolicy};
 use tenure_world::{
     faults::{at_once, keep_quiet, number, words},
     store::Process,
@@ -201,7 +201,10 @@ fn ends_well(world: &mut World) {
     if world.comes(HEALS_WITHIN, World::is_whole) {
         world.run(Millis(300));
         let lost = world.lost();
-        assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
+        assert!(
+            lost.is_empty() || has_outlived_all_copies(world),
+            "acknowledged and lost: {lost:?}"
+        );
     } else {
         assert!(
             world.gap().is_some(),
@@ -209,6 +212,18 @@ fn ends_well(world: &mut World) {
             world.blocked()
         );
     }
+}
+
+/// Whether every store has restarted, so that the best survivor has taken over. Its receipt admits
+/// the loss, and the world checks that no instance had more (promise 4).
+fn has_outlived_all_copies(world: &World) -> bool {
+    let mut receipts = world.state.receipts(&world.services[0]);
+    receipts.any(|receipt| {
+        matches!(
+            receipt.account.completeness,
+            Completeness::BestSurvivor { .. }
+        )
+    })
 }
 
 /// Extends the sequence by one fault and each pause, and then by every further fault. After a
@@ -243,23 +258,25 @@ fn explore(
 
 /// Worlds of two and three nodes. Without servers, the primary fences or asks for pledges.
 fn worlds() -> Vec<World> {
-    let of = |nodes, control_loss| {
-        let mut setup = Setup::of(7, nodes, policy(Mode::STRICT));
-        setup.automation.control_loss = control_loss;
-        setup.automation.agent_grace = Millis(1_500);
-        setup.automation.replica_grace = Millis(1_500);
-        let mut world = World::new(&setup);
-        world.noting = false;
-        world.run_until(Millis(3_000), World::is_whole);
-        world.writing = true;
-        world.run(Millis(200));
-        world
-    };
+    let of = |nodes, control_loss| world_of(nodes, control_loss, policy(Mode::STRICT));
     vec![
         of(2, ControlLoss::Pledge),
         of(3, ControlLoss::Pledge),
         of(2, ControlLoss::Fence),
     ]
+}
+
+fn world_of(nodes: u64, control_loss: ControlLoss, policy: PrimaryPolicy) -> World {
+    let mut setup = Setup::of(7, nodes, policy);
+    setup.automation.control_loss = control_loss;
+    setup.automation.agent_grace = Millis(1_500);
+    setup.automation.replica_grace = Millis(1_500);
+    let mut world = World::new(&setup);
+    world.noting = false;
+    world.run_until(Millis(3_000), World::is_whole);
+    world.writing = true;
+    world.run(Millis(200));
+    world
 }
 
 /// A thread's unit of work: one world and one first fault.
@@ -308,7 +325,11 @@ fn a_small_world_recovers_from_every_fault_sequence() {
 #[ignore = "slow"]
 #[should_panic(expected = "the incarnation of n2 went from")]
 fn a_promise_that_breaks_while_a_blocked_service_heals_is_found() {
-    let mut world = worlds().remove(0);
+    let waits_for_operator = PrimaryPolicy {
+        best_survivor: false,
+        ..policy(Mode::STRICT)
+    };
+    let mut world = world_of(2, ControlLoss::Pledge, waits_for_operator);
     world.power_off(1);
     world.power_off(2);
     let mut healed = world.clone();
