@@ -329,7 +329,7 @@ pub enum Command {
         #[n(1)] returned: Returned,
     },
     /// Notes that an operator has seen a change of primary. This allows automatic failovers again.
-    #[n(30)] Acknowledge {
+    #[n(30)] Review {
         /// The service whose primary changed.
         #[n(0)] service: ServiceName,
         /// The epoch that the operator has seen.
@@ -429,7 +429,7 @@ impl Command {
             | Self::CompleteReceipt { .. }
             | Self::NoteReturn { .. }
             | Self::NoteDelivered { .. }
-            | Self::Acknowledge { .. }
+            | Self::Review { .. }
             | Self::Access(_)
             | Self::BeginEra { .. }
             | Self::Adopt { .. }

@@ -86,8 +86,8 @@ pub enum HistoryEvent {
     #[n(19)] KeyRenewed(#[n(0)] Subject),
     /// An admin retired the old CAs.
     #[n(20)] RotationFinished,
-    /// An operator acknowledged a change of primary.
-    #[n(21)] Acknowledged { #[n(0)] service: ServiceName, #[n(1)] epoch: Epoch },
+    /// An operator reviewed a change of primary.
+    #[n(21)] Reviewed { #[n(0)] service: ServiceName, #[n(1)] epoch: Epoch },
     /// An agent began an act that destroys something in its store. `what` names the act, its reason
     /// and its time.
     #[n(22)] Destroyed { #[n(0)] instance: Subject, #[n(1)] what: Note },

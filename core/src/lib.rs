@@ -18,6 +18,7 @@
 )]
 
 pub mod access;
+pub mod adoption;
 pub mod agent;
 mod apply;
 mod assignment;
@@ -29,6 +30,7 @@ mod client;
 mod command;
 pub mod controller;
 pub mod copies;
+mod counting;
 pub mod decision;
 mod delivery;
 mod departure;
@@ -70,6 +72,7 @@ mod status;
 pub mod stopping;
 pub mod store;
 mod stored;
+pub mod story;
 mod subject;
 pub mod summary;
 mod text;
@@ -78,6 +81,7 @@ mod view;
 mod violation;
 mod watch;
 pub mod wording;
+pub mod zones;
 
 pub use apply::{Restore, RestoredIdentities};
 pub use assignment::{Assignment, DataIdentity, LeaseLimit, Membership};

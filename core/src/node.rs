@@ -25,16 +25,24 @@ pub enum Lifecycle {
     #[n(3)] Maintenance,
     /// Gone for good. Its id is never used again.
     #[n(4)] Removed,
+    /// The node has the cluster's one lock for patching, so its machine may be about to reboot. Its
+    /// primaries move away, and it gets no roles or requests. Its copies stay.
+    #[n(5)] Patching,
+    /// The node has been patched, and keeps the lock until the leader sees all its instances in
+    /// sync. It may take over in a failover.
+    #[n(6)] Returning,
 }
 
 impl Lifecycle {
     /// Every stage, in order.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 7] = [
         Self::Joining,
         Self::Active,
         Self::Draining,
         Self::Maintenance,
         Self::Removed,
+        Self::Patching,
+        Self::Returning,
     ];
 
     /// Whether a node may go from `self` to `to`. Removal has a command of its own, with
@@ -43,16 +51,30 @@ impl Lifecycle {
     pub fn may_become(self, to: Self) -> bool {
         match (self, to) {
             (Self::Removed, _) | (_, Self::Joining | Self::Removed) => false,
+            (_, Self::Patching) => matches!(self, Self::Active | Self::Returning),
+            (_, Self::Returning) => self == Self::Patching,
             (Self::Joining, Self::Active | Self::Maintenance) => true,
             (Self::Joining, Self::Draining) => false,
-            (Self::Active | Self::Draining | Self::Maintenance, to) => self != to,
+            (_, Self::Active | Self::Draining | Self::Maintenance) => self != to,
         }
     }
 
     /// Whether new roles and instances may be placed on such a node.
     #[must_use]
     pub fn accepts_placement(self) -> bool {
-        matches!(self, Self::Joining | Self::Active)
+        matches!(self, Self::Joining | Self::Active | Self::Returning)
+    }
+
+    /// Whether such a node hands its primaries over, and gets no new requests as a replica.
+    #[must_use]
+    pub fn is_out_of_service(self) -> bool {
+        matches!(self, Self::Draining | Self::Maintenance | Self::Patching)
+    }
+
+    /// Whether such a node has the lock for patching. At most one node has.
+    #[must_use]
+    pub fn has_patch_lock(self) -> bool {
+        matches!(self, Self::Patching | Self::Returning)
     }
 }
 
@@ -64,6 +86,8 @@ impl fmt::Display for Lifecycle {
             Self::Draining => "draining",
             Self::Maintenance => "maintenance",
             Self::Removed => "removed",
+            Self::Patching => "patching",
+            Self::Returning => "returning",
         })
     }
 }

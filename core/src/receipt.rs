@@ -207,12 +207,12 @@ pub struct Receipt {
     #[n(4)] pub account: Account,
     /// The proposer's wall clock, for people and for the anti-flap window.
     #[n(5)] pub stamp: Timestamp,
-    /// Whether an operator has acknowledged the change. Then the service may fail over
+    /// Whether an operator has reviewed the change. Then the service may fail over
     /// automatically again.
-    #[n(6)] pub acknowledged: bool,
+    #[n(6)] pub reviewed: bool,
     /// What became of the old primary when it returned. None until then.
     #[n(7)] pub returned: Option<Returned>,
-    /// Whether the old primary returned with extra writes, and no operator has acknowledged the
+    /// Whether the old primary returned with extra writes, and no operator has reviewed the
     /// receipt since.
     #[n(8)] pub amended: bool,
 }
@@ -262,12 +262,12 @@ impl Receipt {
         chosen.map_or(&Position::Unknown, |chosen| &chosen.position)
     }
 
-    /// Whether an operator has yet to acknowledge something: a failover, a possible loss, or writes
+    /// Whether an operator has yet to review something: a failover, a possible loss, or writes
     /// that came back.
     #[must_use]
     pub fn is_open(&self) -> bool {
         let account = &self.account;
         let is_notable = account.cause.is_failover() || !account.completeness.is_lossless();
-        self.amended || (is_notable && !self.acknowledged)
+        self.amended || (is_notable && !self.reviewed)
     }
 }

@@ -8,7 +8,9 @@ use crate::access::{
     JoinTokenRecord, Principal,
 };
 use crate::copies::CopiesCommand;
-use crate::{ClientId, Command, NodeId, NodeRef, ServerStatus, ServiceName, State, Timestamp};
+use crate::{
+    ClientId, Command, Lifecycle, NodeId, NodeRef, ServerStatus, ServiceName, State, Timestamp,
+};
 
 /// What a caller wants to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +19,8 @@ pub enum Ask<'a> {
     Read,
     /// Read history, receipts, plans and explanations.
     Inspect,
+    /// Ask what the loss of a node would do. The node itself may, before it is patched.
+    Forecast(NodeId),
     /// Act as an operator.
     Operate,
     /// Act as an admin.
@@ -40,6 +44,9 @@ impl Ask<'_> {
         match self {
             Self::Read => Ok(()),
             Self::Inspect => rules.at_least(AccessRole::Reader),
+            Self::Forecast(node) => {
+                (rules.is(&Principal::Node(node))).or_else(|_| rules.at_least(AccessRole::Reader))
+            }
             Self::Operate => rules.at_least(AccessRole::Operator),
             Self::Administer => rules.at_least(AccessRole::Admin),
             Self::Attend(node) => rules.is(&Principal::Node(node)),
@@ -190,6 +197,7 @@ impl Rules<'_> {
                     .as_ref()
                     .map_or(Ok(()), |_| self.for_ephemeral_nodes(service))
             }
+            Command::SetLifecycle { node, to, .. } if self.is_patching_itself(node, *to) => Ok(()),
             Command::AddNode { .. }
             | Command::SetLifecycle { .. }
             | Command::RemoveNode { .. }
@@ -205,7 +213,7 @@ impl Rules<'_> {
             | Command::OrderToLeave { .. }
             | Command::SetPause { .. }
             | Command::RemovePause { .. }
-            | Command::Acknowledge { .. } => self.at_least(AccessRole::Operator),
+            | Command::Review { .. } => self.at_least(AccessRole::Operator),
             Command::SetSettings { .. }
             | Command::RaiseFeatureLevel { .. }
             | Command::ConfirmRecovery { .. }
@@ -289,6 +297,12 @@ impl Rules<'_> {
             | AccessCommand::Expire { .. }
             | AccessCommand::Readmit { .. } => Err(Denied::LeaderOnly),
         }
+    }
+
+    /// A node may take the lock for patching, and give it to the leader to end. No stage that an
+    /// operator has set leads to either.
+    fn is_patching_itself(&self, node: &NodeRef, to: Lifecycle) -> bool {
+        to.has_patch_lock() && self.caller.sponsor.is_none() && self.own_node(node).is_ok()
     }
 
     fn for_ephemeral_nodes(&self, service: &ServiceName) -> Result<(), Denied> {

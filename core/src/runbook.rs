@@ -37,7 +37,10 @@ macro_rules! codes {
 }
 
 codes! {
+    // A service has not started.
+    NotStarted = "not-started",
     // A service takes no writes, or may take none.
+    InstanceDown = "instance-down",
     NoPrimary = "no-primary",
     WritesFailing = "writes-failing",
     WritesUnknown = "writes-unknown",
@@ -82,9 +85,10 @@ codes! {
     ProxyFailing = "proxy-failing",
     InstanceUnhealthy = "instance-unhealthy",
     InstanceWarning = "instance-warning",
-    FailoverUnacknowledged = "failover-unacknowledged",
+    FailoverUnreviewed = "failover-unreviewed",
     WritesLost = "writes-lost",
     DataReplaced = "data-replaced",
+    ZoneAtRisk = "zone-at-risk",
     // Peers and copies.
     TooFewPeers = "too-few-peers",
     TooFewStorageNodes = "too-few-storage-nodes",
@@ -97,6 +101,7 @@ codes! {
     AgentTooOld = "agent-too-old",
     NodeAway = "node-away",
     NodeOutOfService = "node-out-of-service",
+    NodePatching = "node-patching",
     DuplicateAgent = "duplicate-agent",
     UnknownService = "unknown-service",
     // Tenure's servers.
@@ -154,6 +159,10 @@ impl Problem {
             Self::Access(problem) => of_access(problem),
             Self::Unknown(_) => Code::NewerServer,
             Self::NoPrimary => Code::NoPrimary,
+            Self::NotStarted(_) => Code::NotStarted,
+            Self::InstanceDown { .. } => Code::InstanceDown,
+            Self::ZoneStopsService(_) | Self::ZoneEndsQuorum(_) => Code::ZoneAtRisk,
+            Self::NotActive { lifecycle, .. } if lifecycle.has_patch_lock() => Code::NodePatching,
             Self::WritesFail { .. } => Code::WritesFailing,
             Self::WritesUnknown { .. } | Self::ServingUnknown { .. } => Code::WritesUnknown,
             Self::Unwatched { .. } | Self::TooFewReport { .. } => Code::NoAgent,
@@ -172,7 +181,7 @@ impl Problem {
             Self::ObjectiveMissed { .. } => Code::ObjectiveMissed,
             Self::ModeUnsupported { .. } => Code::NoWriteAcks,
             Self::InstanceWarns { .. } => Code::InstanceWarning,
-            Self::FailedOver { .. } => Code::FailoverUnacknowledged,
+            Self::FailedOver { .. } => Code::FailoverUnreviewed,
             Self::WritesLost { .. } => Code::WritesLost,
             Self::DataReplaced { .. } => Code::DataReplaced,
             Self::Paused { .. } => Code::AutomationPaused,
@@ -183,11 +192,7 @@ impl Problem {
             Self::ItemsUnreadable(_) | Self::ItemsSuspect(_) => Code::ItemsUnreadable,
             Self::ItemsLackCopies(_) => Code::ItemsUnderReplicated,
             Self::CatalogSuspect(_) => Code::CatalogRestored,
-            Self::Unheard(NodeProblem::Silent { .. } | NodeProblem::NeverHeard { .. }) => {
-                Code::NodeSilent
-            }
-            Self::Unheard(NodeProblem::SecondAgent { .. }) => Code::DuplicateAgent,
-            Self::Unheard(NodeProblem::LostService) => Code::UnknownService,
+            Self::Unheard(problem) => of_node(problem),
             Self::AwayLong(_) | Self::Ineligible(_) => Code::NodeAway,
             Self::NotActive { .. } => Code::NodeOutOfService,
             Self::NoQuorum => Code::NoQuorum,
@@ -213,6 +218,14 @@ impl Problem {
             Self::NotFinalized(_) => Code::UpgradeNotFinalized,
             Self::Withheld => Code::DetailsWithheld,
         }
+    }
+}
+
+fn of_node(problem: &NodeProblem) -> RunbookCode {
+    match problem {
+        NodeProblem::Silent { .. } | NodeProblem::NeverHeard { .. } => RunbookCode::NodeSilent,
+        NodeProblem::SecondAgent { .. } => RunbookCode::DuplicateAgent,
+        NodeProblem::LostService => RunbookCode::UnknownService,
     }
 }
 

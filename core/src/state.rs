@@ -2,6 +2,7 @@
 
 mod eras;
 mod levels;
+mod machines;
 mod subjects;
 
 use crate::access::Registry;
@@ -649,7 +650,10 @@ impl State {
             return;
         };
         let weight = match record.lifecycle {
-            Lifecycle::Active | Lifecycle::Draining => record.weight,
+            Lifecycle::Active
+            | Lifecycle::Draining
+            | Lifecycle::Patching
+            | Lifecycle::Returning => record.weight,
             Lifecycle::Joining | Lifecycle::Maintenance | Lifecycle::Removed => 0,
         };
         let drains = record.lifecycle == Lifecycle::Draining;

@@ -18,6 +18,7 @@
 
 mod access;
 
+use crate::counting::count;
 use crate::recovery::RecoveryStage;
 use crate::{
     Cause, Completeness, Endpoint, Epoch, Era, Health, HistoryEvent, HookName, Instance,
@@ -96,6 +97,8 @@ pub enum Problem {
     Unknown(Unknown),
     /// The service has no primary.
     NoPrimary,
+    /// The service has not started, so its databases run as they did without Tenure.
+    NotStarted(crate::adoption::AdoptionProgress),
     /// The primary takes no writes. `why` quotes its agent.
     WritesFail { node: NodeName, why: Note },
     /// No recent test write shows whether the primary takes writes. `why` quotes its agent.
@@ -120,7 +123,9 @@ pub enum Problem {
     ItemsLackCopies(u64),
     /// This many items may have their only fresh copies on storage nodes that do not serve.
     ItemsSuspect(u64),
-    /// An instance is degraded or failing. `why` quotes its agent.
+    /// An instance has no process, or its agent cannot reach it. `why` quotes the agent.
+    InstanceDown { node: NodeName, why: Note },
+    /// An instance runs, but is degraded or failing. `why` quotes its agent.
     InstanceUnhealthy {
         node: NodeName,
         health: Health,
@@ -210,13 +215,17 @@ pub enum Problem {
     DiskSlow(Millis),
     /// With this many voters, the loss of one would end the quorum.
     TooFewVoters(u32),
+    /// The service would survive the loss of any one node, but not that of this zone.
+    ZoneStopsService(crate::Zone),
+    /// So many voters are in this zone that its loss would end the quorum.
+    ZoneEndsQuorum(crate::Zone),
     /// A server was admitted, but has not joined the group at this address.
     NotJoined(String),
     /// The latest attempt of a hook failed.
     HookFails { hook: HookName, why: Note },
     /// An instance reports this text in its attribute `warning`.
     InstanceWarns { node: NodeName, warning: String },
-    /// The node drains or is under maintenance, for the operator's reason.
+    /// The node drains, is under maintenance or is being patched, for the operator's reason.
     NotActive { lifecycle: Lifecycle, reason: Note },
     /// An identity, a join token or the CA needs an admin.
     Access(AccessProblem),
@@ -256,9 +265,11 @@ pub enum Problem {
     Unguarded(Blocker),
     /// A node is silent, or two agents report for it.
     Unheard(NodeProblem),
-    /// No operator has acknowledged the latest failover.
+    /// No operator has reviewed the latest failover.
     FailedOver {
         service: ServiceName,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        from: Option<NodeRef>,
         to: NodeRef,
         epoch: Epoch,
         at: Timestamp,
@@ -312,15 +323,13 @@ pub enum Problem {
 
 impl Problem {
     /// Whether the problem quotes a receipt or an explanation. Only a caller who may read those
-    /// gets to see it.
+    /// gets to see it. A node must see who is silent and what moves, to know whether it may stop.
     #[must_use]
     pub fn needs_inspection(&self) -> bool {
         matches!(
             self,
-            Self::Moving(_)
-                | Self::Blocked(_)
+            Self::Blocked(_)
                 | Self::Unguarded(_)
-                | Self::Unheard(_)
                 | Self::FailedOver { .. }
                 | Self::WritesLost { .. }
                 | Self::HookFails { .. }
@@ -546,7 +555,7 @@ impl State {
             if pin.is_some_and(|pin| pin.reason.as_str() == crate::Pin::AWAY) {
                 found.push(Problem::Ineligible(node.name.clone()).of((&node.name).into(), Warning));
             }
-            if matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance) {
+            if node.lifecycle.is_out_of_service() || node.lifecycle.has_patch_lock() {
                 let (lifecycle, reason) = (node.lifecycle, node.reason.clone());
                 found.push(Finding {
                     severity: Warning,
@@ -579,7 +588,13 @@ impl State {
         };
         let few = (voters < 3 && is_needed())
             .then(|| Problem::TooFewVoters(voters).of(Subject::Servers, Warning));
-        absent.chain(few).collect()
+        let voting = group.iter().filter(|(_, votes)| *votes);
+        let zones =
+            crate::zones::fatal_for_quorum(self, &Vec::from_iter(voting.map(|(id, _)| *id)));
+        let of_zones = zones
+            .into_iter()
+            .map(|zone| Problem::ZoneEndsQuorum(zone).of(Subject::Servers, Warning));
+        absent.chain(few).chain(of_zones).collect()
     }
 
     /// What is wrong with identities, invites and CAs at the time `now`.
@@ -606,8 +621,8 @@ impl State {
     }
 
     /// The latest failover of a service and each return with lost writes, unless an operator has
-    /// acknowledged them.
-    pub(crate) fn unacknowledged(&self, service: &ServiceName) -> impl Iterator<Item = Finding> {
+    /// reviewed them.
+    pub(crate) fn unreviewed(&self, service: &ServiceName) -> impl Iterator<Item = Finding> {
         let mut all = self
             .receipts(service)
             .filter(|receipt| !receipt.account.is_resignation());
@@ -615,9 +630,10 @@ impl State {
             receipt.account.cause.is_failover() || !receipt.account.completeness.is_lossless()
         });
         let moved = latest
-            .filter(|receipt| !receipt.acknowledged)
+            .filter(|receipt| !receipt.reviewed)
             .map(|receipt| Problem::FailedOver {
                 service: service.clone(),
+                from: receipt.from.map(|from| self.named(from.node)),
                 to: self.named(receipt.to.node),
                 epoch: receipt.epoch,
                 at: receipt.stamp,
@@ -643,8 +659,4 @@ impl State {
             .chain(lost)
             .map(|problem| problem.of(service.into(), Warning))
     }
-}
-
-pub(crate) fn count(all: impl Iterator) -> u32 {
-    u32::try_from(all.count()).unwrap_or(u32::MAX)
 }

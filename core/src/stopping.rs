@@ -4,8 +4,8 @@
 use crate::controller::Forecast;
 use crate::decision::NodeProblem;
 use crate::{
-    Finding, Health, Instance, InstanceRole, Lifecycle, NodeId, NodeRef, Policy, Problem, ServerId,
-    Service, ServiceName, Severity, State, Subject, status::count, summary::Quorum,
+    Finding, Health, Instance, InstanceRole, NodeId, NodeRef, Policy, Problem, ServerId, Service,
+    ServiceName, Severity, State, Subject, counting::count, summary::Quorum,
 };
 
 /// Why a machine must not stop.
@@ -234,7 +234,7 @@ fn of_service(
 
 fn is_handing_over(state: &State, node: NodeId) -> bool {
     let node = state.nodes().get(&node);
-    node.is_some_and(|node| matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance))
+    node.is_some_and(|node| node.lifecycle.is_out_of_service())
 }
 
 /// The nodes whose instances of a service send heartbeats, are healthy, have their role and keep

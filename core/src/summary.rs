@@ -7,7 +7,7 @@
 
 use crate::{
     Finding, NodeId, NodeName, Policy, Problem, Service, ServiceName, Severity, State,
-    status::count,
+    counting::count,
 };
 use serde::Serialize;
 
@@ -49,6 +49,8 @@ pub enum ServingState {
     Ok,
     /// Its primary is being moved as planned.
     Moving,
+    /// It has not started, so Tenure does not manage its databases yet.
+    NotStarted,
     /// It does not serve.
     Failing,
     /// The evidence is old or missing.
@@ -203,7 +205,7 @@ impl ServiceSummary {
         };
         // Peers go on without the servers, because a proxy then tries one after the other.
         let needs_servers = self.redundancy.unit != RedundancyUnit::Peers;
-        if self.state == ServingState::Failing {
+        if matches!(self.state, ServingState::Failing | ServingState::NotStarted) {
             self.survival = Survival::No;
         } else if self.state == ServingState::Moving || findings.iter().any(hides_future) {
             self.survival = Survival::Unknown;
@@ -230,7 +232,9 @@ impl ServingState {
     pub fn by<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Self {
         let findings = Vec::from_iter(findings);
         let is_moving = |finding: &&Finding| matches!(finding.what, Problem::Moving(_));
+        let is_new = |finding: &&Finding| matches!(finding.what, Problem::NotStarted(_));
         match Severity::worst(findings.iter().copied()) {
+            _ if findings.iter().any(is_new) => Self::NotStarted,
             Severity::Critical => Self::Failing,
             Severity::Unknown => Self::Unknown,
             Severity::Ok | Severity::Warning if findings.iter().any(is_moving) => Self::Moving,

@@ -240,7 +240,8 @@ impl Endpoint {
     }
 
     /// The part before the port.
-    pub(crate) fn host(&self) -> &str {
+    #[must_use]
+    pub fn host(&self) -> &str {
         self.0.rsplit_once(':').map_or(&self.0, |(host, _)| host)
     }
 

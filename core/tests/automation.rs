@@ -327,7 +327,7 @@ fn below_level_1_all_of_these_are_rejected() {
                 tail: note(""),
             },
         },
-        Command::Acknowledge {
+        Command::Review {
             service: service("sql"),
             epoch: Epoch(1),
         },

@@ -152,7 +152,7 @@ const DECISIONS: &[Letter] = &[
     |state| {
         Command::Batch(vec![
             decided(state, 2, FenceProof::Exited, heard(&[2])),
-            Command::Acknowledge {
+            Command::Review {
                 service: db(),
                 epoch: Epoch(epoch(state) + 1),
             },

@@ -331,7 +331,7 @@ fn returned(epoch: u64) -> Command {
 }
 
 fn acknowledge(epoch: u64) -> Command {
-    Command::Acknowledge {
+    Command::Review {
         service: service("sql"),
         epoch: Epoch(epoch),
     }
@@ -361,12 +361,12 @@ fn a_return_and_an_acknowledgement_are_noted() {
     world.must(acknowledge(2));
     let after = receipt(&world);
     assert_eq!(after.returned, Some(diverged(2)));
-    assert!(after.acknowledged);
+    assert!(after.reviewed);
     world.must(acknowledge(2));
     assert_eq!(receipt(&world), after, "repeating it changes nothing");
     let history = world.state.history().values();
-    let noted = history
-        .filter(|entry| matches!(entry.what, tenure_core::HistoryEvent::Acknowledged { .. }));
+    let noted =
+        history.filter(|entry| matches!(entry.what, tenure_core::HistoryEvent::Reviewed { .. }));
     assert_eq!(noted.count(), 1);
 }
 

@@ -198,7 +198,7 @@ fn a_rejected_maintenance_names_the_blocking_services() {
 
 #[test]
 fn the_steps_of_the_lifecycle() {
-    use Lifecycle::{Active, Draining, Joining, Maintenance};
+    use Lifecycle::{Active, Draining, Joining, Maintenance, Patching, Returning};
     let allowed = [
         (Joining, Active),
         (Joining, Maintenance),
@@ -208,6 +208,15 @@ fn the_steps_of_the_lifecycle() {
         (Draining, Maintenance),
         (Maintenance, Active),
         (Maintenance, Draining),
+        (Active, Patching),
+        (Patching, Returning),
+        (Patching, Active),
+        (Patching, Draining),
+        (Patching, Maintenance),
+        (Returning, Patching),
+        (Returning, Active),
+        (Returning, Draining),
+        (Returning, Maintenance),
     ];
     for from in Lifecycle::ALL {
         for to in Lifecycle::ALL {

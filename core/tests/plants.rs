@@ -270,7 +270,7 @@ fn receipt(epoch: u64, from: Option<u64>, fence: FenceProof, completeness: Compl
         to: member(1, 1),
         account: account(Cause::Exited, fence, completeness),
         stamp: Timestamp(1),
-        acknowledged: false,
+        reviewed: false,
         amended: false,
         returned: None,
     }))

@@ -293,7 +293,7 @@ fn a_lossless_promotion_counts_no_loss_and_leaves_a_receipt() {
     );
     assert_eq!(receipt.account, said().account);
     assert_eq!(receipt.stamp.0, 1_000);
-    assert!(!receipt.acknowledged && receipt.returned.is_none());
+    assert!(!receipt.reviewed && receipt.returned.is_none());
     let late = world.must_reject(said().command());
     assert_eq!(
         late.code,

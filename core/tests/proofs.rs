@@ -352,7 +352,7 @@ fn a_best_survivor_counts_as_a_loss_and_the_policy_can_forbid_it() {
             .state
             .receipt(&service("sql"), Epoch(2))
             .unwrap()
-            .acknowledged
+            .reviewed
     );
 
     let mut world = strict();

@@ -17,7 +17,7 @@ fn after_a_failover() -> World {
 /// Acknowledges the failover, and returns whether the history shows that.
 fn acknowledge(world: &mut World) -> bool {
     let before = world.at_assignment("sql");
-    world.must(Command::Acknowledge {
+    world.must(Command::Review {
         service: service("sql"),
         epoch: Epoch(2),
     });

@@ -38,7 +38,7 @@ mod tls;
 
 #[cfg(feature = "tls")]
 pub use acceptor::{Acceptor, Admission};
-pub use channel::Channel;
+pub use channel::{Channel, RELAY_HEADER};
 pub use connection::Connection;
 pub use connections::{Connections, Remote};
 #[cfg(feature = "tls")]

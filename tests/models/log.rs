@@ -289,7 +289,7 @@ fn earlier_receipt(input: &FailoverInput<'_>, account: &Account) -> Record {
             ..account.clone()
         },
         stamp: Timestamp::default(),
-        acknowledged: true,
+        reviewed: true,
         returned: None,
         amended: false,
     }))

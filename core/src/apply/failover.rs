@@ -64,7 +64,7 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
                 receipt.returned = Some(returned.clone());
             })
         }
-        Command::Acknowledge { service, epoch } => acknowledge(change, service, *epoch),
+        Command::Review { service, epoch } => review(change, service, *epoch),
         other => unreachable!("{other:?} is not a command on receipts"),
     }
 }
@@ -112,7 +112,7 @@ fn promote(
         to,
         account: account.clone(),
         stamp,
-        acknowledged: account.is_resignation() || account.completeness == Completeness::Kept,
+        reviewed: account.is_resignation() || account.completeness == Completeness::Kept,
         returned: None,
         amended: false,
     })));
@@ -334,13 +334,13 @@ fn void_proposals(change: &mut Change<'_>, name: &ServiceName, expected: Revisio
     Ok(None)
 }
 
-/// Marks a receipt as acknowledged. The history would miss this, because it records only visible
+/// Marks a receipt as reviewed. The history would miss this, because it records only visible
 /// changes and receipts are hidden. So the assignment also gets a new revision.
-fn acknowledge(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> ApplyResult {
+fn review(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> ApplyResult {
     let is_new = change
         .state
         .receipt(name, epoch)
-        .is_some_and(|receipt| !receipt.acknowledged || receipt.amended);
+        .is_some_and(|receipt| !receipt.reviewed || receipt.amended);
     if let Some(now) = change.state.assignment(name).filter(|_| is_new) {
         let next = Assignment {
             modified: change.revision,
@@ -349,7 +349,7 @@ fn acknowledge(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> App
         change.put(Record::Assignment(Arc::new(next)));
     }
     on_receipt(change, name, epoch, |receipt| {
-        (receipt.acknowledged, receipt.amended) = (true, false)
+        (receipt.reviewed, receipt.amended) = (true, false)
     })
 }
 

@@ -87,7 +87,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         Command::Copies { service, what: CopiesCommand::Accept(items) } => {
             Event::Accepted { service: service.clone(), items: items.len() as u64, first: Note::truncated(items.first()?.item.as_str()) }
         }
-        Command::Acknowledge { service, epoch } => Event::Acknowledged { service: service.clone(), epoch: *epoch },
+        Command::Review { service, epoch } => Event::Reviewed { service: service.clone(), epoch: *epoch },
         Command::ReportInstance { member, report, .. } if report.facts.is_clean_exit() => Event::Left(state.named(member.node)),
         // An agent repeats its latest act in each report, so that no change of leader loses it.
         Command::ReportInstance { service, member, report, .. } => {

@@ -255,7 +255,7 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         | Command::VoidProposals { .. }
         | Command::CompleteReceipt { .. }
         | Command::NoteReturn { .. }
-        | Command::Acknowledge { .. } => failover::run(change, envelope.stamp, command),
+        | Command::Review { .. } => failover::run(change, envelope.stamp, command),
         Command::Copies { service, what } => copies::run(change, service, what),
         Command::BeginEra { succeeds, above } => era::begin(change, *succeeds, *above),
         Command::DismissNode { member } => ephemeral::dismiss(change, *member),

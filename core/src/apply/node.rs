@@ -116,7 +116,10 @@ fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> ApplyRe
     }
     let lifecycle = match now.lifecycle {
         Lifecycle::Joining => Lifecycle::Active,
+        // A node joins again after a reboot, which has ended the command that patched it.
+        Lifecycle::Patching => Lifecycle::Returning,
         kept @ (Lifecycle::Active
+        | Lifecycle::Returning
         | Lifecycle::Draining
         | Lifecycle::Maintenance
         | Lifecycle::Removed) => kept,
@@ -172,6 +175,13 @@ fn set_lifecycle(
                 to,
             }),
         );
+    }
+    if to == Lifecycle::Patching
+        && let Some(holder) = change.state.patch_lock_holder()
+        && holder.id != now.id
+    {
+        let detail = Detail::PatchLockOf(holder.name.clone());
+        return Err(Reject::new(RejectCode::TransitionNotAllowed, &now.name).detail(detail));
     }
     if to == Lifecycle::Maintenance {
         holds_no_primary(change, &now)?;

@@ -74,8 +74,8 @@ pub(crate) fn has_kept_all(
     to: NodeId,
 ) -> bool {
     let has_data = |node: &NodeId| position_of(account, *node).history().is_some();
-    let replicas = crate::status::count(now.acknowledgers());
-    let are_back = crate::status::count(now.acknowledgers().filter(has_data));
+    let replicas = crate::counting::count(now.acknowledgers());
+    let are_back = crate::counting::count(now.acknowledgers().filter(has_data));
     now.primary.is_some_and(|primary| primary.node == to)
         && now.names(to, next.identities.get(&to).map(|identity| identity.data))
         && has_data(&to)

@@ -11,11 +11,12 @@ use crate::{
     FaultKind, Finding, Health, InstanceRole, InstanceStatus, NodeId, PeersPolicy, Policy, Problem,
     ProxyStatus, Service, ServiceKind, ServiceName,
     Severity::{Critical, Unknown, Warning},
-    Subject,
+    Subject, Zone,
     copies::Catalog,
+    counting::count,
     decision::Fact,
-    status::count,
 };
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A health report names this many instances with trouble, and counts the rest.
 const NAMED_MAX: usize = 10;
@@ -63,15 +64,37 @@ impl<'a> Heard<'a> {
     /// All findings, except those on the writes of a primary.
     pub fn findings(&self) -> Vec<Finding> {
         let mut found = match self.service.policy {
-            Policy::Primary(_) => Vec::from_iter(self.ctx.state.unacknowledged(&self.service.name)),
+            Policy::Primary(_) => Vec::from_iter(self.ctx.state.unreviewed(&self.service.name)),
             Policy::Peers(policy) => Vec::from_iter(self.of_peers(policy)),
             Policy::Copies(policy) => self.of_storage_nodes(policy),
         };
+        if found.is_empty() {
+            let fatal = self.of_zones().into_iter();
+            found.extend(fatal.map(|problem| problem.of(self.subject(), Warning)));
+        }
         found.extend(
             self.of_instances()
                 .map(|problem| problem.of(self.subject(), Warning)),
         );
         found
+    }
+
+    /// The zones without which too few peers or storage nodes would serve.
+    fn of_zones(&self) -> Vec<Problem> {
+        let need = match self.service.policy {
+            Policy::Primary(_) => return Vec::new(),
+            Policy::Peers(policy) => policy.healthy_min,
+            Policy::Copies(policy) => policy.write_min,
+        };
+        // This goes by the placement, so that it does not come and go with each restart.
+        let is_fatal = |lost: &BTreeSet<NodeId>| {
+            count(
+                self.statuses
+                    .iter()
+                    .filter(|(node, _)| !lost.contains(node)),
+            ) < need
+        };
+        fatal_zones(self.ctx, &self.service.name, is_fatal)
     }
 
     fn subject(&self) -> Subject {
@@ -229,10 +252,16 @@ impl<'a> Heard<'a> {
         let problems = self.heard().flat_map(|(node, status)| {
             let report = &status.report;
             let is_unwell = matches!(report.health, Health::Degraded | Health::Failing);
-            let unwell = is_unwell.then(|| Problem::InstanceUnhealthy {
-                node: self.ctx.name_of(node),
-                health: report.health,
-                why: report.note.clone(),
+            let unwell = is_unwell.then(|| {
+                let (node, why) = (self.ctx.name_of(node), report.note.clone());
+                match status.has_process() {
+                    true => Problem::InstanceUnhealthy {
+                        node,
+                        health: report.health,
+                        why,
+                    },
+                    false => Problem::InstanceDown { node, why },
+                }
             });
             let warning = report.facts.warning.as_ref().map(crate::Note::as_str);
             let warning =
@@ -248,6 +277,34 @@ impl<'a> Heard<'a> {
         });
         bounded(problems)
     }
+}
+
+/// The zones with several instances of a service, whose loss it would not survive. A cluster in a
+/// single zone does not try to survive that.
+pub(super) fn fatal_zones(
+    ctx: Context<'_>,
+    service: &ServiceName,
+    is_fatal: impl Fn(&BTreeSet<NodeId>) -> bool,
+) -> Vec<Problem> {
+    let mut zones = BTreeMap::<&Zone, BTreeSet<NodeId>>::new();
+    let nodes = ctx
+        .state
+        .instances(service)
+        .filter_map(|instance| ctx.state.nodes().get(&instance.node));
+    for node in nodes {
+        if let Some(zone) = &node.zone {
+            zones.entry(zone).or_default().insert(node.id);
+        }
+    }
+    let has_other_zone = |zone: &Zone| {
+        let mut present = ctx.state.nodes().values().filter(|node| node.is_present());
+        present.any(|node| node.zone.as_ref().is_some_and(|other| other != zone))
+    };
+    zones
+        .into_iter()
+        .filter(|(zone, nodes)| nodes.len() > 1 && is_fatal(nodes) && has_other_zone(zone))
+        .map(|(zone, _)| Problem::ZoneStopsService(zone.clone()))
+        .collect()
 }
 
 /// The first problems, and the number of the others.

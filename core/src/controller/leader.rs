@@ -30,6 +30,7 @@ pub(super) struct LeaderState {
     pub services: Services,
     pub copies: Copies,
     reports: Reports,
+    patched: super::patching::Return,
     effects: Effects,
     ticked_at: Moment,
     ticks_until_sweep: usize,
@@ -46,6 +47,7 @@ impl LeaderState {
             services: Services::new(),
             copies: Copies::default(),
             reports: Reports::default(),
+            patched: Default::default(),
             effects: Effects::new(term),
             ticked_at: Moment(0),
             ticks_until_sweep: 0,
@@ -160,10 +162,12 @@ impl LeaderState {
             self.step(ctx, service, |_, _, _| {});
         }
         self.reports.on_tick(ctx, &self.cluster, &mut self.effects);
+        let release = self.patched.release(ctx, &self.cluster);
         if let Some(command) = self
             .cluster
             .dismissal(ctx)
             .or_else(|| self.cluster.ineligible(ctx))
+            .or(release)
             && !self.effects.is_handling_absence()
         {
             self.effects.propose(Proposal::Absence, command);

@@ -13,6 +13,7 @@
 //! | `service` | one service's leases, membership, failover and switchover | `cluster` |
 //! | `copies` | one service's repairs, moves and verification | `cluster` |
 //! | `reports` | which reports of instances are on their way into the log | `cluster` |
+//! | `patching` | nothing; it says when a patched node is back | `findings` |
 //! | `findings` | nothing; it gives the health of a service | `cluster` |
 //! | `summary` | nothing; it gives a service's row in the status | `findings` |
 //! | `effects` | all outputs, and the proposals without an outcome | |
@@ -24,6 +25,7 @@ mod effects;
 mod findings;
 mod io;
 mod leader;
+mod patching;
 mod reports;
 mod service;
 mod summary;
@@ -272,7 +274,7 @@ impl Controller {
         )
     }
 
-    /// Forecasts the decision for each service that would lose its primary with a node, or a
+    /// Forecasts the decision for each service that would lose its primary with these nodes, or a
     /// replica that its writes need. The function that decides on real failovers also makes the
     /// forecast. None when this server does not lead.
     #[must_use]
@@ -281,16 +283,17 @@ impl Controller {
         now: Moment,
         wall: Timestamp,
         state: &State,
-        node: NodeId,
+        lost: &BTreeSet<NodeId>,
     ) -> Option<Vec<Forecast>> {
         let ctx = self.context(now, wall, state);
         let leader = self.leader.as_ref()?;
         let forecast = |service| {
             read(leader, ctx, service, |state, view| {
-                state.forecast(view, node)
+                state.forecast(view, lost)
             })?
         };
-        Some(state.services_on(node).filter_map(forecast).collect())
+        let affected = BTreeSet::from_iter(lost.iter().flat_map(|node| state.services_on(*node)));
+        Some(affected.into_iter().filter_map(forecast).collect())
     }
 
     /// What monitoring needs to know about one service. The cost does not grow with the other

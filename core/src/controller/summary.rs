@@ -4,7 +4,7 @@ use super::findings::{self, Heard};
 use super::{Context, ServiceHealth, cluster::Cluster};
 use crate::decision::ReplicaState;
 use crate::summary::{Duty, SUMMARY_NAMES_MAX, ServiceSummary, Survival};
-use crate::{Health, InstanceRole, NodeId, Policy, ServiceName, status::count};
+use crate::{Health, InstanceRole, NodeId, Policy, ServiceName, counting::count};
 
 /// What the leader expects of a service with a primary.
 pub(super) struct Succession {
@@ -76,9 +76,9 @@ pub(super) fn of(
     if !proxies.is_empty() {
         proxies.sort_by_key(|(_, proxy)| proxy.error.is_some());
         summary.addresses.clear();
-        for (_, proxy) in proxies {
+        for (node, proxy) in proxies {
             // The proxies of many machines may all listen at the same address of loopback.
-            let address = proxy.listen.to_string();
+            let address = reachable_at(ctx, name, node, proxy.listen.as_str());
             if !summary.addresses.contains(&address) && summary.addresses.len() < SUMMARY_NAMES_MAX
             {
                 summary.addresses.push(address);
@@ -86,4 +86,15 @@ pub(super) fn of(
         }
     }
     Some(summary)
+}
+
+/// The address of a proxy for clients. One that listens at all addresses gets the host of its
+/// node's instance.
+fn reachable_at(ctx: Context<'_>, service: &ServiceName, node: NodeId, listen: &str) -> String {
+    match (listen.rsplit_once(':'), ctx.state.instance(service, node)) {
+        (Some(("0.0.0.0" | "[::]", port)), Some(instance)) => {
+            format!("{}:{port}", instance.endpoint.host())
+        }
+        (_, _) => listen.to_owned(),
+    }
 }

@@ -115,7 +115,7 @@ pub enum Blocker {
     FirstHasNonMembers { node: NodeName, attached: u32, heard: u32 },
     /// A switchover needs a primary that serves.
     NotServing { service: ServiceName, node: NodeName },
-    /// No operator has acknowledged the failover to `epoch`. `left` is the rest of the anti-flap
+    /// No operator has reviewed the failover to `epoch`. `left` is the rest of the anti-flap
     /// window.
     AntiFlap { service: ServiceName, epoch: Epoch, left: Millis },
     /// A program keeps failing. Its next start comes `pause` after its last one.
@@ -297,7 +297,7 @@ pub enum BlockerKind {
     NoCandidate = 7,
     /// The instance that was asked for may not take over.
     NotThatOne = 8,
-    /// A failover happened a short while ago, and no operator has acknowledged it.
+    /// A failover happened a short while ago, and no operator has reviewed it.
     AntiFlap = 9,
     /// Automation is paused.
     Paused = 10,

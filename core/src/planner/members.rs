@@ -101,7 +101,7 @@ impl MemberChanges<'_> {
         let (caught_up, mut next) = (self.caught_up(barrier), self.assignment.membership());
         if barrier.premise.acks > next.acks {
             // P3: the writes from before the barrier may be on fewer replicas.
-            if crate::status::count(caught_up.iter()) < barrier.premise.acks {
+            if crate::counting::count(caught_up.iter()) < barrier.premise.acks {
                 return None;
             }
             next.acks = barrier.premise.acks;

@@ -92,6 +92,8 @@ pub enum Detail {
     #[n(36)] LacksMore,
     /// The counter has used all numbers of this era.
     #[n(37)] EraFull,
+    /// This other node has the lock for patching.
+    #[n(38)] PatchLockOf(#[n(0)] crate::NodeName),
 }
 
 impl Detail {

@@ -425,7 +425,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
             format!("To replace it, run `tenure failover {service}`.")
         }
         Blocker::AntiFlap { service, .. } | Blocker::CrashLoop { service, .. } => {
-            format!("To end the wait, run `tenure service ack {service}`.")
+            format!("To end the wait, run `tenure service review {service}`.")
         }
         Blocker::Paused { scope, .. } => format!(
             "When their work is done, run `{}`. `tenure failover` still works by hand.",

@@ -186,7 +186,8 @@ impl Display for Replica {
             ReplicaState::Unknown => "is in an unknown state",
         };
         write!(f, "{node} {state}")?;
-        if *lag == Lag::default() {
+        // The lag of a replica without a link says only that the primary has written nothing since.
+        if *lag == Lag::default() || self.state == ReplicaState::Unlinked {
             return Ok(());
         }
         write!(f, " ({lag})")

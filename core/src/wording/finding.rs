@@ -3,7 +3,9 @@
 
 use super::{agreeing, blocker, capitalized, counted, listed, quoted, size, stage, until};
 use crate::access::AccessProblem;
+use crate::adoption::{AdoptionProgress, AdoptionStep};
 use crate::decision::NodeProblem;
+use crate::zones::QuorumForecast;
 use crate::{Finding, Health, Lifecycle, Problem, Subject};
 use std::fmt::{self, Display, Formatter};
 
@@ -29,6 +31,39 @@ impl Display for Finding {
                 f.write_str(&blocker::unguarded(format!("The primary of {name}"), why))
             }
             Problem::NoPrimary => write!(f, "{name} has no primary, so it takes no writes."),
+            Problem::NotStarted(adoption) => not_started(f, &name, adoption),
+            Problem::InstanceDown { node, why } => write!(
+                f,
+                "{name} on {node} is down.{} Start it on {node}, and read in its log why it has stopped.",
+                quoted(why)
+            ),
+            Problem::ZoneStopsService(zone) => write!(
+                f,
+                "{name} would stop if zone {zone} were lost, because too many of its instances are there. Move one to \
+                 another zone; `tenure what-if zone lost {zone}` shows what would happen."
+            ),
+            Problem::ZoneEndsQuorum(zone) => write!(
+                f,
+                "Tenure's servers would lose their quorum with zone {zone}, so nothing could fail over. Spread them \
+                 over at least three zones."
+            ),
+            Problem::NotActive {
+                lifecycle: Lifecycle::Patching,
+                reason,
+            } => write!(
+                f,
+                "{name} is being patched{}, and other machines wait for their turn. If `tenure node patch` has failed there, \
+                 repair the machine, and run that command again or `tenure node activate {name}`.",
+                super::aside(reason)
+            ),
+            Problem::NotActive {
+                lifecycle: Lifecycle::Returning,
+                ..
+            } => write!(
+                f,
+                "{name} has been patched, and other machines wait until its instances are in sync. If this lasts, run \
+                 `tenure node show {name}` to see which one is not."
+            ),
             Problem::WritesFail { node, why } => write!(
                 f,
                 "{name} takes no writes, because its primary {node} fails Tenure's test write.{} Run `tenure explain \
@@ -197,6 +232,7 @@ impl Display for Finding {
             ),
             Problem::FailedOver {
                 service,
+                from: _,
                 to,
                 epoch,
                 at,
@@ -206,7 +242,7 @@ impl Display for Finding {
             } => write!(
                 f,
                 "{service} failed over to {to} at {at}, because {}. {completeness} Read `tenure receipts {service} \
-                 --epoch {epoch}`, then clear this warning with `tenure service ack {service}`.",
+                 --epoch {epoch}`, then clear this warning with `tenure service review {service}`.",
                 match program_failure {
                     Some(why) => format!("its primary reported a failure ({why})"),
                     None => cause.clause().to_owned(),
@@ -221,7 +257,7 @@ impl Display for Finding {
                 f,
                 "{service} lost writes in a failover. The old primary {node} came back with writes that the new \
                  primary does not have.{} Decide whether to replay them (`tenure receipts {service} --epoch {epoch}`), \
-                 then run `tenure service ack {service}`.",
+                 then run `tenure service review {service}`.",
                 quoted(tail)
             ),
             Problem::DataReplaced { node, tail } => write!(
@@ -452,6 +488,75 @@ impl Display for Finding {
                 f,
                 "The upgrade is not finalized. All servers and agents support feature level {level}, but the cluster \
                  keeps the old one so that you can roll back. When you are sure, run `tenure cluster finalize`."
+            ),
+        }
+    }
+}
+
+impl Finding {
+    /// What is so, without the advice. This is the first sentence of the message.
+    #[must_use]
+    pub fn headline(&self) -> String {
+        let mut message = self.to_string();
+        if let Some((first, _)) = message.split_once(". ") {
+            message = format!("{first}.");
+        }
+        message
+    }
+}
+
+fn not_started(f: &mut Formatter<'_>, name: &str, adoption: &AdoptionProgress) -> fmt::Result {
+    let AdoptionProgress {
+        adopted,
+        wanted,
+        next,
+    } = adoption;
+    write!(
+        f,
+        "{name} has not started, with {adopted} of {wanted} instances adopted. Its databases run as before, and nothing \
+         fails over. "
+    )?;
+    match next {
+        AdoptionStep::AdoptMore => write!(
+            f,
+            "Adopt the others, with `tenure join --adopt` or `tenure adopt` on their machines. To begin without them, \
+             run `tenure service start {name} --on NODE`."
+        ),
+        AdoptionStep::Await(node) => write!(
+            f,
+            "The agent on {node} does not report, so start it, and run `tenure adopt` again."
+        ),
+        AdoptionStep::StartOn(node) => write!(f, "Run `tenure service start {name} --on {node}`."),
+        AdoptionStep::NamePrimary => write!(
+            f,
+            "Tenure does not guess which of them has your data, so name it with `tenure service start {name} --on NODE`."
+        ),
+    }
+}
+
+impl Display for QuorumForecast {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Self {
+            left,
+            need,
+            unplaced,
+        } = self;
+        let left = counted(left, "server");
+        match unplaced.first() {
+            _ if self.lasts() => write!(
+                f,
+                "Tenure would keep its quorum, with {left} in other zones."
+            ),
+            Some(first) if !self.ends() => write!(
+                f,
+                "It is unknown whether Tenure would keep its quorum, because the zone of server {} is unknown. Name \
+                 the node on its machine, as in `tenure node set NODE zone=ZONE labels.server={first}`.",
+                listed(unplaced)
+            ),
+            Some(_) | None => write!(
+                f,
+                "Tenure would lose its quorum, which needs {need} servers. No service could fail over, and no file or \
+                 repository could be written."
             ),
         }
     }

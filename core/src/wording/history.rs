@@ -76,11 +76,8 @@ impl fmt::Display for HistoryEvent {
                 }
             }
             Self::KeyRenewed(subject) => write!(f, "{subject} renewed its key"),
-            Self::Acknowledged { service, epoch } => {
-                write!(
-                    f,
-                    "the failover of {service} to epoch {epoch} was acknowledged"
-                )
+            Self::Reviewed { service, epoch } => {
+                write!(f, "the failover of {service} to epoch {epoch} was reviewed")
             }
             Self::Destroyed { instance, what } => write!(f, "the agent of {instance} began {what}"),
             Self::EraBegun(era) => write!(

@@ -177,6 +177,9 @@ impl fmt::Display for Detail {
             Self::Transition { from, to } => {
                 write!(f, "it is {from}, and this command cannot make it {to}")
             }
+            Self::PatchLockOf(node) => {
+                write!(f, "{node} is being patched, and only one node may be")
+            }
             Self::NameOf(node) => write!(f, "its id is {node}"),
             Self::Pinned { kind, since } => write!(f, "it was pinned {kind} at revision {since}"),
             Self::PinReason(reason) => reason.fmt(f),

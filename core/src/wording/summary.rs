@@ -8,6 +8,7 @@ impl Display for ServingState {
         f.pad(match self {
             Self::Ok => "ok",
             Self::Moving => "moving",
+            Self::NotStarted => "not started",
             Self::Failing => "failing",
             Self::Unknown => "unknown",
         })

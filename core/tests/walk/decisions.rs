@@ -201,7 +201,7 @@ impl Generator<'_> {
                     tail: note(""),
                 },
             },
-            _ => Command::Acknowledge { service, epoch },
+            _ => Command::Review { service, epoch },
         }
     }
 

@@ -3,8 +3,8 @@
 use std::io;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use tenure_core::Endpoint;
 use tenure_core::access::{AccessRole, Fingerprint};
+use tenure_core::{Endpoint, NodeName};
 
 use super::{fingerprint, invalid};
 
@@ -27,6 +27,9 @@ pub struct JoinToken {
     pub pin: [u8; 16],
     /// The API addresses of some servers.
     pub servers: Vec<Endpoint>,
+    /// The node whose place the machine of a new server takes. It only tells `tenure join` what to
+    /// do, because a server is an admin anyway.
+    pub successor_of: Option<NodeName>,
 }
 
 impl JoinToken {
@@ -49,13 +52,21 @@ impl JoinToken {
             secret,
             pin,
             servers,
+            successor_of: None,
         })
+    }
+
+    /// Whether this is a token of the CA with that certificate, which is given as DER.
+    #[must_use]
+    pub fn is_of_ca(&self, certificate: &[u8]) -> bool {
+        super::key_of(certificate).is_some_and(|key| key.0.starts_with(&self.pin))
     }
 
     /// The join token as one line of text, for `tenure join`.
     #[must_use]
     pub fn text(&self) -> String {
-        let servers = tenure_core::wording::join(&self.servers, ",");
+        let mut servers = tenure_core::wording::join(&self.servers, ",");
+        servers.extend(self.successor_of.iter().map(|node| format!("/{node}")));
         let kind = [self.role as u8, self.named.into()];
         let mut bytes = [&kind[..], &self.secret, &self.pin, servers.as_bytes()].concat();
         let sum = fingerprint(&bytes);
@@ -85,7 +96,8 @@ impl JoinToken {
         let ([role, named], rest) = body.split_first_chunk()?;
         let (secret, rest) = rest.split_first_chunk()?;
         let (pin, servers) = rest.split_first_chunk()?;
-        let servers = str::from_utf8(servers).ok()?.split(',').map(Endpoint::new);
+        let mut parts = str::from_utf8(servers).ok()?.splitn(2, '/');
+        let servers = parts.next()?.split(',').map(Endpoint::new);
         let token = Self {
             role: AccessRole::ALL
                 .into_iter()
@@ -94,6 +106,7 @@ impl JoinToken {
             secret: *secret,
             pin: *pin,
             servers: servers.collect::<Result<_, _>>().ok()?,
+            successor_of: parts.next().map(NodeName::new).transpose().ok()?,
         };
         fingerprint(body).0.starts_with(sum).then_some(token)
     }

@@ -62,7 +62,7 @@ fn single(kind: Option<Kind>) -> Parsed {
         Kind::RemovePause(wire) => ("remove_pause", remove_pause(wire)),
         Kind::OrderToLeave(wire) => ("order_to_leave", order_to_leave(&wire)),
         Kind::ReleaseInstance(wire) => ("release_instance", release_instance(wire)),
-        Kind::Acknowledge(wire) => ("acknowledge", acknowledge(&wire)),
+        Kind::Review(wire) => ("review", review(&wire)),
         Kind::Batch(_) => (
             "batch",
             Err(ParseError::new(
@@ -297,8 +297,8 @@ fn release_instance(wire: v1::ReleaseInstance) -> Parsed {
     })
 }
 
-fn acknowledge(wire: &v1::Acknowledge) -> Parsed {
-    Ok(Command::Acknowledge {
+fn review(wire: &v1::Review) -> Parsed {
+    Ok(Command::Review {
         service: field::service_name("service", &wire.service)?,
         epoch: Epoch(wire.epoch),
     })

@@ -76,7 +76,7 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
             RemovePause { scope, expected }
             OrderToLeave { service }
             ReleaseInstance { service, node }
-            Acknowledge { service, epoch }
+            Review { service, epoch }
         },
         Command::SetPin { node, expected, kind, until, reason } => Ok(Kind::SetPin(v1::SetPin {
             node: node.to_wire(),

@@ -70,6 +70,8 @@ pub(super) fn lifecycle(field: &str, number: i32) -> Result<Lifecycle, ParseErro
         v1::Lifecycle::Draining => Ok(Lifecycle::Draining),
         v1::Lifecycle::Maintenance => Ok(Lifecycle::Maintenance),
         v1::Lifecycle::Removed => Ok(Lifecycle::Removed),
+        v1::Lifecycle::Patching => Ok(Lifecycle::Patching),
+        v1::Lifecycle::Returning => Ok(Lifecycle::Returning),
     }
 }
 
@@ -81,6 +83,8 @@ impl From<Lifecycle> for v1::Lifecycle {
             Lifecycle::Draining => Self::Draining,
             Lifecycle::Maintenance => Self::Maintenance,
             Lifecycle::Removed => Self::Removed,
+            Lifecycle::Patching => Self::Patching,
+            Lifecycle::Returning => Self::Returning,
         }
     }
 }

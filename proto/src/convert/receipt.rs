@@ -215,7 +215,7 @@ impl TryFrom<v1::Receipt> for Receipt {
                 old_primary: position("old_primary", wire.old_primary)?,
             },
             stamp: Timestamp(wire.stamp_ms),
-            acknowledged: wire.acknowledged,
+            reviewed: wire.reviewed,
             amended: wire.amended,
             returned: field::optional("returned", wire.returned)?,
         })
@@ -237,7 +237,7 @@ impl From<&Receipt> for v1::Receipt {
             considered: account.considered.iter().map(Into::into).collect(),
             timeline: Some(timeline_to_wire(&account.timeline)),
             stamp_ms: receipt.stamp.0,
-            acknowledged: receipt.acknowledged,
+            reviewed: receipt.reviewed,
             amended: receipt.amended,
             old_primary: position_to_wire(&account.old_primary),
             returned: receipt.returned.as_ref().map(Into::into),

@@ -12,6 +12,7 @@ impl From<ServingState> for wire::State {
         match value {
             ServingState::Ok => Self::Ok,
             ServingState::Moving => Self::Moving,
+            ServingState::NotStarted => Self::NotStarted,
             ServingState::Failing => Self::Failing,
             ServingState::Unknown => Self::Unspecified,
         }
@@ -23,6 +24,7 @@ impl From<wire::State> for ServingState {
         match value {
             wire::State::Ok => Self::Ok,
             wire::State::Moving => Self::Moving,
+            wire::State::NotStarted => Self::NotStarted,
             wire::State::Failing => Self::Failing,
             wire::State::Unspecified => Self::Unknown,
         }

@@ -833,11 +833,11 @@ pub struct Receipt {
     #[prost(uint64, tag = "11")]
     pub stamp_ms: u64,
     #[prost(bool, tag = "12")]
-    pub acknowledged: bool,
+    pub reviewed: bool,
     /// How the old primary returned. Absent until then.
     #[prost(message, optional, tag = "13")]
     pub returned: ::core::option::Option<Returned>,
-    /// The old primary returned with extra writes, and no operator has acknowledged the receipt since.
+    /// The old primary returned with extra writes, and no operator has reviewed the receipt since.
     #[prost(bool, tag = "14")]
     pub amended: bool,
     /// The old primary's latest position. In a switchover, this is its position after the fence.
@@ -1144,6 +1144,10 @@ pub enum Lifecycle {
     Draining = 3,
     Maintenance = 4,
     Removed = 5,
+    /// The node has the lock of `tenure node patch`. At most one node is in this stage or the next.
+    Patching = 6,
+    /// The node keeps that lock until its instances are in sync again.
+    Returning = 7,
 }
 impl Lifecycle {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1158,6 +1162,8 @@ impl Lifecycle {
             Self::Draining => "LIFECYCLE_DRAINING",
             Self::Maintenance => "LIFECYCLE_MAINTENANCE",
             Self::Removed => "LIFECYCLE_REMOVED",
+            Self::Patching => "LIFECYCLE_PATCHING",
+            Self::Returning => "LIFECYCLE_RETURNING",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1169,6 +1175,8 @@ impl Lifecycle {
             "LIFECYCLE_DRAINING" => Some(Self::Draining),
             "LIFECYCLE_MAINTENANCE" => Some(Self::Maintenance),
             "LIFECYCLE_REMOVED" => Some(Self::Removed),
+            "LIFECYCLE_PATCHING" => Some(Self::Patching),
+            "LIFECYCLE_RETURNING" => Some(Self::Returning),
             _ => None,
         }
     }
@@ -2558,6 +2566,9 @@ pub struct WhatIfRequest {
     /// The node that would be lost.
     #[prost(message, optional, tag = "1")]
     pub lost: ::core::option::Option<NodeRef>,
+    /// In place of a node: the zone whose nodes would all be lost.
+    #[prost(string, tag = "2")]
+    pub zone: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WhatIfResponse {
@@ -2707,7 +2718,7 @@ pub mod command {
         #[prost(message, tag = "24")]
         RemovePause(super::RemovePause),
         #[prost(message, tag = "25")]
-        Acknowledge(super::Acknowledge),
+        Review(super::Review),
         #[prost(message, tag = "26")]
         ReturnNode(super::ReturnNode),
         #[prost(message, tag = "27")]
@@ -2971,10 +2982,10 @@ pub struct RemovePause {
     #[prost(uint64, tag = "2")]
     pub expected: u64,
 }
-/// Acknowledges the change of primary that began this epoch. The leader may then fail the service over
+/// Marks the change of primary that began this epoch as reviewed. The leader may then fail the service over
 /// automatically again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Acknowledge {
+pub struct Review {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
@@ -3098,6 +3109,8 @@ pub mod service_summary {
         /// The primary is being moved as planned.
         Moving = 2,
         Failing = 3,
+        /// The service has no first primary yet, so Tenure does not manage its databases.
+        NotStarted = 4,
     }
     impl State {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3110,6 +3123,7 @@ pub mod service_summary {
                 Self::Ok => "STATE_OK",
                 Self::Moving => "STATE_MOVING",
                 Self::Failing => "STATE_FAILING",
+                Self::NotStarted => "STATE_NOT_STARTED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3119,6 +3133,7 @@ pub mod service_summary {
                 "STATE_OK" => Some(Self::Ok),
                 "STATE_MOVING" => Some(Self::Moving),
                 "STATE_FAILING" => Some(Self::Failing),
+                "STATE_NOT_STARTED" => Some(Self::NotStarted),
                 _ => None,
             }
         }
@@ -3310,6 +3325,9 @@ pub struct ServerState {
     /// Number of log entries that the server still lacks. Only the leader knows this.
     #[prost(uint64, optional, tag = "6")]
     pub lag: ::core::option::Option<u64>,
+    /// The name of the node on the server's machine. Empty if that is unknown. Only `Status` has it.
+    #[prost(string, tag = "7")]
+    pub node: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanRequest {

@@ -12,17 +12,37 @@ use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
 use http_body_util::BodyExt;
 use tonic::body::Body;
 use tonic::codegen::Service;
-use tonic::codegen::http::{HeaderMap, Request, Response};
+use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::{Status, transport};
 
 /// A connection for gRPC clients. Clones share it. A status whose details are malformed arrives
 /// without them.
 #[derive(Debug, Clone)]
-pub struct Channel(transport::Channel);
+pub struct Channel {
+    inner: transport::Channel,
+    /// The value of [`RELAY_HEADER`] in each request.
+    relay_to: Option<HeaderValue>,
+}
+
+/// The header with the API address of the server that is to answer a call. Another server of the
+/// group that receives the call passes it on.
+pub const RELAY_HEADER: &str = "tenure-relay-to";
+
+impl Channel {
+    /// The same connection, whose calls are for the server with this API address.
+    #[must_use]
+    pub fn relayed_to(&self, api: &tenure_core::Endpoint) -> Self {
+        let (inner, relay_to) = (self.inner.clone(), api.as_str().try_into().ok());
+        Self { inner, relay_to }
+    }
+}
 
 impl From<transport::Channel> for Channel {
-    fn from(channel: transport::Channel) -> Self {
-        Self(channel)
+    fn from(inner: transport::Channel) -> Self {
+        Self {
+            inner,
+            relay_to: None,
+        }
     }
 }
 
@@ -32,11 +52,14 @@ impl Service<Request<Body>> for Channel {
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.0.poll_ready(context)
+        self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let response = self.0.call(request);
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if let Some(api) = &self.relay_to {
+            request.headers_mut().insert(RELAY_HEADER, api.clone());
+        }
+        let response = self.inner.call(request);
         Box::pin(async move {
             let (mut head, body) = response.await?.into_parts();
             remove_malformed_details(&mut head.headers);
@@ -114,7 +137,7 @@ mod tests {
     #[tokio::test]
     #[should_panic(expected = "expected base64")]
     async fn tonic_still_needs_the_wrapper() {
-        let Channel(bare) = refusing("!", in_head).await;
+        let bare = refusing("!", in_head).await.inner;
         let _status = AdminClient::new(bare)
             .raft_status(RaftStatusRequest {})
             .await;

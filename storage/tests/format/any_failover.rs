@@ -166,14 +166,14 @@ pub fn receipt() -> impl Strategy<Value = Receipt> {
     let members = (option::of(member()), member());
     let later = (any::<u64>(), any::<bool>(), option::of(returned()));
     (service(), epoch(), members, account(), later).prop_map(
-        |(service, epoch, (from, to), account, (stamp, acknowledged, returned))| Receipt {
+        |(service, epoch, (from, to), account, (stamp, reviewed, returned))| Receipt {
             service,
             epoch,
             from,
             to,
             account,
             stamp: Timestamp(stamp),
-            acknowledged,
+            reviewed,
             amended: returned.is_some(),
             returned,
         },
@@ -262,7 +262,7 @@ fn command_on_receipts() -> impl Strategy<Value = Command> {
             .prop_map(|(service, expected)| Command::VoidProposals { service, expected }),
         (service(), returned())
             .prop_map(|(service, returned)| Command::NoteReturn { service, returned }),
-        (service(), epoch()).prop_map(|(service, epoch)| Command::Acknowledge { service, epoch }),
+        (service(), epoch()).prop_map(|(service, epoch)| Command::Review { service, epoch }),
     ]
 }
 

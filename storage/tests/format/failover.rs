@@ -242,7 +242,7 @@ fn commands_on_receipts() -> Vec<(&'static str, Command)> {
         ("NoteDelivered", Command::NoteDelivered { hook, upto }),
         (
             "Acknowledge",
-            Command::Acknowledge {
+            Command::Review {
                 service: name(),
                 epoch,
             },
@@ -302,7 +302,7 @@ pub fn receipts() -> Vec<Receipt> {
             to: member(300),
             account,
             stamp: Timestamp(1_790_000_000_123),
-            acknowledged: epoch % 2 == 0,
+            reviewed: epoch % 2 == 0,
             amended: !first,
             returned: (!first).then(|| Returned {
                 epoch: Epoch(epoch),

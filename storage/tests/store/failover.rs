@@ -130,7 +130,7 @@ fn later() -> Vec<Command> {
                 tail: note(""),
             },
         },
-        Command::Acknowledge {
+        Command::Review {
             service: redis(),
             epoch: Epoch(1),
         },
@@ -171,7 +171,7 @@ async fn failover_records_survive_a_restart() {
     assert_eq!(fixture.state(), state);
     assert_eq!(fixture.store().reader.digest(), digest);
     let receipt = state.receipt(&redis(), Epoch(1)).expect("a receipt");
-    assert!(receipt.acknowledged);
+    assert!(receipt.reviewed);
     assert_eq!(
         receipt.returned.as_ref().map(|returned| returned.rejoin),
         Some(Rejoin::Identical)

@@ -203,10 +203,10 @@ impl Cluster {
         exceeds_storm_budget(ctx, &self.lost_in_zone_of(ctx, node))
     }
 
-    /// What [`Self::is_storm`] would say if this node were lost now.
-    pub fn would_be_storm(&self, ctx: Context<'_>, node: NodeId) -> bool {
+    /// What [`Self::is_storm`] would say of a node, if these nodes of its zone were lost now.
+    pub fn would_be_storm(&self, ctx: Context<'_>, node: NodeId, more: &BTreeSet<NodeId>) -> bool {
         let mut lost = self.lost_in_zone_of(ctx, node);
-        lost.insert(node);
+        lost.extend(more);
         exceeds_storm_budget(ctx, &lost)
     }
 

@@ -413,6 +413,8 @@ impl CopiesState {
                         Lifecycle::Joining
                         | Lifecycle::Active
                         | Lifecycle::Draining
+                        | Lifecycle::Patching
+                        | Lifecycle::Returning
                         | Lifecycle::Removed,
                     )
                     | None => since,

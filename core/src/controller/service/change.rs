@@ -5,7 +5,7 @@ use super::proposal::OpenProposal;
 use super::{RETRY_AFTER, View};
 use crate::controller::Moved;
 use crate::controller::effects::{Effects, Proposal};
-use crate::status::count;
+use crate::counting::count;
 use crate::{
     Account, Cause, Command, Completeness, Considered, DataIdentity, Epoch, FenceProof, Member,
     Membership, Millis, Moment, NodeId, Note, Phase, Position, ProgramLease, Receipt, Timeline,

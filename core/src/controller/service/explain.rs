@@ -9,13 +9,16 @@ use super::{
     RETRY_AFTER, ServiceState, Stage, View, candidates, failed, paths, replicas, restraint,
     roll_call, serving, start,
 };
+use crate::adoption::AdoptionProgress;
 use crate::controller::summary::Succession;
 use crate::controller::{Explanation, Forecast, ServiceForecast, ServiceHealth, findings};
 use crate::decision::{
-    Activity, Blocker, Fact, PassedOver, Pledge, ProofGap, ReplicaState, SwitchoverStep, Unusable,
+    Activity, Blocker, BlockerKind, Fact, PassedOver, Pledge, ProofGap, ReplicaState,
+    SwitchoverStep, Unusable,
 };
-use crate::{Cause, Finding, Health, Presence, Problem, Severity, Writes, status::count};
+use crate::{Cause, Finding, Health, Presence, Problem, Severity, Writes, counting::count};
 use crate::{InstanceStatus, Millis, NodeId, Position, Unfit};
+use std::collections::BTreeSet;
 
 /// Time for a commit and a promotion, at best and at worst. A forecast adds it to the outage.
 const COMMIT: (Millis, Millis) = (Millis(2), Millis(50));
@@ -59,17 +62,30 @@ impl ServiceState {
 
     pub fn explain(&self, view: &View<'_>) -> Explanation {
         Explanation {
-            decision: self.activity(view).map_or_else(|| self.intent(view), Ok),
+            decision: self.decision(view),
             facts: facts(view, &self.observed),
         }
+    }
+
+    /// What the leader does, or why it does nothing. It retries a blocked failover twice a second,
+    /// and each try may last for seconds. The blocker stands until a try has found a successor.
+    fn decision(&self, view: &View<'_>) -> Result<Activity, Blocker> {
+        use BlockerKind::{NoCandidate, NotFenced, NotProven, Storm};
+        if let (Stage::Failover(failover), Some((blocker, _))) = (&self.stage, &self.blocked)
+            && !failover.change.is_proposed()
+            && failover.change.request.is_none()
+            && matches!(blocker.kind(), NotProven | NotFenced | NoCandidate | Storm)
+        {
+            return Err(blocker.clone());
+        }
+        self.activity(view).map_or_else(|| self.intent(view), Ok)
     }
 
     /// Says whether the primary takes writes, what the leader does if not, and whether it would be
     /// replaced.
     fn of_primary(&self, view: &View<'_>) -> Vec<Finding> {
         let of = |what: Problem, severity| what.of(view.name.into(), severity);
-        let doing = || self.activity(view).map_or_else(|| self.intent(view), Ok);
-        let doing = |severity| match doing() {
+        let doing = |severity| match self.decision(view) {
             Ok(doing) => Some(of(Problem::Moving(doing), severity)),
             Err(blocker) => (!blocker.is_steady()).then(|| of(Problem::Blocked(blocker), severity)),
         };
@@ -80,6 +96,13 @@ impl ServiceState {
             )];
         }
         let Some(primary) = view.primary_node() else {
+            let heard = |node| view.facts(node).filter(|_| !view.is_leaving(node));
+            // Agents that know of a later log may know of a primary too.
+            if let Some(adoption) = AdoptionProgress::of(view.ctx.state, view.name, heard)
+                && restraint::log_is_current(view).is_ok()
+            {
+                return vec![of(Problem::NotStarted(adoption), Severity::Warning)];
+            }
             let none = of(Problem::NoPrimary, Severity::Critical);
             return [none]
                 .into_iter()
@@ -176,6 +199,12 @@ impl ServiceState {
         problems.extend(too_few_replicas(view, &self.observed));
         if !problems.is_empty() {
             problems.extend(readers(view));
+        } else if view.policy.replicas > 0 {
+            let is_fatal = |lost: &BTreeSet<NodeId>| {
+                let decision = self.decision_without(view, lost);
+                decision.is_some_and(|decision| decision.is_err())
+            };
+            problems.extend(findings::fatal_zones(view.ctx, view.name, is_fatal));
         }
         problems.extend(stranding(view).chain(missed_objective(view)));
         let (mode, most) = (view.policy.mode, view.attainable_acks());
@@ -268,17 +297,29 @@ impl ServiceState {
         }
     }
 
-    /// What the loss of a node would do to the service. None if the service would go on as it is.
-    pub fn forecast(&self, view: &View<'_>, lost: NodeId) -> Option<Forecast> {
-        let decision = match view.primary_node()? == lost {
-            true => self.successor(view),
-            false => Err(self.blocker_without_replica(view, lost)?),
-        };
+    /// Who would take over after the loss of these nodes, or why the service would take no writes.
+    /// None if it would go on as it is.
+    fn decision_without(
+        &self,
+        view: &View<'_>,
+        lost: &BTreeSet<NodeId>,
+    ) -> Option<Result<NodeId, Blocker>> {
+        if lost.contains(&view.primary_node()?) {
+            return Some(self.successor_without(view, lost));
+        }
+        let mut replicas = view.others().filter(|node| lost.contains(node));
+        replicas.find_map(|node| self.blocker_without_replica(view, node, lost).map(Err))
+    }
+
+    /// What the loss of these nodes would do to the service. None if it would go on as it is.
+    pub fn forecast(&self, view: &View<'_>, lost: &BTreeSet<NodeId>) -> Option<Forecast> {
+        let decision = self.decision_without(view, lost)?;
         let (lease, automation) = (view.primary_lease(), view.ctx.automation());
         let (_, heartbeat) = view.intervals();
         let least = lease.minus(heartbeat).plus(COMMIT.0);
         let most = lease.plus(heartbeat).plus(automation.survey).plus(COMMIT.1);
-        let most = most.plus(wait_of_new_leader(view, lost));
+        let waits = lost.iter().map(|node| wait_of_new_leader(view, *node));
+        let most = most.plus(waits.max().unwrap_or_default());
         let most = decision
             .as_ref()
             .map_or(most, |to| most.plus(self.apply_lag(view, *to)));
@@ -290,8 +331,14 @@ impl ServiceState {
         })
     }
 
-    /// Why the primary would take no writes after the loss of a replica. None if it would go on.
-    fn blocker_without_replica(&self, view: &View<'_>, lost: NodeId) -> Option<Blocker> {
+    /// Why the primary would take no writes after the loss of a replica, and of all `others` with
+    /// it. None if it would go on.
+    fn blocker_without_replica(
+        &self,
+        view: &View<'_>,
+        lost: NodeId,
+        others: &BTreeSet<NodeId>,
+    ) -> Option<Blocker> {
         let primary = view.primary_node()?;
         let is_member = view.assignment.acknowledgers().any(|member| member == lost);
         if is_member && view.may_depend_on_pledges(primary) {
@@ -302,18 +349,12 @@ impl ServiceState {
         // rule that out.
         let (writes, _) = serving::writes(view, primary);
         let may_confirm = view.is_linked(lost) || (is_member && writes != Writes::Failing);
-        let too_few = self.has_spare(view, lost, lost).err();
+        let too_few = self.has_spare(view, lost, lost, others).err();
         too_few.filter(|_| may_confirm)
     }
 
     pub fn service_forecast(&self, view: &View<'_>) -> ServiceForecast {
-        // The leader retries a blocked change twice a second. Monitoring must keep showing the
-        // blocker during a retry.
-        let blocked = if self.is_changing() {
-            self.blocked.as_ref().map(|(blocker, _)| blocker.clone())
-        } else {
-            self.intent(view).err()
-        };
+        let blocked = self.decision(view).err();
         let position = |node| Some(&view.status(node)?.report.position);
         let behind = |node| {
             let (primary, own) = (position(view.primary_node()?)?, position(node)?);
@@ -328,13 +369,22 @@ impl ServiceState {
         }
     }
 
-    /// Decides as if the primary's node were lost now. The latest heartbeats take the place of a
-    /// survey.
+    /// Decides as if the primary's node were lost now.
     fn successor(&self, view: &View<'_>) -> Result<NodeId, Blocker> {
+        self.successor_without(view, &BTreeSet::from_iter(view.primary_node()))
+    }
+
+    /// Decides as if these nodes were lost now, of which one has the primary. The latest heartbeats
+    /// take the place of a survey.
+    fn successor_without(
+        &self,
+        view: &View<'_>,
+        lost: &BTreeSet<NodeId>,
+    ) -> Result<NodeId, Blocker> {
         restraint::check(view)?;
         let mut input = candidates::from_heartbeats(view, &self.observed);
         let primary = view.primary_node();
-        if primary.is_some_and(|node| view.cluster.would_be_storm(view.ctx, node)) {
+        if primary.is_some_and(|node| view.cluster.would_be_storm(view.ctx, node, lost)) {
             input.permission = crate::Permission::None;
         }
         // Between heartbeats, positions differ by the writes in flight. A real survey comes after
@@ -351,8 +401,10 @@ impl ServiceState {
                     health: report.health,
                 });
             }
-            // Nor would one that no grant reaches.
-            if !view.hears_grants(candidate.node) {
+            // Nor would one that no grant reaches, or that is lost with the primary.
+            if !view.hears_grants(candidate.node)
+                || (lost.contains(&candidate.node) && Some(candidate.node) != primary)
+            {
                 candidate.answered = false;
                 candidate.unfit.get_or_insert(PassedOver::Silent);
             }
@@ -391,17 +443,25 @@ impl ServiceState {
             let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
             return Err(Blocker::MayLiveOnPledges { service, node });
         }
-        self.has_spare(view, primary, to)?;
+        self.has_spare(view, primary, to, lost)?;
         would_serve(view, primary, to)?;
         Ok(to)
     }
 
     /// Whether enough replicas would confirm writes after the loss of a node. `gone` is the replica
-    /// that this costs: the lost one, or the one that takes the lost primary's place.
-    fn has_spare(&self, view: &View<'_>, lost: NodeId, gone: NodeId) -> Result<(), Blocker> {
+    /// that this costs: the lost one, or the one that takes the lost primary's place. `others`
+    /// are lost at the same time.
+    fn has_spare(
+        &self,
+        view: &View<'_>,
+        lost: NodeId,
+        gone: NodeId,
+        others: &BTreeSet<NodeId>,
+    ) -> Result<(), Blocker> {
         // A replica that no grant reaches would not learn of the next primary.
         let would_follow = |node: &NodeId| {
             *node != gone
+                && !others.contains(node)
                 && replicas::acknowledges(view, &self.observed, *node)
                 && view.hears_grants(*node)
                 && !view.is_leaving(*node)

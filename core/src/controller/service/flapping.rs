@@ -1,8 +1,8 @@
 //! The waiting times that keep a role from moving again and again.
 
 use super::View;
+use crate::counting::count;
 use crate::decision::Blocker;
-use crate::status::count;
 use crate::{Cause, Epoch, Millis, NodeId, Phase, Timestamp};
 
 /// From this many crashes on, the starts of a program are a second apart. Each further crash
@@ -17,7 +17,7 @@ pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
     let mut receipts = view.ctx.state.receipts(view.name).rev();
     let last = receipts.find(|receipt| receipt.account.is_failover());
     let Some(last) = last.filter(|receipt| {
-        !receipt.acknowledged && receipt.account.timeline.contains_key(&Phase::Confirmed)
+        !receipt.reviewed && receipt.account.timeline.contains_key(&Phase::Confirmed)
     }) else {
         return Ok(());
     };
@@ -49,7 +49,7 @@ pub(super) fn crash_loop(view: &View<'_>) -> Result<(), Blocker> {
         .rev()
         .take_while(|receipt| {
             receipt.account.cause == Cause::Exited
-                && !receipt.acknowledged
+                && !receipt.reviewed
                 && window_left(view, receipt.stamp, CRASHES_COUNT_FOR) > Millis(0)
         });
     let stamps = Vec::from_iter(series.map(|receipt| receipt.stamp));
@@ -80,7 +80,7 @@ pub(super) fn failed_in(view: &View<'_>, node: NodeId) -> Option<Epoch> {
     let mut receipts = view.ctx.state.receipts(view.name).rev();
     let failure = receipts.find(|receipt| {
         receipt.account.is_failover()
-            && !receipt.acknowledged
+            && !receipt.reviewed
             && receipt.from.is_some_and(|from| from.node == node)
     })?;
     let is_recent = window_left(view, failure.stamp, window) > Millis(0);

@@ -8,8 +8,8 @@
 use super::proposal::{Fate, OpenProposal};
 use super::{View, cut_off, replicas};
 use crate::controller::effects::Effects;
+use crate::counting::count;
 use crate::planner::members::{Heard, MemberBarrier, MemberChanges, Premise};
-use crate::status::count;
 use crate::{
     Command, Epoch, Health, InstanceRole, Membership, Millis, Moment, NodeId, Outcome, Position,
     Presence, Writes,

@@ -44,6 +44,7 @@ mod start;
 mod switchover;
 mod view;
 
+pub(super) use replicas::has_its_place;
 pub(super) use view::View;
 
 use super::{Moved, OperatorRequest, effects::Effects};

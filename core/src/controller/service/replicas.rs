@@ -116,7 +116,7 @@ pub(super) fn copies_as_member(view: &View<'_>, node: NodeId, acks: u32) -> bool
 /// instance for which it would be worth waiting.
 pub(super) fn has_no_substitute(view: &View<'_>) -> bool {
     view.policy.mode.goes_on_alone()
-        && crate::status::count(view.others()) <= view.policy.wanted_acks()
+        && crate::counting::count(view.others()) <= view.policy.wanted_acks()
 }
 
 pub(super) fn ack_control(view: &View<'_>, node: NodeId) -> Option<AckControl> {
@@ -136,4 +136,16 @@ pub(super) fn has_interim_primary(view: &View<'_>) -> bool {
     let receipt = || view.ctx.state.receipt(view.name, view.assignment.epoch);
     !(is_allowed && primary.preference > 0)
         && receipt().is_some_and(|receipt| receipt.account.is_interim())
+}
+
+/// Whether a running instance is all that it is meant to be: the primary, a replica in sync, or a
+/// linked reader. Before the first primary, nothing more is meant.
+pub(in crate::controller) fn has_its_place(view: &View<'_>, node: NodeId) -> bool {
+    let is_member = view.assignment.in_sync.contains(&node)
+        && (view.policy.stateless || view.has_logged_data(node));
+    match view.primary_node() {
+        None => true,
+        Some(primary) if primary == node => view.is_confirmed(),
+        Some(_) => view.is_linked(node) && (is_member || opt_out(view, node).is_some()),
+    }
 }

@@ -10,12 +10,12 @@ use super::observed::Observed;
 use super::switchover::Switchover;
 use super::{Stage, View, assessment, flapping, restraint};
 use crate::controller::{OperatorRequest, effects::Effects};
+use crate::counting::count;
 use crate::decision::{Blocker, Evidence, Notice, ProofGap};
 use crate::planner::failover::choose;
-use crate::status::count;
 use crate::{
-    Cause, Completeness, FenceProof, InstanceStatus, Lifecycle, Millis, Moment, NodeId, NodeRef,
-    Permission, Position, Unmanaged,
+    Cause, Completeness, FenceProof, InstanceStatus, Millis, Moment, NodeId, NodeRef, Permission,
+    Position, Unmanaged,
 };
 
 /// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
@@ -136,12 +136,11 @@ pub(super) fn if_due(
     })
 }
 
-/// Whether the primary's node drains, is in maintenance, or is about to stop.
+/// Whether the primary's node is out of service, or is about to stop.
 pub(super) fn must_hand_over(view: &View<'_>) -> bool {
     let nodes = view.ctx.state.nodes();
     let node = view.primary_node().and_then(|node| nodes.get(&node));
-    let draining = node
-        .is_some_and(|node| matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance));
+    let draining = node.is_some_and(|node| node.lifecycle.is_out_of_service());
     draining || view.primary().is_some_and(|known| known.beat.leaving)
 }
 

@@ -2,8 +2,8 @@
 //! members have answered and one of them is the best survivor.
 
 use super::{FailoverInput, answers::Answer};
+use crate::counting::count;
 use crate::decision::{Missing, PassedOver, ProofGap, Unusable};
-use crate::status::count;
 use crate::{Comparison, NodeId, Position};
 use std::collections::BTreeSet;
 

@@ -456,10 +456,12 @@ fn a_primary_whose_grants_come_late_is_said_to_need_its_pledges() {
         scene.run(20);
         let bench = &scene.bench;
         let lost = tenure_core::NodeId(2);
-        let forecasts =
-            bench
-                .controller
-                .what_if_lost(bench.now, bench.wall, &bench.state.state, lost);
+        let forecasts = bench.controller.what_if_lost(
+            bench.now,
+            bench.wall,
+            &bench.state.state,
+            &[lost].into(),
+        );
         let forecasts = forecasts.expect("a leader");
         let mut decisions = forecasts.iter().map(|forecast| &forecast.decision);
         let says_so =

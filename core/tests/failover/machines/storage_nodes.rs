@@ -3,7 +3,7 @@
 use crate::fixture::note;
 use std::collections::BTreeSet;
 use tenure_core::copies::{CopiesCommand, ItemName, Placing, Reported};
-use tenure_core::decision::{Activity, Notice};
+use tenure_core::decision::Notice;
 use tenure_core::{
     Attributes, Command, CopiesPolicy, CopyOrder, Endpoint, Envelope, Epoch, Health, Heartbeat,
     Incarnation, InstanceRole, InstanceStatus, LogIndex, Member, Millis, Mode, Moment, NodeId,
@@ -50,6 +50,8 @@ pub struct Bench {
     pub notes: Vec<Notice>,
     /// The term and number of the latest grant, which the next heartbeat confirms.
     granted: (u64, u64),
+    /// The services for which the latest grant has asked a survey.
+    surveyed: Vec<ServiceName>,
     /// Whether the other servers are heard.
     pub hears: bool,
     /// The id of the data directory that the next heartbeats report.
@@ -68,6 +70,7 @@ impl Bench {
             proposed: Vec::new(),
             notes: Vec::new(),
             granted: (0, 0),
+            surveyed: Vec::new(),
             hears: true,
             directory: 1,
             failing: None,
@@ -166,14 +169,11 @@ impl Bench {
         ));
     }
 
-    /// Whether the primary of one of these services is being replaced.
-    pub fn replaces(&self, names: &[ServiceName]) -> bool {
-        names.iter().any(|name| {
-            let (now, state) = (self.now, &self.state);
-            let account = self.controller.explain(now, Timestamp(0), state, name);
-            let decision = account.expect("a leader").decision;
-            decision.is_ok_and(|what| !matches!(what, Activity::Switchover { .. }))
-        })
+    /// Whether the leader is surveying node 2, as it does while it tries to replace the primary of
+    /// one of these services. `explain` would show only the blocker of the last try.
+    pub fn replaces(&mut self, names: &[ServiceName]) -> bool {
+        self.beat(2, Presence::Running, Vec::new());
+        names.iter().any(|name| self.surveyed.contains(name))
     }
 
     pub fn pause(&mut self, service: &ServiceName) {
@@ -324,6 +324,11 @@ impl Bench {
         let orders = out.into_iter().filter_map(|output| match output {
             ControllerOutput::Grant { grant, .. } if grant.member == member(node) => {
                 self.granted = (grant.high_water_mark.term, grant.number);
+                let surveys = grant
+                    .directives
+                    .iter()
+                    .filter(|directive| directive.survey.is_some());
+                self.surveyed = surveys.map(|directive| directive.service.clone()).collect();
                 Some(grant.directives[0].orders.clone())
             }
             ControllerOutput::Grant { .. }

@@ -343,7 +343,7 @@ fn a_restarted_primary_goes_on_in_a_new_epoch_with_a_receipt() {
 #[test]
 fn writes_that_come_back_amend_a_receipt_that_was_acknowledged() {
     let mut world = world(307);
-    let acknowledge = Command::Acknowledge {
+    let acknowledge = Command::Review {
         service: service(),
         epoch: Epoch(2),
     };

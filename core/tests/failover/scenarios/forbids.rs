@@ -151,7 +151,7 @@ fn each_store_may_exit_once_and_then_waits_for_the_window_or_for_an_operator() {
             "{blocked}"
         );
         if acknowledged {
-            world.must(Command::Acknowledge {
+            world.must(Command::Review {
                 service: world.services[0].clone(),
                 epoch: Epoch(4),
             });

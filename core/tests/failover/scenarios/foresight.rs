@@ -41,7 +41,7 @@ fn the_health_follows_a_service_from_well_to_down() {
     assert!(says(&world, "WARNING failed_over") && says(&world, "WARNING unheard"));
     world.run_until(Millis(1_000), |world| says(world, "WARNING unguarded"));
     let service = world.services[0].clone();
-    world.must(Command::Acknowledge {
+    world.must(Command::Review {
         service,
         epoch: Epoch(2),
     });

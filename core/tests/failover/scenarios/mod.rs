@@ -12,6 +12,7 @@ mod leases;
 mod loss;
 mod objectives;
 mod operators;
+mod patching;
 mod peers;
 mod programs;
 mod recoveries;
@@ -20,8 +21,10 @@ mod returns;
 mod rules;
 mod stalls;
 mod stateless;
+mod stories;
 mod storm;
 mod years;
+mod zones;
 
 use super::world::{Setup, World};
 use tenure_core::decision::{ProofGap, Unusable};

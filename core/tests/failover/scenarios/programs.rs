@@ -102,7 +102,7 @@ fn the_pauses_of_a_crash_loop_double_up_to_a_limit_and_an_acknowledgement_ends_t
     world.run_until(SOON, |world| {
         matches!(world.blocked(), Some(Blocker::CrashLoop { .. }))
     });
-    world.must(Command::Acknowledge {
+    world.must(Command::Review {
         service: world.services[0].clone(),
         epoch: world.assignment().epoch,
     });

@@ -68,7 +68,7 @@ pub(super) fn commands() -> Vec<Command> {
     let mut all = vec![
         set(Automation::default()),
         set(automation(ControlLoss::Fence)),
-        Command::Acknowledge {
+        Command::Review {
             service: service(),
             epoch: Epoch(4),
         },
@@ -106,7 +106,7 @@ fn set_pause(scope: Option<v1::scope::Kind>) -> Asked {
 fn bad_commands_on_automation_are_refused_with_the_field() {
     use v1::scope::Kind;
     let bare = v1::SetAutomation::default();
-    let acknowledge = v1::Acknowledge {
+    let acknowledge = v1::Review {
         service: "A".to_owned(),
         epoch: 1,
     };
@@ -131,7 +131,7 @@ fn bad_commands_on_automation_are_refused_with_the_field() {
             Asked::RemovePause(v1::RemovePause::default()),
             "remove_pause.scope",
         ),
-        (Asked::Acknowledge(acknowledge), "acknowledge.service"),
+        (Asked::Review(acknowledge), "review.service"),
     ] {
         let error = Command::try_from(v1::Command { kind: Some(kind) }).unwrap_err();
         assert_eq!(error.field, field, "{error}");

@@ -52,7 +52,7 @@ fn receipt() -> Receipt {
             old_primary: Position::Unknown,
         },
         stamp: Timestamp(5),
-        acknowledged: true,
+        reviewed: true,
         amended: false,
         returned: Some(Returned {
             epoch: Epoch(4),
@@ -99,7 +99,7 @@ pub(super) fn receipts() -> Vec<Receipt> {
     }
     all.push(Receipt {
         from: None,
-        acknowledged: false,
+        reviewed: false,
         amended: false,
         returned: None,
         ..with(&|account| {

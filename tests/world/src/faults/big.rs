@@ -134,7 +134,7 @@ pub fn acknowledge(world: &mut World) {
     let epoch = world.assignment().epoch;
     let service = world.services[0].clone();
     if has_leader(world) && world.state.receipt(&service, epoch).is_some() {
-        let _ = world.commit(Command::Acknowledge { service, epoch });
+        let _ = world.commit(Command::Review { service, epoch });
     }
 }
 

@@ -138,6 +138,19 @@ impl World {
         .collect()
     }
 
+    /// The findings of the first service and of the nodes, arranged as `tenure status` shows them.
+    pub fn stories(&self) -> Vec<tenure_core::story::Story> {
+        let leader = self.leader().expect("a leader");
+        let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
+        let own = controller.summarized_health(now, self.wall(), &self.state, &self.services[0]);
+        let (health, summary) = own.expect("it leads");
+        let of_nodes = controller
+            .node_findings(now, self.wall(), &self.state, &[])
+            .expect("it leads");
+        let all = [health.findings, of_nodes, self.state.findings()].concat();
+        tenure_core::story::tell(&all, &[summary], &std::collections::BTreeMap::new())
+    }
+
     /// The current hold of the first service.
     pub fn blocked(&self) -> Option<Blocker> {
         self.explain_of(&self.services[0])?.decision.err()
@@ -169,10 +182,14 @@ impl World {
     }
 
     pub fn what_if_lost(&self, node: u64) -> Vec<Forecast> {
+        self.what_if_all_lost(&[NodeId(node)].into())
+    }
+
+    pub fn what_if_all_lost(&self, nodes: &std::collections::BTreeSet<NodeId>) -> Vec<Forecast> {
         let leader = self.leader().expect("there is a leader");
         let now = self.server_clock(leader);
         let controller = &self.server(leader).controller;
-        let forecasts = controller.what_if_lost(now, self.wall(), &self.state, NodeId(node));
+        let forecasts = controller.what_if_lost(now, self.wall(), &self.state, nodes);
         forecasts.expect("there is a leader")
     }
 
