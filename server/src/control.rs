@@ -137,13 +137,13 @@ impl Control {
         .await
     }
 
-    /// What the controller would decide if a node were lost now.
+    /// What the controller would decide if these nodes were lost now.
     pub(crate) async fn what_if_lost(
         &self,
-        lost: NodeId,
+        lost: std::collections::BTreeSet<NodeId>,
     ) -> Result<AtRevision<Vec<Forecast>>, ControlError> {
         self.query(move |controller, now, wall, state| {
-            controller.what_if_lost(now, wall, state, lost)
+            controller.what_if_lost(now, wall, state, &lost)
         })
         .await
     }

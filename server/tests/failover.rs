@@ -60,6 +60,7 @@ fn explain() -> v1::ExplainRequest {
 
 fn lost(node: u64) -> v1::WhatIfRequest {
     v1::WhatIfRequest {
+        zone: String::new(),
         lost: failover_to(node).to,
     }
 }

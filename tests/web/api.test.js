@@ -49,7 +49,7 @@ test('actions take effect', async () => {
   assert.ok((await dev.ask('cluster', 'set', 'switchover=30s', 'replica_grace=30s', 'stuck_after=30s')).revision);
   await dev.settled();
   assert.equal((await act('/v1/switchover/{service}', { to: 'db-3' })).primary, 'db-3');
-  await act('/v1/ack/{service}', {});
+  await act('/v1/review/{service}', {});
   assert.deepEqual([await act('/v1/balance/step', {}), await act('/v1/finalize', {})], [null, null]);
   await act('/v1/pause', { cluster: true, reason: 'a' });
   await act('/v1/pause', { service: 'git-server', for: '1h', reason: '--cluster' });
@@ -61,7 +61,7 @@ test('actions take effect', async () => {
 test('every read fits its schema', async () => {
   await dev.ask('node', 'pin', 'search-1', 'down', '--reason', 'disk');
   for (const [path, { get }] of Object.entries(api.paths).filter(([path, it]) => it.get && path.startsWith('/v1/') && !/access|watch/.test(path))) {
-    const values = path.includes('copies') ? { service: 'git-server', node: 'storage-1', item: 'repository-1' } : { service: 'redis-server', node: 'db-3' };
+    const values = path.includes('copies') ? { service: 'git-server', node: 'storage-1', item: 'repository-1' } : { service: 'redis-server', node: 'db-3', zone: 'a' };
     const query = get.parameters.filter((it) => it.in === 'query' && values[it.name]).map((it) => `${it.name}=${values[it.name]}`);
     fits(get, await kit.request(`${base}${path.replace(/{(\w+)}/g, (_, name) => values[name])}?${query.join('&')}`));
   }

@@ -43,20 +43,20 @@ test('who is primary, and since when?', () => sees('row', 'redis-server', new Re
 
 test('why did it move, and was anything lost?', async () => {
   await press('link', 'redis-server');
-  await page.locator('.findings p').filter({ hasText: /Review and acknowledge \[[a-z-]+\]/ }).waitFor();
-  await press('link', 'Review and acknowledge');
+  await page.locator('.findings p').filter({ hasText: /Review it \[[a-z-]+\]/ }).waitFor();
+  await press('link', 'Review it');
   await sees('group', 'Why', `The process on ${old} exited`);
   await sees('group', 'Data', 'No acknowledged write lost');
   await sees('region', 'Timeline', /Last sign of life.*Fenced.*Confirmed/);
 });
 
-test('what happens if the new primary dies now, before and after an acknowledgement?', async () => {
+test('what happens if the new primary dies now, before and after a review?', async () => {
   await press('link', now);
   await sees('region', `If ${now} dies now`, 'No failover');
   await page.goBack();
-  await press('button', 'Acknowledge…');
-  await press('button', 'Acknowledge');
-  await sees('dialog', 'Acknowledge', 'Acknowledged the failover of redis-server (epoch 2)');
+  await press('button', 'Review…');
+  await press('button', 'Review');
+  await sees('dialog', 'Review', 'Marked the failover of redis-server as reviewed (epoch 2)');
   await page.goForward();
   await sees('region', `If ${now} dies now`, /db-\d takes over/);
 });

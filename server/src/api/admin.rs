@@ -267,7 +267,9 @@ impl v1::admin_server::Admin for Service {
         &self,
         request: Request<v1::WhatIfRequest>,
     ) -> Result<Response<v1::WhatIfResponse>, Status> {
-        let forecast = self.forecast(request.into_inner()).await;
+        let forecast = self
+            .forecast(&crate::caller::Caller::of(&request), request.into_inner())
+            .await;
         forecast.map(Response::new)
     }
 

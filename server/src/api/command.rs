@@ -66,7 +66,7 @@ fn check_space(consensus: &Consensus, author: &Author, command: &Command) -> Res
         Command::Access(_)
             | Command::OpenClient
             | Command::JoinNode { .. }
-            | Command::Acknowledge { .. }
+            | Command::Review { .. }
             | Command::RemoveNode { .. }
             | Command::RemoveService { .. }
             | Command::RemoveInstance { .. }

@@ -21,6 +21,7 @@ mod parse;
 mod portion;
 mod read;
 pub(crate) mod refusal;
+mod relay;
 pub(crate) mod standing;
 mod watch;
 
@@ -111,6 +112,9 @@ pub(crate) async fn routes(
     .add_service(reflection().build_v1()?)
     // Python's client, and many older ones, speak only this version.
     .add_service(reflection().build_v1alpha()?);
+    let relay =
+        axum::middleware::from_fn_with_state(relay::Relay::new(consensus.clone()), relay::forward);
+    let grpc = grpc.into_axum_router().layer(relay).into();
     let held = Arc::<memory::HeldMemory>::default();
     let charge = axum::middleware::from_fn_with_state(held.clone(), memory::charge_http);
     let routes = http::beside(

@@ -13,7 +13,7 @@ use tenure_core::{HookName, Period, ServiceName};
 #[rustfmt::skip]
 const KINDS: &[&str] = &[
     "failover", "switchover", "promoted", "added", "changed", "removed", "level_raised", "admitted", "retired",
-    "joined", "left", "lifecycle", "pinned", "unpinned", "paused", "resumed", "emptied", "destroyed", "acknowledged",
+    "joined", "left", "lifecycle", "pinned", "unpinned", "paused", "resumed", "emptied", "destroyed", "reviewed",
     "invited", "enrolled", "revoked", "rights_set", "key_renewed", "rotation_finished",
     "era_begun", "recovered", "readmitted", "recovery_confirmed", "accepted",
 ];

@@ -53,8 +53,8 @@ impl<'a> Event<'a> {
 
     fn service(&self) -> Option<&ServiceName> {
         use HistoryEvent::{
-            Accepted, Acknowledged, Added, Changed, Destroyed, Emptied, Paused, Promoted, Removed,
-            Resumed,
+            Accepted, Added, Changed, Destroyed, Emptied, Paused, Promoted, Removed, Resumed,
+            Reviewed,
         };
         let what = &self.entry.what;
         if let Added(of)
@@ -72,8 +72,7 @@ impl<'a> Event<'a> {
         {
             return Some(service);
         }
-        let (Promoted { service, .. } | Acknowledged { service, .. } | Accepted { service, .. }) =
-            what
+        let (Promoted { service, .. } | Reviewed { service, .. } | Accepted { service, .. }) = what
         else {
             return None;
         };

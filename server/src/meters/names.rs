@@ -160,10 +160,10 @@ pub(crate) const LAST_OUTAGE: Metric = Metric(
     &["service"],
     "How long the latest change of primary stopped writes; absent until the new primary takes writes.",
 );
-pub(crate) const UNACKNOWLEDGED: Metric = Metric(
-    "receipts_unacknowledged",
+pub(crate) const UNREVIEWED: Metric = Metric(
+    "receipts_unreviewed",
     &["service"],
-    "Automatic failovers that no operator has acknowledged.",
+    "Automatic failovers that no operator has reviewed.",
 );
 pub(crate) const ITEMS: Metric = Metric(
     "items",
@@ -211,6 +211,11 @@ pub(crate) const FINDINGS: Metric = Metric(
     "findings",
     &["level", "subject", "code"],
     "The number of findings that `tenure status` shows, by their runbook code.",
+);
+pub(crate) const CAUSES: Metric = Metric(
+    "causes",
+    &["level", "subject", "node", "code"],
+    "The findings that follow from no other, each at the level of its worst consequence.",
 );
 pub(crate) const PEER_LAG: Metric = Metric(
     "raft_peer_lag_entries",

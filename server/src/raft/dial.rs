@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_core::ServerId;
-use tenure_proto::net::Channel;
+use tenure_proto::net::{Channel, Security};
 use tenure_proto::raft as pb;
 use tenure_proto::raft::raft_client::RaftClient;
 use tenure_proto::v1::{self, admin_client::AdminClient};
@@ -27,12 +27,16 @@ const STREAM_WINDOW: u32 = 8 << 20;
 /// Bytes that may be in flight on all streams of a connection.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
-/// Opens a connection.
-async fn connect(peers: &Peers, target: u64, address: &str) -> Result<Channel, LinkError> {
-    let security = peers
-        .access
-        .as_ref()
-        .map(|access| access.to_server(ServerId(target)));
+/// Accepts only server `target` at the other end.
+fn security(peers: &Peers, target: u64) -> Security {
+    let access = peers.access.as_ref();
+    access
+        .map(|access| access.to_server(ServerId(target)))
+        .unwrap_or_default()
+}
+
+/// The settings of a connection to another server.
+fn endpoint(address: &str) -> Result<Endpoint, LinkError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| {
             LinkError::Unreachable(format!("{address} is not a valid address ({error})"))
@@ -44,10 +48,20 @@ async fn connect(peers: &Peers, target: u64, address: &str) -> Result<Channel, L
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
+    Ok(endpoint)
+}
+
+/// A channel that connects on first use, and again after a failure.
+pub(super) fn lazily(peers: &Peers, target: u64, address: &str) -> Result<Channel, LinkError> {
+    Ok(security(peers, target).connect_lazy(&endpoint(address)?))
+}
+
+/// Opens a connection.
+async fn connect(peers: &Peers, target: u64, address: &str) -> Result<Channel, LinkError> {
     // The endpoint's own limit does not cover the HTTP/2 handshake.
     timeout(
         HELLO_TIMEOUT,
-        security.unwrap_or_default().connect(&endpoint),
+        security(peers, target).connect(&endpoint(address)?),
     )
     .await
     .map_err(|_| LinkError::Unreachable(format!("{address} does not answer")))?

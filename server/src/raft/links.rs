@@ -118,6 +118,16 @@ impl Links {
         dial::api(&self.peers, target, address).await
     }
 
+    /// A channel to the API of a server, which connects on first use. None if the address is
+    /// invalid.
+    pub(crate) fn api_channel(
+        &self,
+        target: u64,
+        address: &str,
+    ) -> Option<tenure_proto::net::Channel> {
+        dial::lazily(&self.peers, target, address).ok()
+    }
+
     /// Whether the stream to a server is open.
     pub(crate) fn is_up(&self, target: u64) -> bool {
         let links = self.links.lock();

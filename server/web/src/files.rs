@@ -32,6 +32,26 @@ const FILES: &[(&str, &str)] = embedded![
     "words.js",
 ];
 
+/// The HTML of each page of the runbook, by its code. `build.rs` makes it.
+const RUNBOOK: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/runbook.rs"));
+
+/// The page at `/runbook/CODE`, or the style sheet of these pages. They hold nothing about the
+/// cluster, so a link from a pager works without a login.
+pub(super) fn runbook(path: &str) -> Option<Response> {
+    let name = path.strip_prefix("/runbook/")?;
+    if name == "style.css" {
+        return find("/page/style.css");
+    }
+    // The pages link to each other by the names of their files.
+    let name = name.trim_end_matches(".md");
+    let (code, body) = RUNBOOK.iter().find(|(code, _)| *code == name)?;
+    let page = format!(
+        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
+         <title>{code} · Tenure</title><link rel=\"stylesheet\" href=\"style.css\"><main class=\"runbook\">{body}</main>"
+    );
+    Some(([(CONTENT_TYPE, "text/html; charset=utf-8")], page).into_response())
+}
+
 /// The first part of each view's path.
 const VIEWS: [&str; 7] = [
     "", "service", "change", "nodes", "servers", "copies", "history",

@@ -152,7 +152,10 @@ impl HttpHandler {
     ) -> Result<Response, OpsError> {
         let (head, body) = request.into_parts();
         let is_read = [Method::GET, Method::HEAD].contains(&head.method);
-        let file = files::find(head.uri.path()).filter(|_| is_read);
+        let path = head.uri.path();
+        let file = files::find(path)
+            .or_else(|| files::runbook(path))
+            .filter(|_| is_read);
         if let Err(why) = self.0.guard.check(&head, file.is_some()) {
             return Ok(refused(StatusCode::FORBIDDEN, why));
         }
@@ -190,6 +193,9 @@ impl HttpHandler {
 
 impl Web for HttpHandler {
     fn refuse(&self, request: &Request, why: &str, for_now: bool) -> Response {
+        if let Some(page) = files::runbook(request.uri().path()) {
+            return guard::harden(page);
+        }
         let kind = if for_now {
             OpsErrorKind::Unreachable
         } else {

@@ -100,9 +100,12 @@ parameters! {
         #[serde(default)]
         failover: bool,
     }
-    struct Ack {
+    struct OfZone {
+        zone: tenure_core::Zone,
+    }
+    struct Review {
         service: ServiceName,
-        /// Acknowledge the failovers up to this epoch; by default all.
+        /// Review the failovers up to this epoch; by default all.
         epoch: Option<Epoch>,
     }
     struct Pause {
@@ -140,6 +143,7 @@ fn operations(api: &mut Api) {
     api.add(Read, "primary/{service}", "The primary of a service", |ops, request: OfService| async move { ops.primary(&request.service).await });
     api.add(Read, "explain/{service}", "What Tenure is doing about a service, or why it is not failing over", |ops, request: OfService| async move { ops.explain(&request.service).await });
     api.add(Read, "what-if/node/lost/{node}", "What the leader would decide if a node were lost now", |ops, request: OfNode| async move { ops.what_if_lost(&request.node.0).await });
+    api.add(Read, "what-if/zone/lost/{zone}", "What would happen if all nodes of a zone were lost now", |ops, request: OfZone| async move { ops.what_if_zone_lost(&request.zone).await });
     api.add(Read, "receipts", "The latest changes of primary, newest first", |ops, request: Receipts| async move { ops.receipts(request.service.as_deref(), limit(request.limit, 10).min(1_000)).await });
     api.add(Read, "history", "The latest changes, newest first", |ops, request: History| async move { ops.history(limit(request.limit, 50)).await });
     api.add(Read, "services", "All services", |ops, Nothing {}| async move { ops.services().await });
@@ -165,7 +169,7 @@ fn operations(api: &mut Api) {
         |ops, Nothing {}| async move { ops.balance_step().await });
     api.add(Change, "finalize", "Finalize an upgrade, after which it cannot be rolled back; null if there is nothing to finalize",
         |ops, Nothing {}| async move { ops.finalize().await });
-    api.add(Change, "ack/{service}", "Acknowledge a failover, which allows the next automatic one", |ops, request: Ack| async move { ops.acknowledge(&request.service, request.epoch).await });
+    api.add(Change, "review/{service}", "Mark a failover as reviewed, which clears its warning", |ops, request: Review| async move { ops.review(&request.service, request.epoch).await });
     api.add(Change, "pause", "Pause automatic failover and repair for a service, a node or the cluster", pause);
     api.add(Change, "resume", "End a pause", |ops, request: Resume| async move { ops.resume(&scope(request.service, request.node, request.cluster)?, request.expected).await });
 }

@@ -21,7 +21,7 @@ const button = (label, dialog, look) => html`<button class=${look} onClick=${() 
 export const switchover = (name) => button('Switch over', html`<${Switchover} name=${name} />`);
 export const rehearse = (name) => button('Rehearse', html`<${Rehearse} name=${name} />`);
 export const balance = (move) => button('Balance', html`<${Balance} move=${move} />`);
-export const acknowledge = (receipt) => button('Acknowledge', html`<${Acknowledge} receipt=${receipt} />`, 'main');
+export const review = (receipt) => button('Review', html`<${Review} receipt=${receipt} />`, 'main');
 
 // `scope` is 'cluster', 'service' or 'node'.
 export function pauseOrResume(scope, name) {
@@ -141,11 +141,11 @@ function Balance({ move: { service, from, to } }) {
       ]} />`;
 }
 
-function Acknowledge({ receipt }) {
+function Review({ receipt }) {
   const { service, epoch, to } = receipt;
   return html`
-    <${Dialog} title="Acknowledge the failover of ${service}" verb="Acknowledge"
-      path="/v1/ack/${service}" body=${{ epoch }} line="service ack ${service} --epoch ${epoch}"
+    <${Dialog} title="Review the failover of ${service}" verb="Review"
+      path="/v1/review/${service}" body=${{ epoch }} line="service review ${service} --epoch ${epoch}"
       effects=${[
         `The warning about the failover to ${to} (epoch ${epoch}) is cleared.`,
         `This failover no longer blocks the next automatic failover of ${service}.`,

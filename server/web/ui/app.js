@@ -63,7 +63,7 @@ addEventListener('redraw', () => {
 
 addEventListener('click', (event) => {
   const link = event.target.closest('a');
-  if (link?.origin !== location.origin || link.hash || event.ctrlKey || event.metaKey || event.shiftKey) return;
+  if (link?.origin !== location.origin || link.hash || link.target || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
   history.pushState(null, '', link.href);
   show(null);

@@ -24,8 +24,8 @@ export const when = (ms) => html`<time title=${say.utc(ms)}>${say.ago(ms)}<small
 // Shows a message from a server. Text in backticks is formatted as code.
 export const sentence = (text) => text.split('`').map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
-// The stable code of a finding or a blocker, by which the runbook lists it.
-export const runbookCode = (code) => code && html` <span class="dim">[${code}]</span>`;
+// The stable code of a finding or a blocker, as a link to its page in the runbook.
+export const runbookCode = (code) => code && html` <a class="code" href="/runbook/${code}" target="_blank">[${code}]</a>`;
 
 export const Head = ({ level, above, title, children }) => html`
   <div class="head">
@@ -148,20 +148,36 @@ function finding({ what: { code, values: it, sentence: text }, subject, runbook 
   if (code !== 'failed_over') return html`${sentence(text)}${tag}`;
   const mayLack = it.completeness === 'unknown' || it.completeness.bounded || it.completeness.best_survivor;
   return html`
-    ${it.service} failed over, and no operator has acknowledged that yet. ${mayLack && html`<b>Acknowledged writes may be lost. </b>`}
-    <a href="/change/${it.service}/${it.epoch}">Review and acknowledge</a>${tag}`;
+    ${it.service} failed over, and no operator has reviewed that yet. ${mayLack && html`<b>Acknowledged writes may be lost. </b>`}
+    <a href="/change/${it.service}/${it.epoch}">Review it</a>${tag}`;
 }
 
-// One entry for each subject.
+// What follows from a cause. A consequence that has a remedy of its own is always shown, and so is the worst one.
+function Consequences({ list }) {
+  const kinds = [...grouped(list, (it) => `${it.runbook} ${it.subject.sentence}`).values()];
+  const isShown = ([it], at) => (at === 0 && it.severity !== 'warning') || ['blocked', 'no_quorum', 'failed_over'].includes(it.what.code);
+  const item = ([it, ...alike]) => html`
+    <li>${it.what.code === 'failed_over' ? finding(it) : html`${sentence(it.brief)}${alike.length > 0 && ` (And ${alike.length} more like this.)`}${runbookCode(it.runbook)}`}</li>`;
+  const [shown, folded] = [kinds.filter(isShown), kinds.filter((it, at) => !isShown(it, at))];
+  return html`
+    ${shown.length > 0 && html`<p class="dim">As a result:</p><ul>${shown.map(item)}</ul>`}
+    ${folded.length > 0 && html`<details class="consequences"><summary>${say.count(folded.length, shown.length ? 'more consequence' : 'consequence')}</summary><ul>${folded.map(item)}</ul></details>`}`;
+}
+
+// The stories in which the findings of `list` occur. Each has its cause first, even if that is about something else.
 export function Findings({ list }) {
-  const [shown, more] = useFirst([...grouped(list, (it) => it.subject.sentence).values()], 5);
+  const key = (it) => `${it.subject.sentence} ${it.what.sentence}`;
+  const wanted = new Set(list.map(key));
+  const [shown, more] = useFirst((status()?.stories ?? []).filter((it) => [it.cause, ...it.consequences].some((one) => wanted.has(key(one)))), 5);
   const subject = ({ code, values, sentence }) =>
     code === 'service' ? service(values) : code === 'node' && values.name ? node(values.name)
     : code.startsWith('server') ? html`<a href="/servers">${sentence}</a>` : sentence;
-  const entry = (some) => html`
-    <dt><${Mark} level=${say.worst(some)}><b>${subject(some[0].subject)}</b><//></dt>
-    <dd>${some.slice(0, 8).map((it) => html`<p>${finding(it)}</p>`)}${some.length > 8 && `and ${some.length - 8} more`}</dd>`;
-  return list.length > 0 && html`<div class="card findings ${say.worst(list)}"><dl>${shown.map(entry)}</dl>${more}</div>`;
+  const entry = ({ severity, cause, consequences }) => html`
+    <div class="card findings ${severity}" key="${cause.subject.sentence} ${cause.runbook} ${cause.what.values?.node}"><dl>
+      <dt><${Mark} level=${severity}><b>${subject(cause.subject)}${cause.what.values?.node && html` on ${node(cause.what.values.node)}`}</b><//></dt>
+      <dd><p>${finding(cause)}</p><${Consequences} list=${consequences} /></dd>
+    </dl></div>`;
+  return html`${shown.map(entry)}${more}`;
 }
 
 export const pauses = () => all('pause').filter((it) => !it.until_ms || it.until_ms > Date.now());
@@ -177,20 +193,22 @@ export function standing(name) {
   const isMoving = !isUnknown && (!overview || (!overview.confirmed && Date.now() - overview.since_ms < 2000));
   const health = say.worst(findings().filter((it) => it.subject.code === 'service' && it.subject.values === name));
   const isBlind = !status() || get('failed', 'status') || findings().some((it) => ['incomplete', 'no_quorum'].includes(it.what.code));
-  const state = !primary ? ['critical', 'no primary'] : isUnknown || isBlind ? ['neutral', 'is in an unknown state']
+  const adoption = findings().find((it) => it.what.code === 'not_started' && it.subject.values === name)?.what.values;
+  const state = adoption ? ['warning', `${adoption.adopted} of ${adoption.wanted} adopted`] : !primary ? ['critical', 'no primary'] : isUnknown || isBlind ? ['neutral', 'is in an unknown state']
     : isMoving ? ['moving', 'is taking over'] : health === 'critical' ? ['critical', 'is down']
     : health === 'unknown' ? ['unknown', 'may be down'] : ['ok', 'is up'];
-  return { now, overview, primary, replicas, state, forecast: state[0] === 'ok' ? overview.forecast : null };
+  return { now, overview, primary, replicas, state, adoption, forecast: state[0] === 'ok' ? overview.forecast : null };
 }
 
 // Whether a failover would work now: a level, a short answer, and its reason.
-export function readiness({ overview, forecast, state }) {
+export function readiness({ overview, forecast, state, adoption }) {
+  if (adoption) return ['warning', 'Not started', 'Nothing fails over yet.'];
   if (overview && !overview.has_agents) return ['neutral', 'Manual failover only', 'No agent manages this service.'];
   if (state[0] === 'critical') return ['critical', 'Already down', 'The service has no working primary.'];
   if (!forecast) return ['neutral', 'Unknown', state[0] === 'moving' ? 'The primary is being changed.' : state[0] === 'unknown' ? 'No test write has succeeded recently.' : "Tenure's leader has not answered."];
   if (forecast.takes_over) return ['ok', `${forecast.takes_over} takes over`, `after ${say.outage(forecast)} without writes`];
   const { code, values, sentence: text, runbook } = forecast.blocker;
-  const why = code === 'anti_flap' ? `The last failover blocks another one for ${say.length(values.left)}, or until you acknowledge it.` : sentence(text);
+  const why = code === 'anti_flap' ? `The last failover blocks another one for ${say.length(values.left)}, or until you review it.` : sentence(text);
   return ['warning', 'No failover', html`${why}${runbookCode(runbook)}`];
 }
 
@@ -200,7 +218,7 @@ export const Changes = ({ receipts, named }) => html`
     cells=${(it) => [
       html`<a href="/change/${it.service}/${it.epoch}"><b>${it.from ?? 'nobody'} → ${it.to}</b></a><small>${named && `${it.service}, `}epoch ${it.epoch}</small>`,
       when(it.stamp_ms),
-      html`${say.cause(it)}${say.isFailover(it) && html`<small>${it.acknowledged ? 'acknowledged' : 'not acknowledged yet'}</small>`}`,
+      html`${say.cause(it)}${say.isFailover(it) && html`<small>${it.reviewed ? 'reviewed' : 'not reviewed yet'}</small>`}`,
       html`<${Mark} level=${say.lossLevel(it)}>${say.loss(it)}<//>`,
       !it.from ? null : it.timeline.confirmed_ms === null ? 'unknown' : say.length(it.timeline.confirmed_ms),
     ]} />`;

@@ -59,7 +59,7 @@ export const fence = ({ fence, from }) => ({
 const cameBack = ({ returned }) => ['ahead', 'diverged'].includes(returned?.rejoin);
 const notCompared = ({ returned }) => returned?.rejoin === 'not_compared';
 export const lossLevel = (it) => (!it.completeness.lossless ? 'critical' : cameBack(it) ? 'warning' : 'ok');
-export const loss = (it) => (!it.completeness.lossless ? 'Acknowledged writes may be lost' : cameBack(it) ? 'Unacknowledged writes were lost'
+export const loss = (it) => (!it.completeness.lossless ? 'Acknowledged writes may be lost' : cameBack(it) ? 'No acknowledged write lost, but later ones were'
   : it.other_writes || notCompared(it) ? 'No acknowledged write lost' : 'Nothing lost');
 
 const covered = ({ completeness, from, to }) => ({

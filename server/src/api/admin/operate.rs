@@ -4,8 +4,10 @@
 use super::Service;
 use crate::api::{command, parse, refusal};
 use crate::caller::Author;
+use crate::caller::Caller;
 use crate::control::ControlError;
 use std::{sync::Arc, time::Duration};
+use tenure_core::{Ask, Zone};
 use tenure_core::{
     Command, Done, Epoch, Phase, Receipt, RequestId, ServiceName, State,
     controller::{Moved, OperatorRequest},
@@ -35,10 +37,8 @@ fn said(actor: &str, reason: String) -> String {
 /// Describes a command that leaves no entry in the history, for the audit log. None for any other
 /// command.
 fn without_history(command: &Command) -> Option<String> {
-    if let Command::Acknowledge { service, epoch } = command {
-        return Some(format!(
-            "acknowledge the failover of {service} in epoch {epoch}"
-        ));
+    if let Command::Review { service, epoch } = command {
+        return Some(format!("review the failover of {service} in epoch {epoch}"));
     }
     if let Command::SetInSync {
         service,
@@ -179,14 +179,30 @@ impl Service {
 
     pub(super) async fn forecast(
         &self,
+        caller: &Caller,
         request: v1::WhatIfRequest,
     ) -> Result<v1::WhatIfResponse, Status> {
-        let lost = parse::node("lost", request.lost)?;
+        let allow = |ask| match caller.is_anonymous {
+            true => Ok(()),
+            false => refusal::unless_allowed(&self.consensus, caller, ask, "a forecast"),
+        };
         refusal::unless_leading(&self.consensus)?;
-        let find = |state: &State| state.find_node(&lost).map(|node| node.id);
-        let (_, found) = self.reads.read(None, find).await?;
-        let node = found.ok_or_else(|| refusal::not_found(format!("there is no node {lost}")))?;
-        let (revision, forecasts) = self.answered(self.control.what_if_lost(node).await)?;
+        let lost = if request.zone.is_empty() {
+            let lost = parse::node("lost", request.lost)?;
+            let find = |state: &State| state.find_node(&lost).map(|node| node.id);
+            let (_, found) = self.reads.read(None, find).await?;
+            allow(found.map_or(Ask::Inspect, Ask::Forecast))?;
+            [found.ok_or_else(|| refusal::not_found(format!("there is no node {lost}")))?].into()
+        } else {
+            allow(Ask::Inspect)?;
+            let zone = Zone::new(&request.zone).map_err(refusal::invalid)?;
+            let (_, found) = self
+                .reads
+                .read(None, |state| state.zones().remove(&zone))
+                .await?;
+            found.ok_or_else(|| refusal::not_found(format!("no node is in zone {zone}")))?
+        };
+        let (revision, forecasts) = self.answered(self.control.what_if_lost(lost).await)?;
         Ok(v1::WhatIfResponse {
             header: Some(self.reads.header(revision.0, Duration::ZERO)),
             forecasts: forecasts.iter().map(Into::into).collect(),

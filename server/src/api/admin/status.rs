@@ -14,6 +14,7 @@ use tenure_core::{
     access::AccessProblem,
     controller::{Blocker, Controller},
     stopping,
+    story::{self, Story},
     summary::{Quorum, ServiceSummary, ServingState},
 };
 use tenure_proto::v1;
@@ -117,8 +118,20 @@ impl HealthRounds {
     }
 
     /// The leader's findings, for the metrics.
-    pub(in crate::api) async fn findings(&self) -> Result<Vec<Finding>, Status> {
-        Ok(self.shared(View::Leader, Instant::now()).await?.findings)
+    pub(in crate::api) async fn stories(&self) -> Result<Vec<Story>, Status> {
+        let HealthReport { findings, rest, .. } = self.shared(View::Leader, Instant::now()).await?;
+        let summaries = rest
+            .summaries
+            .into_iter()
+            .filter_map(|summary| summary.try_into().ok());
+        let machine =
+            |server: &v1::ServerState| Some((ServerId(server.id), server.node.parse().ok()?));
+        let machines = rest.servers.iter().filter_map(machine).collect();
+        Ok(story::tell(
+            &findings,
+            &Vec::from_iter(summaries),
+            &machines,
+        ))
     }
 
     async fn of_service(&self, name: ServiceName) -> Result<HealthReport, Status> {
@@ -358,7 +371,11 @@ impl HealthRounds {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             leader: group.leader.map_or(0, |id| id.0),
             term: group.term,
-            servers: group.servers.into_iter().map(server_state).collect(),
+            servers: group
+                .servers
+                .into_iter()
+                .map(|server| placed(state, server))
+                .collect(),
             primaries: summaries
                 .iter()
                 .filter_map(|summary| primary(state, summary))
@@ -472,9 +489,10 @@ fn primary(state: &State, summary: &ServiceSummary) -> Option<v1::PrimaryStatus>
         epoch: now.epoch.0,
         writes: match summary.state {
             ServingState::Ok => "confirmed".to_owned(),
-            ServingState::Moving | ServingState::Failing | ServingState::Unknown => {
-                summary.state.to_string()
-            }
+            ServingState::Moving
+            | ServingState::NotStarted
+            | ServingState::Failing
+            | ServingState::Unknown => summary.state.to_string(),
         },
         replicas_in_sync: summary.redundancy.have.unwrap_or(0),
         mode,
@@ -505,6 +523,16 @@ fn server_state(status: PeerStatus) -> v1::ServerState {
         voter: status.voter,
         leader: status.leader,
         lag: status.lag,
+        node: String::new(),
+    }
+}
+
+/// As [`server_state`], with the node on the server's machine.
+fn placed(state: &State, status: PeerStatus) -> v1::ServerState {
+    let node = state.node_of_server(status.peer.id);
+    v1::ServerState {
+        node: node.map(|node| node.name.to_string()).unwrap_or_default(),
+        ..server_state(status)
     }
 }
 

@@ -75,7 +75,7 @@ impl Authorizer {
         if let Some(named) = self.named(&caller, request.headers_mut()).await? {
             if !impersonation::may_call(uri.path()) {
                 return Err(Status::permission_denied(
-                    "a server cannot make this call for another caller",
+                    "a server cannot make this call for another caller. Connect to the leader itself, and not through another server",
                 ));
             }
             request.extensions_mut().insert(named.clone());

@@ -24,15 +24,16 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
         | ("tenure.v1.Session", "Attend")
         | ("tenure.v1.Copies", "Place" | "Report" | "Remove" | "Admit")
         | ("tenure.v1.Access", "Sponsor" | "Standing" | "Renew" | "Confirm") => Rule::Identity,
+        // The handler of `WhatIf` demands more, by the node that the request names.
         ("tenure.v1.Discovery", "Resolve" | "GetInstance" | "List" | "Watch")
         | ("tenure.v1.Calls", "Exchange")
-        | ("tenure.v1.Admin", "Status" | "RaftStatus")
+        | ("tenure.v1.Admin", "Status" | "RaftStatus" | "WhatIf")
         | ("tenure.v1.Copies", "Locate" | "List" | "Status" | "Obstacles")
         | (
             "grpc.reflection.v1.ServerReflection" | "grpc.reflection.v1alpha.ServerReflection",
             "ServerReflectionInfo",
         ) => Rule::Needs(Ask::Read),
-        ("tenure.v1.Admin", "Plan" | "History" | "Explain" | "WhatIf" | "Receipts" | "Hearing") => {
+        ("tenure.v1.Admin", "Plan" | "History" | "Explain" | "Receipts" | "Hearing") => {
             Rule::Needs(Ask::Inspect)
         }
         (

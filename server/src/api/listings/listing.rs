@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use tenure_core::{
-    Endpoint, Epoch, Instance, InstanceRole, Lifecycle, Millis, NodeName, ServiceKind, ServiceName,
-    State, Zone,
+    Endpoint, Epoch, Instance, InstanceRole, Millis, NodeName, ServiceKind, ServiceName, State,
+    Zone,
 };
 use tokio::time::Instant;
 
@@ -193,7 +193,7 @@ fn entry(state: &State, kind: ServiceKind, instance: &Instance) -> Option<Entry>
         ServiceKind::Primary => {
             is_replica(state, instance)
                 && !instance.report.facts.lags
-                && !matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance)
+                && !node.lifecycle.is_out_of_service()
         }
         ServiceKind::Peers | ServiceKind::Copies => state.takes_load(node.id),
     };
@@ -250,7 +250,7 @@ mod tests {
                 labels: Attributes::default(),
                 weight: 100,
                 incarnation: Incarnation(1),
-                lifecycle: Lifecycle::Active,
+                lifecycle: tenure_core::Lifecycle::Active,
                 reason: Note::default(),
                 created,
                 modified,

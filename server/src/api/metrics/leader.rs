@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tenure_core::controller::{Blocker, Controller, ServiceForecast};
 use tenure_core::decision::{Replica, ReplicaState};
+use tenure_core::story::Story;
 use tenure_core::{Finding, OrderKind, Problem, ServiceKind, ServiceName, Severity, Subject};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -111,14 +112,18 @@ impl Asker {
         let began = Instant::now();
         // The health waits for servers that hang. So it comes first, and the rest is not older than
         // it must be.
-        let findings = self.health_rounds.findings().await.ok()?;
+        let stories = self.health_rounds.stories().await.ok()?;
         let asked = Instant::now();
         let (mut page, took) = (self.ask().await.ok()?, asked.elapsed());
         let services = self
             .consensus
             .reader()
             .read(|state| state.services().clone());
-        write_health(&mut page, services.keys(), &findings);
+        write_causes(&mut page, &stories);
+        let findings = stories
+            .into_iter()
+            .flat_map(|story| [story.cause].into_iter().chain(story.consequences));
+        write_health(&mut page, services.keys(), &Vec::from_iter(findings));
         Some(Answers {
             page,
             term,
@@ -179,6 +184,27 @@ impl Asker {
     }
 }
 
+fn write_causes(page: &mut Page, stories: &[Story]) {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for Story {
+        severity, cause, ..
+    } in stories
+    {
+        let level = severity.to_string().to_lowercase();
+        let node = cause
+            .what
+            .node()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        *counts
+            .entry((level, &cause.subject, node, cause.what.runbook()))
+            .or_default() += 1;
+    }
+    for ((level, subject, node, code), count) in counts {
+        page.put(names::CAUSES, &[&level, subject, &node, &code], count);
+    }
+}
+
 fn write_health<'a>(
     page: &mut Page,
     services: impl Iterator<Item = &'a ServiceName>,
@@ -192,8 +218,8 @@ fn write_health<'a>(
         what,
     } in findings
     {
-        // The worst finding comes first.
-        worst.entry(subject).or_insert(*severity);
+        let worst = worst.entry(subject).or_insert(*severity);
+        *worst = (*severity).max(*worst);
         let code = what.runbook();
         *counts
             .entry((severity.to_string().to_lowercase(), subject, code))

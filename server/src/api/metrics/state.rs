@@ -98,7 +98,7 @@ fn write_receipts(page: &mut Page, state: &State, name: &ServiceName) {
         .receipts(name)
         .filter(|receipt| receipt.is_open())
         .count();
-    page.put(names::UNACKNOWLEDGED, &[name], open);
+    page.put(names::UNREVIEWED, &[name], open);
     let Some(last) = state.receipts(name).next_back() else {
         return;
     };

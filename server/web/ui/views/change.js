@@ -1,6 +1,6 @@
 // One change of primary, for a post-mortem: why, how long, what was lost, and why this node.
 import { html } from '../vendor/preact.js';
-import { acknowledge } from '../actions.js';
+import { review } from '../actions.js';
 import { get, useRead } from '../live.js';
 import { Answer, Commands, Head, Mark, Section, Table, Tile, node, service } from '../parts.js';
 import * as say from '../words.js';
@@ -42,16 +42,16 @@ function afterwards({ from, returned }) {
 function Receipt({ it, epochs }) {
   const history = useRead('/v1/history?limit=1000', 600e3);
   const entry = history.data?.find(({ what }) => what.code === 'promoted' && what.values.service === it.service && what.values.succeeds === it.epoch - 1);
-  const isOpen = say.isFailover(it) && !it.acknowledged;
+  const isOpen = say.isFailover(it) && !it.reviewed;
   const outage = it.timeline.confirmed_ms;
   const link = (epoch, label) => epochs.includes(epoch) && html`<a href="/change/${it.service}/${epoch}">${label}</a>`;
   return html`
     <div class="bar top">
       <${Head} above=${html`${service(it.service)} · epoch ${it.epoch}`}
         title=${it.from ? `The primary moved from ${it.from} to ${it.to}` : `${it.to} became the first primary`}>
-        ${say.utc(it.stamp_ms)}, ${say.ago(it.stamp_ms)}. ${say.isFailover(it) && (isOpen ? 'Not acknowledged yet.' : 'Acknowledged.')}
+        ${say.utc(it.stamp_ms)}, ${say.ago(it.stamp_ms)}. ${say.isFailover(it) && (isOpen ? 'Not reviewed yet.' : 'Reviewed.')}
       <//>
-      ${isOpen && acknowledge(it)}
+      ${isOpen && review(it)}
     </div>
     <div class="tiles">
       <${Tile} label="Why" value=${say.cause(it)}>${say.isFailover(it) ? 'Tenure failed over automatically.' : entry?.reason}<//>
@@ -78,7 +78,7 @@ function Receipt({ it, epochs }) {
         ${it.from && html`<dt>Afterwards</dt><dd>${afterwards(it)}</dd>`}
       </dl>
     <//>
-    <${Commands} lines=${[isOpen && ['Acknowledge', `service ack ${it.service} --epoch ${it.epoch}`], ['Save the receipts', `receipts ${it.service} --limit 32 --json`]]} />`;
+    <${Commands} lines=${[isOpen && ['Review', `service review ${it.service} --epoch ${it.epoch}`], ['Save the receipts', `receipts ${it.service} --limit 32 --json`]]} />`;
 }
 
 export function Change({ name, epoch }) {

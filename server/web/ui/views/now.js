@@ -19,8 +19,9 @@ function headlineOf(found, services) {
   if (!status() || services.some((it) => !it.overview)) return ['neutral', 'Asking the leader…'];
   if (say.worst(found) === 'critical') return ['critical', 'A critical problem needs an operator'];
   if (say.worst(found) === 'unknown') return ['unknown', 'Not all services are known to work'];
+  if (services.some((it) => it.adoption)) return ['warning', 'The installation is not finished'];
   if (moved.length) return ['warning', moved.length > 1 ? `${moved.length} services failed over, and are up again` : `${moved[0].subject.values} failed over, and is up again`];
-  return found.length ? ['warning', `All services work, with ${say.count(found.length, 'warning')}`] : ['ok', 'All is well'];
+  return found.length ? ['warning', `All services work, with ${say.count(status().stories.length, 'warning')}`] : ['ok', 'All is well'];
 }
 
 // One change of the last day. A change that may have lost writes comes before a later one that did not.

@@ -1,6 +1,6 @@
 // One service: who serves, what the leader thinks, what would happen, and what happened.
 import { html } from '../vendor/preact.js';
-import { acknowledge, pauseOrResume, rehearse, switchover } from '../actions.js';
+import { review, pauseOrResume, rehearse, switchover } from '../actions.js';
 import { get, useRead } from '../live.js';
 import { Answer, Changes, Commands, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
 import { findingsBy, node, readiness, runbookCode, sentence, standing } from '../parts.js';
@@ -8,7 +8,9 @@ import * as say from '../words.js';
 import { Replication } from './replication.js';
 
 const ROLES = { primary: 'primary', in_sync: 'replica, in sync', syncing: 'replica, catching up', behind: 'replica, behind' };
-export const role = (it) => ROLES[it.assigned] ?? (get('assignment', it.service) ? 'not in sync' : 'peer');
+// The log goes on listing a replica as in sync after its link has broken. The leader's evidence comes first.
+const isOnlyListed = (it) => it.assigned === 'in_sync' && !standing(it.service).replicas.includes(it.node);
+export const role = (it) => (isOnlyListed(it) ? 'replica, not in sync now' : ROLES[it.assigned]) ?? (get('assignment', it.service) ? 'not in sync' : 'peer');
 export const health = (it) => html`<${Mark} level=${say.healthLevel(it.health)}>${it.health}${it.note && html`<small>${it.note}</small>`}<//>`;
 
 // The leader's facts have the positions of the latest heartbeats. The records have older ones.
@@ -30,7 +32,7 @@ function Since({ name, now, overview }) {
   const history = useRead(overview && !overview.since_ms ? '/v1/history?limit=1000' : null, 600e3, now.epoch);
   const isIt = ({ what }) => what.code === 'promoted' && what.values.service === name && what.values.succeeds === now.epoch - 1;
   const ms = overview?.since_ms ?? history.data?.find(isIt)?.stamp_ms;
-  if (ms) return html`<p>Since ${say.local(ms)}.</p>Epoch ${now.epoch} began ${say.ago(ms)}.`;
+  if (ms) return html`<p>Primary since ${say.local(ms)}.</p>Epoch ${now.epoch} began ${say.ago(ms)}.`;
   return `Epoch ${now.epoch}${now.epoch === 1 ? '. The primary has never moved' : ''}.`;
 }
 
@@ -48,7 +50,7 @@ function WithPrimary({ name, policy, found }) {
   const shown = useRead(`/v1/services/${name}`, 2000, news);
   const explained = useRead(isAutomatic ? `/v1/explain/${name}` : null, 1000, news);
   const receipts = useRead(`/v1/receipts?service=${name}&limit=32`, 10e3, news);
-  const open = receipts.data?.find((receipt) => say.isFailover(receipt) && !receipt.acknowledged);
+  const open = receipts.data?.find((receipt) => say.isFailover(receipt) && !receipt.reviewed);
   const [level, answer, why] = readiness(it);
   const next = it.forecast?.takes_over ?? replicas[0] ?? 'NODE';
   const move = !isAutomatic ? ['Set another primary manually', `service manual primary ${name} --to ${next} --expected-epoch ${now?.epoch ?? 0}`]
@@ -58,7 +60,7 @@ function WithPrimary({ name, policy, found }) {
     <div class="bar top">
       <${Head} above="Service" title=${name} />
       <div class="buttons">
-        ${open && acknowledge(open)}${isAutomatic && state[0] === 'ok' && [switchover(name), rehearse(name)]}${pauseOrResume('service', name)}
+        ${open && review(open)}${isAutomatic && state[0] === 'ok' && [switchover(name), rehearse(name)]}${pauseOrResume('service', name)}
       </div>
     </div>
     <${Findings} list=${found} />
@@ -82,7 +84,7 @@ function WithPrimary({ name, policy, found }) {
       <${Answer} of=${receipts}>${(list) => html`<${Changes} receipts=${list} />`}<//>
     <//>
     <${Commands} lines=${[
-      open && ['Allow the next failover', `service ack ${name} --epoch ${open.epoch}`],
+      open && ['Mark the failover as reviewed', `service review ${name} --epoch ${open.epoch}`],
       ['Explain its state', `explain ${name}`],
       primary && ['Predict a failover', `what-if node lost ${primary}`],
       overview && move,
