@@ -157,9 +157,23 @@ fn parse(text: String) -> Result<Endpoint, Error> {
         .map_err(|why| Error::Invalid(format!("a server address is invalid ({why})")))
 }
 
+/// How often a single address is tried. A balancer may send the first connections to servers that
+/// are down, and two of five may be.
+const TRIES_AT_BALANCER: usize = 3;
+
+async fn reach(shared: &Arc<Shared>) -> Result<(), Error> {
+    let may_be_balancer = shared.options.relay && shared.servers.count() == 1;
+    for _ in (1..TRIES_AT_BALANCER).filter(|_| may_be_balancer) {
+        if reach_once(shared).await.is_ok() {
+            return Ok(());
+        }
+    }
+    reach_once(shared).await
+}
+
 /// Succeeds as soon as one server gives any answer. Even without a leader, the cluster can still be
 /// read.
-async fn reach(shared: &Arc<Shared>) -> Result<(), Error> {
+async fn reach_once(shared: &Arc<Shared>) -> Result<(), Error> {
     let all = shared.servers.all();
     let ask = |server: &Arc<Server>| {
         let (shared, server) = (shared.clone(), server.clone());

@@ -32,6 +32,10 @@ pub struct Options {
     /// Spread linearizable reads over all servers. If false, reads go to the known leader, which
     /// answers fastest. Default: false.
     pub spread_reads: bool,
+    /// If the client is given only one address, send the calls for all servers there, and let that
+    /// server pass them on. So the address may be a tunnel or a TCP balancer. Once it fails, the
+    /// client tries the servers' own addresses too. Default: false.
+    pub relay: bool,
     /// The author of changes in the history: up to 512 bytes without control characters. Default:
     /// empty.
     pub actor: String,
@@ -53,6 +57,7 @@ impl Default for Options {
             watch_silence: Duration::from_secs(3),
             watch_twice: true,
             spread_reads: false,
+            relay: false,
             actor: String::new(),
             #[cfg(feature = "tls")]
             credentials: None,
@@ -65,6 +70,16 @@ impl Options {
     /// The `keepalive` for peers. With the default one, a peer's pings cost the servers more than
     /// its heartbeats. The kernel still closes a connection that accepts no heartbeat for 5 s.
     pub const KEEPALIVE_SLOW: Duration = Duration::from_secs(120);
+
+    /// These options for a person, who may be far from the servers. They allow a round trip of half
+    /// a second, and a single address. A server that hangs then delays a call for longer.
+    #[must_use]
+    pub fn for_any_distance(self) -> Self {
+        // TCP, TLS and HTTP/2 each take a round trip, and the call a fourth.
+        self.with_connect(Duration::from_secs(2))
+            .with_attempt(Duration::from_secs(3))
+            .with_relay(true)
+    }
 
     pub(crate) fn check(&self) -> Result<(), Error> {
         let durations = [
@@ -104,6 +119,7 @@ setters!(Options {
     with_watch_silence => watch_silence: Duration,
     with_watch_twice => watch_twice: bool,
     with_spread_reads => spread_reads: bool,
+    with_relay => relay: bool,
     with_actor => actor: String,
     with_user_agent => user_agent: Option<String>,
 });

@@ -86,7 +86,7 @@ macro_rules! frequent {
             type Answer = v1::$answer;
 
             fn send(self, to: &Server) -> BoxFuture<'static, Result<v1::$answer, Status>> {
-                to.calls.$method(self)
+                to.calls().$method(self)
             }
         }
     )*};

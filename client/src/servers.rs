@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -38,6 +38,24 @@ const AVOID_SILENT: Duration = Duration::from_secs(1);
 /// Open connections, by the address of their server.
 pub(crate) type Connections = Arc<Mutex<BTreeMap<Endpoint, Channel>>>;
 
+/// One way to a server.
+struct Way {
+    channel: Channel,
+    calls: CallStream,
+    target: transport::Endpoint,
+}
+
+impl Way {
+    fn new(channel: Channel, target: transport::Endpoint) -> Self {
+        let calls = CallStream::new(channel.clone());
+        Self {
+            channel,
+            calls,
+            target,
+        }
+    }
+}
+
 /// One server as the client sees it.
 pub(crate) struct Server {
     api: Endpoint,
@@ -45,9 +63,11 @@ pub(crate) struct Server {
     id: AtomicU64,
     /// Whether the caller named this server. Such a server is never forgotten.
     given: bool,
-    channel: Channel,
-    pub(crate) calls: CallStream,
-    target: transport::Endpoint,
+    direct: Way,
+    /// The way through the only address that the caller has named, with [`Options::relay`].
+    relayed: Option<Way>,
+    /// Whether `direct` has its turn, although there is a relayed way. Each failure changes this.
+    has_left_relay: AtomicBool,
     pub(crate) security: Security,
     origin: Instant,
     /// The end of the time in which the client avoids the server, in milliseconds after `origin`.
@@ -65,7 +85,18 @@ impl Server {
 
     /// The settings of a connection to this server.
     pub(crate) fn target(&self) -> &transport::Endpoint {
-        &self.target
+        &self.way().target
+    }
+
+    pub(crate) fn calls(&self) -> &CallStream {
+        &self.way().calls
+    }
+
+    fn way(&self) -> &Way {
+        let relayed = self.relayed.as_ref();
+        relayed
+            .filter(|_| !self.has_left_relay.load(Ordering::Relaxed))
+            .unwrap_or(&self.direct)
     }
 
     pub(crate) fn id(&self) -> Option<ServerId> {
@@ -76,26 +107,26 @@ impl Server {
     }
 
     pub(crate) fn access(&self) -> AccessClient<Channel> {
-        AccessClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+        AccessClient::new(self.way().channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub(crate) fn admin(&self) -> AdminClient<Channel> {
-        AdminClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+        AdminClient::new(self.way().channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub(crate) fn discovery(&self) -> DiscoveryClient<Channel> {
-        DiscoveryClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+        DiscoveryClient::new(self.way().channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub(crate) fn copies(&self) -> CopiesClient<Channel> {
-        CopiesClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+        CopiesClient::new(self.way().channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// Opens a separate connection. On the shared one, a slow reader would fill the flow-control
     /// window and block all other calls.
     pub(crate) fn own_discovery(&self) -> DiscoveryClient<Channel> {
         let target = self
-            .target
+            .target()
             .clone()
             .http2_keep_alive_interval(KEEPALIVE_WATCH);
         DiscoveryClient::new(self.security.connect_lazy(&target))
@@ -112,6 +143,7 @@ impl Server {
         let pause = if silent { AVOID_SILENT } else { AVOID_REFUSING };
         let until = self.now() + u64::try_from(pause.as_millis()).unwrap_or(0);
         self.avoided_until.store(until, Ordering::Relaxed);
+        self.has_left_relay.fetch_not(Ordering::Relaxed);
     }
 
     pub(crate) fn trust(&self) {
@@ -141,6 +173,8 @@ pub(crate) struct Servers {
     known: RwLock<Arc<[Arc<Server>]>>,
     leader: watch::Sender<Option<Arc<Server>>>,
     next: AtomicUsize,
+    /// The server at the only address that the caller has named, with [`Options::relay`].
+    relay: Option<Arc<Server>>,
     connect: Duration,
     keepalive: Duration,
     user_agent: Option<String>,
@@ -157,10 +191,11 @@ impl Servers {
         security: Security,
         start: usize,
     ) -> Self {
-        let servers = Self {
+        let mut servers = Self {
             known: RwLock::new(Arc::new([])),
             leader: watch::Sender::new(None),
             next: AtomicUsize::new(start),
+            relay: None,
             connect: options.connect,
             keepalive: options.keepalive,
             user_agent: options.user_agent.clone(),
@@ -172,6 +207,9 @@ impl Servers {
             if !first.iter().any(|server| server.api == *api) {
                 first.push(servers.open(api, 0, true));
             }
+        }
+        if let [only] = first.as_slice() {
+            servers.relay = options.relay.then(|| only.clone());
         }
         servers.set_all(first);
         servers
@@ -187,15 +225,21 @@ impl Servers {
                 .user_agent(agent.as_str())
                 .expect("the options are checked");
         }
-        let channel = self.security.connect_lazy(&target);
+        // Only a server that the cluster has named can be the end of a relay.
+        let relayed = self.relay.as_ref().filter(|_| id != 0).map(|relay| {
+            Way::new(
+                relay.direct.channel.relayed_to(api),
+                relay.direct.target.clone(),
+            )
+        });
         Arc::new(Server {
             api: api.clone(),
             id: AtomicU64::new(id),
             given,
-            calls: CallStream::new(channel.clone()),
-            channel,
+            direct: Way::new(self.security.connect_lazy(&target), target),
+            relayed,
+            has_left_relay: AtomicBool::new(false),
             security: self.security.clone(),
-            target,
             origin: self.origin,
             avoided_until: AtomicU64::new(0),
         })

@@ -62,7 +62,7 @@ fn receipt(service: &str, epoch: u64) -> Receipt {
             old_primary: tenure_core::Position::Unknown,
         },
         stamp: Timestamp(5),
-        acknowledged: false,
+        reviewed: false,
         amended: false,
         returned: None,
     }

@@ -77,6 +77,42 @@ impl Invitation {
         &self.0.servers
     }
 
+    /// The same join token, to be used at these addresses, such as that of a tunnel. An empty list
+    /// changes nothing.
+    #[must_use]
+    pub fn through(mut self, servers: &[Endpoint]) -> Self {
+        if !servers.is_empty() {
+            self.0.servers = servers.to_vec();
+        }
+        self
+    }
+
+    /// The node whose place the machine of a new server takes.
+    #[must_use]
+    pub fn successor_of(&self) -> Option<&NodeName> {
+        self.0.successor_of.as_ref()
+    }
+
+    /// The text of the same join token, for a machine that takes the place of this node.
+    #[must_use]
+    pub fn text_for_successor_of(mut self, node: NodeName) -> String {
+        self.0.successor_of = Some(node);
+        self.0.text()
+    }
+
+    /// Whether the join token is of the cluster of these credentials. `earlier_cas` has further CAs
+    /// of that cluster as PEM, such as those from before a rotation.
+    #[must_use]
+    pub fn is_of_cluster(&self, credentials: &Credentials, earlier_cas: Option<&str>) -> bool {
+        let file = credentials.tls_identity().file();
+        let earlier = earlier_cas.and_then(|pem| file.clone().trusting(pem).ok());
+        let mut cas = file
+            .cas
+            .iter()
+            .chain(earlier.iter().flat_map(|file| &file.cas));
+        cas.any(|certificate| self.0.is_of_ca(certificate))
+    }
+
     /// Makes a key, registers it with the cluster, and writes the credentials file to `path`. Only
     /// a server of the join token's CA gets the secret.
     ///

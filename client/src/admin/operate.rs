@@ -151,8 +151,26 @@ impl Admin {
     /// # Errors
     /// As for [`Admin::explain`].
     pub async fn what_if_lost(&self, node: &NodeRef) -> Result<(Header, Vec<Forecast>), Error> {
-        let lost = Some(node.into());
-        let request = v1::WhatIfRequest { lost };
+        let (lost, zone) = (Some(node.into()), String::new());
+        self.forecasts(v1::WhatIfRequest { lost, zone }).await
+    }
+
+    /// As [`Admin::what_if_lost`], for the loss of all nodes of a zone at once.
+    ///
+    /// # Errors
+    /// As for [`Admin::explain`]. `NotFound` when no node is in the zone.
+    pub async fn what_if_zone_lost(
+        &self,
+        zone: &tenure_core::Zone,
+    ) -> Result<(Header, Vec<Forecast>), Error> {
+        let (lost, zone) = (None, zone.to_string());
+        self.forecasts(v1::WhatIfRequest { lost, zone }).await
+    }
+
+    async fn forecasts(
+        &self,
+        request: v1::WhatIfRequest,
+    ) -> Result<(Header, Vec<Forecast>), Error> {
         let wire = call::ask(&self.shared, &self.question(), request).await?;
         let header = Header::from_wire(wire.header)?;
         Ok((header, all_parsed("forecasts", wire.forecasts)?))

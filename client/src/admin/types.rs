@@ -96,6 +96,8 @@ pub struct ServerState {
     pub leader: bool,
     /// Number of log entries that the server still lacks. Only the leader knows this.
     pub lag: Option<u64>,
+    /// The node on the server's machine. None if that is unknown, and in a [`RaftStatus`].
+    pub node: Option<tenure_core::NodeName>,
 }
 
 /// The role of a server in its Raft group.
@@ -196,6 +198,7 @@ fn server_state(wire: v1::ServerState) -> ServerState {
         voter: wire.voter,
         leader: wire.leader,
         lag: wire.lag,
+        node: wire.node.parse().ok(),
     }
 }
 

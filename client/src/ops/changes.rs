@@ -69,11 +69,11 @@ pub struct StartView {
     pub pending: Vec<FindingView>,
 }
 
-/// Acknowledged failovers.
+/// Reviewed failovers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
-pub struct AckView {
+pub struct ReviewView {
     pub what: String,
     /// Empty when no failover was open.
     pub epochs: Vec<Epoch>,
@@ -429,8 +429,9 @@ impl Ops {
         Ok(ReseedPlan { kept, given_up })
     }
 
-    /// Acknowledges the failovers of a service up to an epoch, or all. Repeating the call is safe.
-    pub async fn acknowledge(&self, service: &str, up_to: Option<Epoch>) -> Result<AckView, Error> {
+    /// Marks the failovers of a service as reviewed, up to an epoch or all. Repeating the call is
+    /// safe.
+    pub async fn review(&self, service: &str, up_to: Option<Epoch>) -> Result<ReviewView, Error> {
         let service = &names::service(service)?;
         let receipts = self
             .receipts(Some(service), RECEIPTS_PER_SERVICE_MAX as u32)
@@ -442,27 +443,27 @@ impl Ops {
             }
         }
         if epochs.is_empty() {
-            let what = format!("{service} has no failover to acknowledge.");
-            return Ok(AckView {
+            let what = format!("{service} has no failover to review.");
+            return Ok(ReviewView {
                 what,
                 epochs,
                 revision: None,
             });
         }
         let what = format!(
-            "Acknowledged the {} of {service} ({} {}).",
+            "Marked the {} of {service} as reviewed ({} {}).",
             wording::agreeing(epochs.len(), "failover", "failovers"),
             wording::agreeing(epochs.len(), "epoch", "epochs"),
             wording::listed(&epochs)
         );
-        let commands = epochs.iter().map(|epoch| Command::Acknowledge {
+        let commands = epochs.iter().map(|epoch| Command::Review {
             service: service.clone(),
             epoch: *epoch,
         });
         let done = self
             .execute(what, Command::Batch(commands.collect()))
             .await?;
-        Ok(AckView {
+        Ok(ReviewView {
             what: done.what,
             epochs,
             revision: Some(done.revision),

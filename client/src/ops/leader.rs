@@ -139,6 +139,17 @@ impl ForecastView {
     }
 }
 
+/// What the loss of a zone would do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ZoneForecastView {
+    /// What would be left of Tenure's servers.
+    pub quorum: tenure_core::zones::QuorumForecast,
+    /// Each service that would be affected. These forecasts hold only if the quorum lasts.
+    pub services: Vec<ForecastView>,
+}
+
 /// A primary that was moved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -175,9 +186,9 @@ pub struct ReceiptView {
     pub timeline: TimelineView,
     /// The leader's wall clock.
     pub stamp_ms: Timestamp,
-    /// Whether an operator has acknowledged the change, and the writes that the old primary came
+    /// Whether an operator has reviewed the change, and the writes that the old primary came
     /// back with.
-    pub acknowledged: bool,
+    pub reviewed: bool,
     /// What became of the writes that `completeness` does not cover. Null if it covers all.
     pub other_writes: Option<String>,
     /// How the old primary returned; null until it has returned.
@@ -286,7 +297,7 @@ impl ReceiptView {
                 confirmed_ms: at(Phase::Confirmed),
             },
             stamp_ms: record.stamp,
-            acknowledged: record.acknowledged && !record.amended,
+            reviewed: record.reviewed && !record.amended,
             other_writes: record.other_writes(),
             returned: record.returned.clone().map(|returned| ReturnedView {
                 sentence: returned.to_string(),

@@ -22,6 +22,7 @@ mod differences;
 mod failure;
 mod leader;
 mod leaving;
+mod patching;
 mod records;
 mod rehearsal;
 mod spread;
@@ -34,17 +35,21 @@ pub mod values;
 
 pub use balance::{BalanceView, LoadView, MoveView};
 pub use changes::{
-    AckView, DataLoss, DoneView, End, InstanceData, PlanView, ReseedPlan, Scoped, StartView,
+    DataLoss, DoneView, End, InstanceData, PlanView, ReseedPlan, ReviewView, Scoped, StartView,
     Unlisted,
 };
 pub use copies::{CopiesView, CopyView, DryRunView, ItemView, ItemsView, LocationView, Selection};
 pub use differences::ValueChange;
 pub use failure::{OpsError, OpsErrorKind};
 pub use leader::*;
+pub use patching::PatchTurn;
 pub use records::*;
 pub use rehearsal::{RehearsalKind, RehearsalView};
 pub use spread::{ItemsAtRisk, SpreadView};
-pub use status::{DigestComparison, DigestView, FindingView, ServerView, StatusView, WithHealth};
+pub use status::{
+    ConsequenceView, DigestComparison, DigestView, FindingView, ServerView, StatusView, StoryView,
+    WithHealth,
+};
 pub use stopping::StopView;
 pub use upgrade::{VersionView, VersionsView};
 
@@ -52,11 +57,14 @@ use crate::{
     Client, Consistency, Error, Refusal, Target, access::Entry, admin::HEALTH_WITHIN, names,
 };
 use status::DigestError;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 use tenure_core::{
-    Endpoint, Epoch, Filter, HistoryEntry, NodeRecord, NodeRef, Phase, Problem, Record, RecordKind,
-    Service, ServiceName, Severity, State, controller::Hearing, limits::RECEIPTS_PER_SERVICE_MAX,
+    Endpoint, Epoch, Filter, HistoryEntry, NodeId, NodeRecord, NodeRef, Phase, Problem, Record,
+    RecordKind, ServerId, Service, ServiceName, Severity, State, Zone,
+    controller::{Forecast, Hearing},
+    limits::RECEIPTS_PER_SERVICE_MAX,
     wording,
+    zones::QuorumForecast,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -185,7 +193,8 @@ impl Ops {
         let admin = self.client.admin();
         // A server that is cut off would report a lost quorum while the others have one. So look
         // for a leader first.
-        let leader_read = timeout(LEADER_WITHIN, self.state(&[RecordKind::Settings], &[])).await;
+        let within = LEADER_WITHIN.max(self.client.shared().options.attempt);
+        let leader_read = timeout(within, self.state(&[RecordKind::Settings], &[])).await;
         if matches!(leader_read, Ok(Ok(_)))
             && let Ok(Ok(status)) =
                 timeout(HEALTH_WITHIN, admin.status(Consistency::Linearizable)).await
@@ -248,7 +257,10 @@ impl Ops {
         let ((_, explained), findings) =
             tokio::try_join!(admin.explain(service), admin.findings(service))?;
         let mut view = ExplanationView::new(service, explained);
-        if let Some(found) = spread::spreads(self, Some(service), None).await?.pop() {
+        if let Some(found) = spread::spreads(self, Some(service), &BTreeSet::new())
+            .await?
+            .pop()
+        {
             view.blocker = None;
             view.spread = Some(found.spread);
         }
@@ -261,14 +273,67 @@ impl Ops {
         let state = self.state(&[RecordKind::Node], &[]).await?;
         let node = find_node(&state, node)?.id;
         let (_, forecasts) = self.client.admin().what_if_lost(&node.into()).await?;
+        self.forecast_views(&state, forecasts, &[node].into()).await
+    }
+
+    /// What would happen if all nodes of a zone were lost now, and the servers on their machines.
+    pub async fn what_if_zone_lost(&self, zone: &Zone) -> Result<ZoneForecastView, Error> {
+        let (_, forecasts) = self.client.admin().what_if_zone_lost(zone).await?;
+        let state = self
+            .state(&[OF_SERVICES, &[RecordKind::Server]].concat(), &[])
+            .await?;
+        let servers = self.status().await?.servers;
+        let ids = |is_it: fn(&ServerView) -> bool| {
+            Vec::from_iter(
+                servers
+                    .iter()
+                    .filter(|server| is_it(server))
+                    .map(|server| ServerId(server.id)),
+            )
+        };
+        let (voters, silent) = (ids(|server| server.voter), ids(|server| !server.reachable));
+        let lost = state.zones().remove(zone).unwrap_or_default();
+        Ok(ZoneForecastView {
+            quorum: QuorumForecast::without(&state, zone, &voters, &silent),
+            services: self.forecast_views(&state, forecasts, &lost).await?,
+        })
+    }
+
+    async fn forecast_views(
+        &self,
+        state: &State,
+        forecasts: Vec<Forecast>,
+        lost: &BTreeSet<NodeId>,
+    ) -> Result<Vec<ForecastView>, Error> {
         let mut views = Vec::new();
         for forecast in forecasts {
-            views.push(ForecastView::new(&state, forecast));
+            views.push(ForecastView::new(state, forecast));
         }
-        for found in spread::spreads(self, None, Some(node)).await? {
+        for found in spread::spreads(self, None, lost).await? {
             views.push(ForecastView::of_spread(found.service, found.spread));
         }
         Ok(views)
+    }
+
+    /// The name of the cluster's only service.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] unless there is exactly one.
+    pub async fn only_service(&self) -> Result<ServiceName, Error> {
+        const SHOWN_MAX: usize = 12;
+        let state = self.state(&[RecordKind::Service], &[]).await?;
+        match Vec::from_iter(state.services().keys()).as_slice() {
+            [only] => Ok((*only).clone()),
+            [] => Err(Error::Invalid(
+                "the cluster has no service yet. Run `tenure adopt`, or `tenure service add`"
+                    .to_owned(),
+            )),
+            all => Err(Error::Invalid(format!(
+                "the cluster has {} services, so name one of them, such as {}",
+                all.len(),
+                wording::join(all.get(..SHOWN_MAX).unwrap_or(all), ", ")
+            ))),
+        }
     }
 
     /// At most `limit` receipts of one service or of all, newest first.

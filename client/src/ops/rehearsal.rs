@@ -86,8 +86,8 @@ impl Ops {
     /// whole again, and compares the outage with the forecast and the objective. The primary stays
     /// on its new node.
     ///
-    /// After a [`RehearsalKind::Failover`], this function acknowledges the failover if all went
-    /// well. It never allows loss.
+    /// After a [`RehearsalKind::Failover`], this function marks the failover as reviewed if all
+    /// went well. It never allows loss.
     ///
     /// [`Error::Refused`] if the cluster has any finding that is not about access or an objective,
     /// or the primary is pinned. Nothing has moved then. After any other error, look at the
@@ -135,7 +135,7 @@ impl Ops {
             view.fail(format!("The service has not recovered. {}", finding.what));
         } else {
             // An open failover would restrain the next real one.
-            self.acknowledge(service, Some(view.epoch)).await?;
+            self.review(service, Some(view.epoch)).await?;
         }
         Ok(view)
     }

@@ -108,12 +108,12 @@ pub(super) struct ServiceSpread {
     pub(super) spread: SpreadView,
 }
 
-/// The spread of each service that has no primary, if it is `only` and runs on `lost`. That node
-/// counts as lost.
+/// The spread of each service that has no primary, if it is `only` and runs on one of the
+/// nodes in `lost`. Without any such node, it is that of every service as it is.
 pub(super) async fn spreads(
     ops: &Ops,
     only: Option<&ServiceName>,
-    lost: Option<NodeId>,
+    lost: &std::collections::BTreeSet<NodeId>,
 ) -> Result<Vec<ServiceSpread>, Error> {
     let state = ops
         .state(OF_SERVICES, &Vec::from_iter(only.cloned()))
@@ -121,7 +121,10 @@ pub(super) async fn spreads(
     let mut services = Vec::new();
     for service in state.services().values() {
         let has_primary = matches!(service.policy, Policy::Primary(_));
-        let is_affected = lost.is_none_or(|node| state.instance(&service.name, node).is_some());
+        let is_affected = lost.is_empty()
+            || lost
+                .iter()
+                .any(|node| state.instance(&service.name, *node).is_some());
         if !has_primary && is_affected {
             services.push(service);
         }
@@ -133,13 +136,13 @@ pub(super) async fn spreads(
     let mut found = Vec::new();
     for service in services {
         let mut left = serving_nodes(&findings, &state, &service.name);
-        left.retain(|node| Some(*node) != lost);
+        left.retain(|node| !lost.contains(node));
         let mut serving = Vec::from_iter(left.iter().map(|node| node_name(&state, *node)));
         serving.sort();
         // The catalog goes on counting a node for a moment after it has failed. A drained node
         // takes no new items, but its copies still serve.
         let is_gone =
-            |node| Some(node) == lost || (state.takes_load(node) && !left.contains(&node));
+            |node| lost.contains(&node) || (state.takes_load(node) && !left.contains(&node));
         let spread = match service.policy {
             Policy::Primary(_) => continue,
             Policy::Peers(policy) => SpreadView {

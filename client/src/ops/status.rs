@@ -6,7 +6,8 @@
 
 use crate::{ClusterStatus, Error, PrimaryStatus, RaftStatus, ServerDigest, ServerState};
 use serde::Serialize;
-use tenure_core::summary::ServiceSummary;
+use tenure_core::story::{self, Story};
+use tenure_core::summary::{ServiceSummary, ServingState};
 use tenure_core::{Finding, Millis, Problem, RunbookCode, Severity, Subject, wording::Worded};
 
 /// The health of the cluster, as the leader sees it.
@@ -28,6 +29,8 @@ pub struct StatusView {
     pub summaries: Vec<ServiceSummary>,
     /// The problems, the worst first.
     pub findings: Vec<FindingView>,
+    /// The same problems, arranged by their causes.
+    pub stories: Vec<StoryView>,
     pub nodes: u64,
     pub services: u64,
     pub instances: u64,
@@ -49,11 +52,65 @@ pub struct WithHealth<T> {
     pub findings: Vec<FindingView>,
 }
 
+/// A cause, and the problems that follow from it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct StoryView {
+    /// The severity of the worst finding in it.
+    pub severity: Severity,
+    /// The finding on which an operator should act.
+    pub cause: FindingView,
+    pub consequences: Vec<ConsequenceView>,
+}
+
+/// A problem that follows from another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ConsequenceView {
+    #[serde(flatten)]
+    pub finding: FindingView,
+    /// What to show below the cause. It has no advice that would distract from that of the cause.
+    pub brief: String,
+}
+
+impl From<Story> for StoryView {
+    fn from(story: Story) -> Self {
+        let consequence = |finding: Finding| ConsequenceView {
+            brief: match finding.what.has_own_remedy() {
+                true => finding.to_string(),
+                false => finding.headline(),
+            },
+            finding: finding.into(),
+        };
+        Self {
+            severity: story.severity,
+            cause: story.cause.into(),
+            consequences: story.consequences.into_iter().map(consequence).collect(),
+        }
+    }
+}
+
+impl StoryView {
+    /// The cause, and then the consequences.
+    pub fn findings(&self) -> impl Iterator<Item = &FindingView> {
+        let consequences = self
+            .consequences
+            .iter()
+            .map(|consequence| &consequence.finding);
+        std::iter::once(&self.cause).chain(consequences)
+    }
+}
+
 impl<T> WithHealth<T> {
     pub(super) fn new(answer: T, findings: Vec<Finding>) -> Self {
         Self {
             answer,
-            serving: Severity::worst(&findings) <= Severity::Warning,
+            serving: matches!(
+                ServingState::by(&findings),
+                ServingState::Ok | ServingState::Moving
+            ),
             status: Severity::worst(&findings),
             findings: findings.into_iter().map(Into::into).collect(),
         }
@@ -83,6 +140,8 @@ pub struct ServerView {
     pub raft: String,
     pub voter: bool,
     pub leader: bool,
+    /// The node on the server's machine, if that is known.
+    pub node: Option<tenure_core::NodeName>,
     /// Number of log entries that the server still lacks, according to the leader.
     pub lag: Option<u64>,
     pub reachable: bool,
@@ -105,6 +164,9 @@ pub struct ServerView {
 
 impl From<ClusterStatus> for StatusView {
     fn from(status: ClusterStatus) -> Self {
+        let machine = |server: &ServerState| Some((server.id, server.node.clone()?));
+        let machines = status.servers.iter().filter_map(machine).collect();
+        let stories = story::tell(&status.findings, &status.summaries, &machines);
         let findings: Vec<FindingView> = status.findings.into_iter().map(Into::into).collect();
         let server = |state: ServerState| {
             let raft = status.logs.iter().find(|log| log.server == state.id);
@@ -121,6 +183,7 @@ impl From<ClusterStatus> for StatusView {
             primaries: status.primaries,
             summaries: status.summaries,
             findings,
+            stories: stories.into_iter().map(Into::into).collect(),
             nodes: status.nodes,
             services: status.services,
             instances: status.instances,
@@ -149,6 +212,12 @@ impl StatusView {
                 Subject::Servers | Subject::Server(_)
             )
         });
+        let stories = story::tell(
+            &self.plain_findings(),
+            &[],
+            &std::collections::BTreeMap::new(),
+        );
+        self.stories = stories.into_iter().map(Into::into).collect();
         self.primaries.clear();
         self.summaries.clear();
         self.status = worst(&self.findings);
@@ -187,6 +256,7 @@ impl ServerView {
             raft: state.raft,
             voter: state.voter,
             leader: state.leader,
+            node: state.node,
             lag: state.lag,
             reachable: raft.is_some(),
             role: raft.map(|raft| raft.role.to_string()),

@@ -51,7 +51,7 @@ impl Ops {
             obstacles.extend(stopping::of_node(&findings, &forecasts, &state, node));
             // This reads the whole catalog, so it comes last.
             if obstacles.is_empty() {
-                let spreads = spreads(self, None, Some(node)).await?.into_iter();
+                let spreads = spreads(self, None, &[node].into()).await?.into_iter();
                 obstacles.extend(spreads.filter_map(|found| {
                     let items = found.spread.items?;
                     (items.unreadable + items.unwritable > 0).then(|| {
