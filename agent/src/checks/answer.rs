@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_core::store::{Observation, Observed};
-use tenure_core::{Epoch, Lifecycle, Millis, Moment, Presence, ServiceName};
+use tenure_core::{Epoch, Millis, Moment, Presence, ServiceName};
 
 use tenure_client::runner::{RunnerState, TimedObservation};
 
@@ -90,7 +90,8 @@ pub(super) fn answer(
         return Answer::no(format!("{name}: {why}"));
     }
     // A primary is moved off its node first. Until then it must stay reachable.
-    if let Some(stage @ (Lifecycle::Draining | Lifecycle::Maintenance)) = inner.machine.lifecycle()
+    if let Some(stage) = inner.machine.lifecycle()
+        && stage.is_out_of_service()
         && check != Check::Primary
     {
         return Answer {

@@ -4,11 +4,12 @@
 //! and talks to systemd, in the same way for every database.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use tenure_client::store::StoreError;
 
 use super::helper::HelperOperations;
+pub use super::option_file::OptionFile;
 use super::{DriverFuture, Inspection};
 
 /// The part of a [`DriverKind`](super::DriverKind) that concerns the machine.
@@ -25,6 +26,8 @@ pub struct MachinePart {
     /// What applications must do so that a failover keeps their writes, unless they use the durable
     /// proxy. It continues the sentence "Applications must". None if they need to do nothing.
     pub without_proxy: Option<&'static str>,
+    /// The settings with which a power cut loses nothing, as the database's configuration has them.
+    pub durable_settings: &'static str,
     /// None if the agent never needs root for this database.
     pub helper: Option<HelperPart>,
 }
@@ -96,15 +99,6 @@ pub struct UnitSetup {
     pub drop_in: Option<String>,
     /// A sentence for the operator on what the drop-in does, or on what to do in its place.
     pub remark: &'static str,
-}
-
-/// A configuration file of a database that belongs to root, and that anybody may read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OptionFile {
-    /// Where the server reads it.
-    pub path: PathBuf,
-    /// Its text. A comment that begins with `#` is put in front.
-    pub text: &'static str,
 }
 
 /// Whether a program is in one of the directories of `PATH`.

@@ -32,6 +32,7 @@ mod long_step;
 pub mod machine;
 pub mod members;
 pub mod net;
+mod option_file;
 mod peer;
 pub mod process;
 mod profile;
@@ -53,7 +54,7 @@ pub use session::{
     SessionActivity, Sessions,
 };
 pub use settings::SettingsError;
-pub use tools::{Inspection, OperatorTools, Prepared, StoreFile};
+pub use tools::{Inspection, OperatorTools, PowerCutLoss, Prepared, StoreFile};
 
 use std::future::Future;
 use std::path::PathBuf;

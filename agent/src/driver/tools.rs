@@ -100,10 +100,26 @@ pub struct Inspection {
     /// The mode to which a primary's own settings amount. None if it neither waits for replicas nor
     /// is a cache.
     pub mode: Option<tenure_core::Mode>,
+    /// What the instance would lose in a power cut. None if that is unknown.
+    pub power_cut: Option<PowerCutLoss>,
     /// Whether another program, such as Sentinel, would make failovers of its own.
     pub has_rival: bool,
     /// What an operator must or should change.
     pub lacks: Vec<InspectionFinding>,
+}
+
+/// What an instance would lose if its machine lost power. The replicas make up for that, unless
+/// they lose power too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PowerCutLoss {
+    /// It syncs each write before it replies.
+    Nothing,
+    /// It logs each write, but syncs the log later.
+    LastSeconds,
+    /// It only saves snapshots.
+    SinceSnapshot,
+    /// It keeps nothing on disk.
+    Everything,
 }
 
 impl Inspection {

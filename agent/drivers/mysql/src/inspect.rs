@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use tenure_agent::driver::net::ConnectionError;
-use tenure_agent::driver::{ClockReading, Inspection, InspectionFinding, Profile};
+use tenure_agent::driver::{ClockReading, Inspection, InspectionFinding, PowerCutLoss, Profile};
 use tenure_client::store::StoreError;
 use tenure_core::{Endpoint, Timestamp};
 use tokio::io::AsyncReadExt as _;
@@ -344,6 +344,7 @@ async fn read(
         .filter(|_| !has_leftover)
         .and_then(Replica::primary);
     found.mode = mode_of(&own);
+    found.power_cut = Some(power_cut(&own));
     if !is_own {
         return Ok(found);
     }
@@ -380,6 +381,14 @@ async fn read(
         found.lacks.push(finding);
     }
     Ok(found)
+}
+
+/// The agent turns `sync_binlog` on by itself, so only InnoDB's setting counts.
+fn power_cut(own: &Status) -> PowerCutLoss {
+    match own.values.text("innodb_flush_log_at_trx_commit") {
+        "1" => PowerCutLoss::Nothing,
+        _ => PowerCutLoss::LastSeconds,
+    }
 }
 
 /// The mode to which the server's settings amount. Semi-synchronous replication goes on without

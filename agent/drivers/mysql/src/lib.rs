@@ -59,13 +59,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_agent::driver::helper::Donor;
+use tenure_agent::driver::helper::{Donor, ReadOnlyStart};
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::process::pid::LocalProcess;
 use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
 use tenure_core::store::{
-    Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
+    Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep, warn,
 };
 use tenure_core::{Endpoint, Epoch, Moment};
 use tokio::time::Instant;
@@ -121,6 +121,8 @@ struct Mysql {
     primary_reader: primary_gtids::PrimaryReader,
     /// Sends backups to other agents, from the first report on.
     donor: Option<Donor>,
+    /// None until the instance is managed, and without a helper.
+    read_only_start: Option<ReadOnlyStart>,
 }
 
 fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
@@ -177,6 +179,7 @@ impl Mysql {
             copied_tables: None,
             primary_reader: primary_gtids::PrimaryReader::default(),
             donor: None,
+            read_only_start: None,
         }
     }
 
@@ -271,6 +274,15 @@ impl Store for Mysql {
 
     fn report(&mut self, reading: Reading) -> Observation {
         let mut seen = self.remember(|memory, now| memory.report(&reading, now));
+        if self.read_only_start.is_none() && self.memory.is_managed() {
+            self.read_only_start = self.settings.helper.clone().map(ReadOnlyStart::begin);
+        }
+        warn(
+            &mut seen,
+            self.read_only_start
+                .as_ref()
+                .and_then(ReadOnlyStart::failure),
+        );
         let watching = self.connections.watching.as_ref();
         let process = watching.and_then(|conn| conn.id);
         if let Reading::Running(_) = reading {

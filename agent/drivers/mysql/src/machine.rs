@@ -26,6 +26,7 @@ pub(crate) const MACHINE: MachinePart = MachinePart {
         create: |account| Box::pin(async { create_account(account).await.is_some() }),
     },
     without_proxy: None,
+    durable_settings: "`innodb_flush_log_at_trx_commit = 1`",
     helper: Some(HelperPart {
         operations: HelperOperations::of::<Layout>(),
         login_file: "stop.cnf",

@@ -111,21 +111,14 @@ impl Tools {
                 host_and_port(&self.settings.endpoint).1,
             )?;
             let process = procfs::process::Process::new(process.local.id).ok()?;
-            let groups = process.cgroups().ok()?.0;
-            let unit = groups.iter().find_map(|group| {
-                group
-                    .pathname
-                    .strip_prefix("/system.slice/")?
-                    .rsplit('/')
-                    .next()
-            })?;
-            let places = places.first().filter(|_| {
-                unit.ends_with(".service") && (unit.contains("mysql") || unit.contains("maria"))
-            })?;
+            let unit = tenure_agent::driver::process::pid::unit_of(&process)?;
+            let places = places
+                .first()
+                .filter(|_| unit.contains("mysql") || unit.contains("maria"))?;
             let layout = Layout::new(places.text("datadir").as_ref(), places);
             Some(HelperConfig {
                 driver: machine::DRIVER.to_owned(),
-                unit: unit.to_owned(),
+                unit,
                 user: process.status().ok()?.euid,
                 socket: places.text("socket").into(),
                 layout: toml::Table::try_from(layout).ok()?,

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use tenure_client::store::{StoreError, WriteAccess};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use super::frames::{Chunks, Task, line, receive};
 use crate::driver::datadir::{Aside, DataLayout};
@@ -75,8 +77,13 @@ impl Helper {
         Ok(stream)
     }
 
-    /// Carries out a task that has no output.
+    /// Carries out a task that changes the server's data.
     async fn run(&self, task: Task, within: Duration, _: &WriteAccess) -> Result<(), StoreError> {
+        self.finish(task, within).await
+    }
+
+    /// Carries out a task that has no output.
+    async fn finish(&self, task: Task, within: Duration) -> Result<(), StoreError> {
         let running = async { receive(self.begin(&task).await?, tokio::io::sink()).await };
         let ended = tokio::time::timeout(within, running).await;
         Ok(ended.map_err(|_| StoreError::timed_out("the helper", within))??)
@@ -87,6 +94,49 @@ impl Helper {
         io::Error::other(format!(
             "the helper at {socket} does not respond ({why}). Run `tenure adopt` as root"
         ))
+    }
+}
+
+/// Has the helper make the server start read-only, and tries again until that has worked. Dropping
+/// this value ends the tries.
+///
+/// Begin only once the instance has a role. Before that, nothing would make a restarted primary
+/// writable again.
+#[derive(Debug)]
+pub struct ReadOnlyStart {
+    task: JoinHandle<()>,
+    failure: watch::Receiver<Option<String>>,
+}
+
+impl ReadOnlyStart {
+    const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+    /// Must be called within a tokio runtime.
+    #[must_use]
+    pub fn begin(helper: Helper) -> Self {
+        let (failures, failure) = watch::channel(None);
+        let task = tokio::spawn(async move {
+            while let Err(why) = helper.finish(Task::StartReadOnly, ANSWER_WITHIN).await {
+                failures.send_replace(Some(format!(
+                    "after a restart, the server would take writes until its agent has fenced it, because {why}"
+                )));
+                tokio::time::sleep(Self::RETRY_AFTER).await;
+            }
+            failures.send_replace(None);
+        });
+        Self { task, failure }
+    }
+
+    /// The warning for operators, while the latest try has failed.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        self.failure.borrow().clone()
+    }
+}
+
+impl Drop for ReadOnlyStart {
+    fn drop(&mut self) {
+        self.task.abort();
     }
 }
 

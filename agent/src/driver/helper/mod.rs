@@ -5,9 +5,9 @@
 //! driver, which directory and which unit that concerns. So an attacker who controls the agent gets
 //! what the database's user has, and not root.
 //!
-//! Every driver gets the same tasks: reading a file, sending and receiving a backup, and swapping
-//! the data directory. Its [`DataLayout`] names the files and the programs for those, and
-//! [`HelperTasks`] adds tasks of its own.
+//! Every driver gets the same tasks: reading a file, sending and receiving a backup, swapping the
+//! data directory, and making the server start read-only. Its [`DataLayout`] names the files and
+//! the programs for those, and [`HelperTasks`] adds tasks of its own.
 //!
 //! [`DataLayout`]: super::datadir::DataLayout
 
@@ -16,6 +16,6 @@ mod frames;
 mod serve;
 mod transfer;
 
-pub use client::{ANSWER_WITHIN, Helper, open};
+pub use client::{ANSWER_WITHIN, Helper, ReadOnlyStart, open};
 pub use serve::{HelperCall, HelperConfig, HelperOperations, HelperTasks, serve_helper};
 pub use transfer::{CopyLogin, Donor};

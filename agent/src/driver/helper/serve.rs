@@ -1,8 +1,8 @@
 //! The helper's own process. It runs as root, and trusts neither the agent nor the database's user.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -16,6 +16,7 @@ use tokio::net::UnixStream;
 
 use super::frames::{Task, read_line, receive, send_chunks, send_outcome};
 use crate::driver::datadir::{self, DataLayout, StreamEnd, beside};
+use crate::driver::option_file::OptionFile;
 use crate::driver::process::{Owner, RunningProgram};
 use crate::driver::{DriverFuture, DriverKind};
 
@@ -95,9 +96,15 @@ pub async fn serve_helper(
     let serving = async {
         let task = read_line(&mut stream).await?;
         let file = open_config(config)?;
-        let config = toml::from_str(&io::read_to_string(&file)?).map_err(io::Error::other)?;
-        let call = HelperCall { config, file };
-        call.operations(kinds)?.0(task, &call, &mut stream).await
+        let config: HelperConfig =
+            toml::from_str(&io::read_to_string(&file)?).map_err(io::Error::other)?;
+        let (operations, read_only_file) = part_of(&config, kinds)?;
+        let call = HelperCall {
+            config,
+            file,
+            read_only_file,
+        };
+        operations.0(task, &call, &mut stream).await
     };
     let outcome: Result<(), StoreError> = serving.await;
     send_outcome(&outcome.map_err(|why| why.to_string()), stream).await
@@ -150,12 +157,52 @@ async fn carry_out<L: HelperTasks>(
             datadir::undo_half_a_swap(datadir, aside, access)?;
             call.systemctl("start").await
         }
+        Task::StartReadOnly => match &call.read_only_file {
+            Some(file) => write_option_file(file)
+                .map_err(|why| StoreError::file("cannot write", &file.path, why)),
+            None => Ok(()),
+        },
         Task::OfDriver(task) => {
             let task = serde_json::from_value(task).map_err(io::Error::from)?;
             call.owner_of(datadir)?;
             layout.carry_out(task, call, access).await
         }
     }
+}
+
+/// The driver's tasks, and the file that makes its server start read-only.
+fn part_of(
+    config: &HelperConfig,
+    kinds: &[DriverKind],
+) -> Result<(HelperOperations, Option<OptionFile>), StoreError> {
+    let driver = &config.driver;
+    let kind = kinds.iter().find(|kind| kind.name == driver);
+    let part = kind.and_then(|kind| kind.machine?.helper).ok_or_else(|| {
+        StoreError::Blocked(format!(
+            "the helper has no tasks for the driver {driver}. Run `tenure adopt` again"
+        ))
+    })?;
+    Ok((part.operations, (part.read_only_file)(&config.unit)))
+}
+
+/// The driver has chosen both the path and the text. The agent chooses only the moment.
+fn write_option_file(file: &OptionFile) -> io::Result<()> {
+    let text = format!(
+        "# Written by Tenure when the service started. See `tenure service leave`.\n{}",
+        file.text
+    );
+    let is_public = file
+        .path
+        .metadata()
+        .is_ok_and(|found| found.mode() & 0o004 != 0);
+    if is_public && pinned::read_text(&file.path, 1 << 20).is_ok_and(|present| present == text) {
+        return Ok(());
+    }
+    let entry = pinned::Pinned::entry(&file.path)?;
+    tenure_host::durable::write(&entry.path(), text.as_bytes())?;
+    let written = entry.open(File::options().read(true))?;
+    written.set_permissions(Permissions::from_mode(0o644))?;
+    written.sync_all()
 }
 
 /// Whoever can change this file chooses the unit that root stops, and the user as which it runs
@@ -177,6 +224,8 @@ pub struct HelperCall {
     config: HelperConfig,
     /// The configuration's file, which is also the lock.
     file: File,
+    /// The file that makes the server start read-only, if it can have one.
+    read_only_file: Option<OptionFile>,
 }
 
 impl HelperCall {
@@ -208,17 +257,6 @@ impl HelperCall {
         self.systemctl("stop").await?;
         let done = work.await;
         done.and(self.systemctl("start").await)
-    }
-
-    fn operations(&self, kinds: &[DriverKind]) -> Result<HelperOperations, StoreError> {
-        let driver = &self.config.driver;
-        let kind = kinds.iter().find(|kind| kind.name == driver);
-        let helper = kind.and_then(|kind| kind.machine?.helper);
-        helper.map(|helper| helper.operations).ok_or_else(|| {
-            StoreError::Blocked(format!(
-                "the helper has no tasks for the driver {driver}. Run `tenure adopt` again"
-            ))
-        })
     }
 
     /// The helper of an agent that was restarted may still be at work.

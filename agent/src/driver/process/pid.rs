@@ -227,6 +227,25 @@ pub struct Listening {
     pub program: String,
     /// Where it listens.
     pub addresses: Vec<SocketAddr>,
+    /// The system's service of systemd in which it runs, if any.
+    pub unit: Option<String>,
+}
+
+/// The system's service of systemd in which a process runs. Only root can start such a unit, and
+/// the name has no character that would need quoting in a unit file.
+#[must_use]
+pub fn unit_of(process: &Process) -> Option<String> {
+    let groups = process.cgroups().ok()?.0;
+    let mut paths = groups
+        .iter()
+        .filter_map(|group| group.pathname.strip_prefix("/system.slice/"));
+    let unit = paths
+        .next()?
+        .split('/')
+        .find(|name| name.ends_with(".service"))?;
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || "@.:_-\\".contains(character);
+    unit.chars().all(is_plain).then(|| unit.to_owned())
 }
 
 /// The processes that listen in this process's network. Only root sees those of other users.
@@ -236,7 +255,11 @@ pub fn listeners() -> Vec<Listening> {
     let of_process = |process: Process| {
         let addresses = Vec::from_iter(held(&process, &sockets));
         let program = process.stat().ok()?.comm;
-        (!addresses.is_empty()).then_some(Listening { program, addresses })
+        (!addresses.is_empty()).then(|| Listening {
+            program,
+            addresses,
+            unit: unit_of(&process),
+        })
     };
     let all = all_processes().into_iter().flatten().flatten();
     all.filter_map(of_process).collect()

@@ -396,8 +396,8 @@ impl Status {
             Dialect::MySql => is_at_least((9, 5)) && !by_hand.has_certificates,
         };
         (by_hand.is_encrypted && !is_default).then_some(
-            "this replica replicates over TLS, and the agent would lose its settings for that. List the service in \
-             agent.toml by hand, with the table settings.tls (see docs/guides/adopt.md)",
+            "this replica replicates over TLS, and the agent would lose its settings for that. Run `tenure adopt` \
+             with --tls-ca (see docs/guides/adopt.md)",
         )
     }
 

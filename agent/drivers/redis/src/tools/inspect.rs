@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tenure_agent::driver::net::{ConnectionError, Denial, endpoint_of};
-use tenure_agent::driver::{Inspection, InspectionFinding};
+use tenure_agent::driver::{Inspection, InspectionFinding, PowerCutLoss};
 use tenure_core::{Endpoint, Mode};
 
 use crate::commands::{self, RIGHTS_TRIED};
-use crate::connection::Connector;
+use crate::connection::{Connector, answer::Replies};
 use crate::facts::account::PREFIX;
 use crate::facts::info::{MemoryUse, Process, Upstream};
 use crate::memory::report::MEMORY_FULL;
@@ -33,7 +33,9 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
         .and(commands::whole_info())
         .and(commands::get_parameter("replica-priority"))
         .and(commands::get_parameter("min-replicas-to-write"))
-        .and(commands::get_parameter("min-replicas-max-lag"));
+        .and(commands::get_parameter("min-replicas-max-lag"))
+        .and(commands::get_parameter("appendfsync"))
+        .and(commands::get_parameter("save"));
     let answers = match connector.query_once(&query, WITHIN).await {
         Ok(answers) => answers,
         Err(error) => return unreadable(connector.explained(error).await).into(),
@@ -48,16 +50,10 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     let process = Process::read(&info);
     let replication = answers.replication(RIGHTS_TRIED).ok();
     let release = release_of(&process.version);
-    let mut lacks = Vec::new();
-    if let Some(refusal) = missing_right(&answers) {
-        let grants = (refusal.code == "NOPERM").then(|| grants(user, release));
-        lacks.push(without_rights(refusal, grants));
-    } else if let Err(error) = answers.get(RIGHTS_TRIED) {
-        let grants = error.has_code(&["NOPERM"]).then(|| grants(user, release));
-        lacks.push(without_rights(error, grants));
-    }
+    let mut lacks = Vec::from_iter(of_rights(&answers, user, release));
     lacks.extend(of_info(&info, &process, release));
-    let number = |at| answers.parameter(RIGHTS_TRIED + at).ok()?.parse().ok();
+    let text = |at| answers.parameter(RIGHTS_TRIED + at).ok();
+    let number = |at| text(at)?.parse().ok();
     if number(1) == Some(0) {
         let allowing = vec!["CONFIG SET replica-priority 100".to_owned()];
         lacks.push(
@@ -87,6 +83,9 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
         .flat_map(|replication| &replication.attached);
     Inspection {
         mode: mode_of(&info, number(2), number(3)),
+        power_cut: text(4)
+            .zip(text(5))
+            .map(|(sync, save)| power_cut(&info, &sync, &save)),
         version: Some(process.version),
         follows,
         has_rival,
@@ -97,6 +96,16 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     }
 }
 
+fn of_rights(answers: &Replies, user: &str, release: (u32, u32)) -> Option<InspectionFinding> {
+    if let Some(refusal) = missing_right(answers) {
+        let grants = (refusal.code == "NOPERM").then(|| grants(user, release));
+        return Some(without_rights(refusal, grants));
+    }
+    let error = answers.get(RIGHTS_TRIED).err()?;
+    let grants = error.has_code(&["NOPERM"]).then(|| grants(user, release));
+    Some(without_rights(error, grants))
+}
+
 /// The mode to which `min-replicas-to-write`, `min-replicas-max-lag` and the eviction policy
 /// amount. A Redis that may evict any key is a cache, because it gives up acknowledged writes by
 /// itself.
@@ -105,6 +114,15 @@ fn mode_of(info: &str, min_replicas: Option<u32>, max_lag: Option<u32>) -> Optio
         (Some(acks @ 1..), Some(1..)) => Some(Mode::Strict { acks }),
         _ => (MemoryUse::read(info).limit > 0 && info.contains("maxmemory_policy:allkeys-"))
             .then_some(Mode::ASYNCHRONOUS),
+    }
+}
+
+fn power_cut(info: &str, appendfsync: &str, save: &str) -> PowerCutLoss {
+    match (info.contains("aof_enabled:1"), appendfsync, save) {
+        (true, "always", _) => PowerCutLoss::Nothing,
+        (true, _, _) => PowerCutLoss::LastSeconds,
+        (false, _, "") => PowerCutLoss::Everything,
+        (false, _, _) => PowerCutLoss::SinceSnapshot,
     }
 }
 
@@ -199,7 +217,7 @@ fn unreadable(error: ConnectionError) -> InspectionFinding {
         | ConnectionError::Server { .. } => {
             format!(
                 "cannot connect to Redis ({error}). Check that it is running, and check its `bind` setting and the \
-                 firewall"
+                 firewall. If it requires TLS, give `tenure adopt` the option --tls-ca"
             )
         }
     })

@@ -8,6 +8,7 @@ pub(crate) const MACHINE: MachinePart = MachinePart {
     users: &["redis", "valkey"],
     account: AgentAccount::Existing { passwords },
     without_proxy: Some("send WAIT after their writes"),
+    durable_settings: "`appendonly yes` and `appendfsync always`",
     helper: None,
 };
 

@@ -109,8 +109,8 @@ async fn read_at(
     if is_own {
         if settings.tls.is_none() && answers.parameter(TLS).is_ok_and(|value| value == "yes") {
             profile.lacks.push(InspectionFinding::critical(
-                "tls-replication is on, but the agent would attach replicas to a port without TLS. Give it the TLS port \
-                 as its endpoint, and the table settings.tls",
+                "tls-replication is on, but the agent would attach replicas to a port without TLS. Run `tenure adopt` \
+                 with --tls-ca, and with the TLS port as --port",
             ));
         }
         profile.lacks.extend(of_rights(connection, settings).await?);

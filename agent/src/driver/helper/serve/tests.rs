@@ -93,6 +93,7 @@ impl Site {
 
     fn call(&self) -> HelperCall {
         HelperCall {
+            read_only_file: None,
             config: self.config.clone(),
             file: File::open(self.at("helper.toml")).unwrap(),
         }
@@ -160,7 +161,9 @@ fn the_helper_refuses_a_driver_that_has_no_tasks() {
     let mut site = Site::new();
     for driver in ["command", "unknown"] {
         site.config.driver = driver.to_owned();
-        let refused = site.call().operations(&BUILT_IN).unwrap_err().to_string();
+        let refused = part_of(&site.call().config, &BUILT_IN)
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("no tasks for the driver"), "{refused}");
     }
 }
